@@ -7,8 +7,8 @@
 mod upgrade;
 
 use crate::process::{
-    Passed, build_tested, built, cargo, command, in_ci, root, run_logged, run_shown_to_end,
-    succeeds, tail, target,
+    PassthroughArgs, build_tested, built, cargo, command, in_ci, root, run_logged,
+    run_shown_to_end, succeeds, tail, target,
 };
 use crate::{kafka, rdkafka, setup};
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ const UPGRADE: &str = "upgrade";
 const UPGRADE_STEP_MAX: Duration = Duration::from_secs(1800);
 
 /// Runs from the command line, with progress on standard error. Returns an error if a target is missed.
-pub(crate) fn run_shown(name: &str, args: &Passed) -> Result<(), String> {
+pub(crate) fn run_shown(name: &str, args: &PassthroughArgs) -> Result<(), String> {
     if name == UPGRADE {
         return match (args.words.len(), args.value("--old-binary")) {
             (0, old @ None) | (1..=2, old @ Some(_)) => upgrade_shown(old.map(Path::new)),
@@ -44,24 +44,29 @@ pub(crate) fn run_shown(name: &str, args: &Passed) -> Result<(), String> {
     }
     let is_short = ["--short", "--against-kafka", "--help", "-h"]
         .iter()
-        .any(|it| args.has(it))
+        .any(|flag| args.has(flag))
         || !NAMES.contains(&name);
-    let of_node = match args.has("--quick") {
+    let node_profile = match args.has("--quick") {
         _ if is_short => "debug",
         true => "experiment",
         false => "release",
     };
-    let is_optimised = of_node == "release" && OWN_LOAD.contains(&name);
-    let of_runner = if is_optimised { "release" } else { "debug" };
+    let is_optimised = node_profile == "release" && OWN_LOAD.contains(&name);
+    let runner_profile = if is_optimised { "release" } else { "debug" };
     let build = |profile, package| match args.has("--no-build") {
         true => Ok(()),
         false => build(profile, package),
     };
-    build(of_runner, "chronik-accept")?;
-    let mut run = runner(name, of_runner, is_short, args.value("--kafka-version"))?;
+    build(runner_profile, "chronik-accept")?;
+    let mut run = runner(
+        name,
+        runner_profile,
+        is_short,
+        args.value("--kafka-version"),
+    )?;
     if !args.has("--binary") {
-        build(of_node, "chronik")?;
-        run.arg("--binary").arg(built(of_node, "chronik"));
+        build(node_profile, "chronik")?;
+        run.arg("--binary").arg(built(node_profile, "chronik"));
     }
     let foreign = [
         "--binary",
@@ -70,7 +75,7 @@ pub(crate) fn run_shown(name: &str, args: &Passed) -> Result<(), String> {
         "--kafka-version",
         "--without-kafka",
     ];
-    let is_foreign = foreign.iter().any(|it| args.has(it));
+    let is_foreign = foreign.iter().any(|flag| args.has(flag));
     args.run(run.arg("--commit").arg(commit(is_foreign)?))
 }
 
@@ -161,7 +166,7 @@ fn runner(
     kafka_version: Option<&str>,
 ) -> Result<Command, String> {
     let (program, output) = (built(profile, "accept"), target().join("accept"));
-    let mut run = match apart().filter(|_| name == CLUSTER) {
+    let mut run = match network_namespace_wrapper().filter(|_| name == CLUSTER) {
         Some(words) => {
             let mut run = command(words[0]);
             run.args(&words[1..]).arg(program).arg("--own-network");
@@ -187,7 +192,7 @@ fn runner(
         setup::kafka_release(version, &log)?;
         run.env(setup::KAFKA_VERSION_VARIABLE, version);
     }
-    if kafka::is_there() {
+    if kafka::is_installed() {
         run.arg("--kafka").arg(kafka::task_runner()?);
         run.args(["--kafka-version", setup::KAFKA_VERSION]);
     }
@@ -196,7 +201,7 @@ fn runner(
 
 /// Returns the command prefix that runs a program in its own network namespace, or `None` if the system does not allow
 /// that. In the namespace, no other process uses ports, and links can be created and cut.
-fn apart() -> Option<&'static [&'static str]> {
+fn network_namespace_wrapper() -> Option<&'static [&'static str]> {
     const WAYS: [&[&str]; 2] = [
         &["unshare", "--net"],
         &["unshare", "--map-root-user", "--net"],

@@ -3,7 +3,8 @@
 //! The logs, and the data of a failed run, stay in `target/chaos` or `target/chaos-transactions`.
 
 use crate::process::{
-    Passed, build_tested, built, command, installed, root, run_logged, run_shown_to_end, target,
+    PassthroughArgs, build_tested, built, command, installed, root, run_logged, run_shown_to_end,
+    target,
 };
 use crate::{foreign, kafka, setup};
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ const TRANSACTIONS: [&str; 2] = [
 ];
 
 /// Runs from the command line, and prints each fault as it begins.
-pub(crate) fn run_shown(args: &Passed) -> Result<(), String> {
+pub(crate) fn run_shown(args: &PassthroughArgs) -> Result<(), String> {
     if !args.has("--no-build") {
         run_shown_to_end(&mut build_tested())?;
     }

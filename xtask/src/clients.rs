@@ -179,7 +179,7 @@ fn run_open(options: &Options, log: &Path) -> Result<(), String> {
             create_dir(&data)?;
             let driven = match options.broker {
                 Broker::Cluster => on_cluster(&data, options, log),
-                _ => on_one(&data, options, log),
+                _ => on_single_node(&data, options, log),
             };
             let _ = std::fs::remove_dir_all(&data);
             driven
@@ -194,7 +194,7 @@ fn scratch(kind: &str, log: &Path) -> PathBuf {
     target().join(format!("clients/{kind}-{stage}-{}", std::process::id()))
 }
 
-fn on_one(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
+fn on_single_node(data: &Path, options: &Options, log: &Path) -> Result<(), String> {
     let mut launcher = Launcher::new(binary(), data);
     configure(&mut launcher, log, "node");
     for (name, value) in AUTHORIZER {
@@ -225,10 +225,10 @@ fn on_cluster(data: &Path, options: &Options, log: &Path) -> Result<(), String> 
     cluster
         .running()
         .try_for_each(|(_, node)| node.check_ready())?;
-    let through = usize::from(healthy(&cluster)? == 0);
+    let bootstrap_index = usize::from(healthy(&cluster)? == 0);
     let endpoints = Endpoints {
-        registry: Some(&registries[through]),
-        ..Endpoints::at(cluster.addresses.kafka_of(through))
+        registry: Some(&registries[bootstrap_index]),
+        ..Endpoints::at(cluster.addresses.kafka_of(bootstrap_index))
     };
     let driven = drive(&endpoints, options, log);
     let left = healthy(&cluster).map(drop);

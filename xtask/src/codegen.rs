@@ -33,7 +33,7 @@ pub(crate) fn run(check: bool) -> Result<(), String> {
         return match stale.first() {
             None => Ok(()),
             Some(first) => Err(format!(
-                "crates/chronik-protocol/src/{first} is not what schema/messages.txt makes \
+                "crates/chronik-protocol/src/{first} differs from what schema/messages.txt generates \
                  ({} such files): run `cargo xtask codegen`",
                 stale.len()
             )),

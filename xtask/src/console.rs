@@ -47,7 +47,7 @@ pub(crate) fn run(what: &Console) -> Result<(), String> {
     match what {
         Console::Build => {
             run_shown_to_end(&mut script("fix"))?;
-            copy_sources(&workplace(), &sources())
+            copy_sources(&work_dir(), &sources())
         }
         Console::Check => run_shown_to_end(&mut check()),
         Console::Test { screenshots } => {
@@ -68,12 +68,12 @@ pub(crate) fn run(what: &Console) -> Result<(), String> {
 /// Copies the sources, and installs the pinned tools unless they are already installed.
 pub(crate) fn prepare(log: &Path) -> Result<(), String> {
     for folder in FOLDERS {
-        let _ = std::fs::remove_dir_all(workplace().join(folder));
+        let _ = std::fs::remove_dir_all(work_dir().join(folder));
     }
-    create_dir(&workplace())?;
-    copy_sources(&sources(), &workplace())?;
+    create_dir(&work_dir())?;
+    copy_sources(&sources(), &work_dir())?;
     let pins = sources().join("package-lock.json");
-    let stamp = workplace().join("node_modules/installed.json");
+    let stamp = work_dir().join("node_modules/installed.json");
     if same(&pins, &stamp) {
         return Ok(());
     }
@@ -82,7 +82,7 @@ pub(crate) fn prepare(log: &Path) -> Result<(), String> {
     }
     let mut npm = command("npm");
     npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]);
-    run_logged(npm.current_dir(workplace()), log, INSTALL_MAX)?;
+    run_logged(npm.current_dir(work_dir()), log, INSTALL_MAX)?;
     copy(&pins, &stamp)
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn check() -> Command {
 /// Returns the commands that run Biome and the type checker on the npm package in `deploy/testing`, which has no tools
 /// of its own.
 pub(crate) fn check_npm_package() -> [Command; 2] {
-    let modules = workplace().join("node_modules");
+    let modules = work_dir().join("node_modules");
     let [mut biome, mut tsc] =
         ["biome", "tsc"].map(|tool| command(modules.join(".bin").join(tool)));
     biome
@@ -118,7 +118,7 @@ fn on_nodes(name: &str, binary: &Path) -> Command {
 
 fn script(name: &str) -> Command {
     let mut npm = command("npm");
-    npm.args(["run", "--silent", name]).current_dir(workplace());
+    npm.args(["run", "--silent", name]).current_dir(work_dir());
     npm
 }
 
@@ -128,7 +128,7 @@ fn copy_sources(from: &Path, to: &Path) -> Result<(), String> {
     run_shown_to_end(cp.current_dir(from))
 }
 
-fn workplace() -> PathBuf {
+fn work_dir() -> PathBuf {
     target().join("console")
 }
 

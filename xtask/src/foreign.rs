@@ -32,7 +32,7 @@ pub(crate) fn ready(with_long: bool) -> bool {
 
 /// The franz-go program of the chaos run, once it is built.
 pub(crate) fn franz() -> Option<PathBuf> {
-    Some(places("go").1.join("franz")).filter(|program| program.is_file())
+    Some(client_dirs("go").1.join("franz")).filter(|program| program.is_file())
 }
 
 /// Installs kafkajs and its codecs.
@@ -48,14 +48,14 @@ pub(crate) fn serializers(log: &Path) -> Result<(), String> {
 }
 
 fn node_modules(client: &str, log: &Path) -> Result<(), String> {
-    let (sources, folder) = places(client);
+    let (sources, folder) = client_dirs(client);
     let pins = sources.join("package-lock.json");
     let stamp = folder.join("installed.json");
     if same(&pins, &stamp) {
         return Ok(());
     }
     need("npm")?;
-    start_over(&folder)?;
+    recreate_dir(&folder)?;
     copy(&sources.join("package.json"), &folder.join("package.json"))?;
     copy(&pins, &folder.join("package-lock.json"))?;
     // No install scripts are run. They are not needed, because native code comes in separate packages.
@@ -84,7 +84,7 @@ pub(crate) fn go(log: &Path) -> Result<(), String> {
 
 fn go_programs(programs: &[&str], log: &Path) -> Result<(), String> {
     need("go")?;
-    let (sources, folder) = places("go");
+    let (sources, folder) = client_dirs("go");
     create_dir(&folder)?;
     let mut go = command("go");
     go.args(["build", "-buildvcs=false", "-o"])
@@ -97,11 +97,11 @@ fn go_programs(programs: &[&str], log: &Path) -> Result<(), String> {
 /// Installs the source distribution of kafka-python with its tests, and adds the files that those tests need but the
 /// distribution lacks.
 pub(crate) fn kafka_python_own(python: &Path, log: &Path) -> Result<(), String> {
-    let (sources, folder) = places("kafka_python_own");
+    let (sources, folder) = client_dirs("kafka_python_own");
     let pins = sources.join("requirements.txt");
     let (stamp, source) = (folder.join("installed.txt"), folder.join("source"));
     if !same(&pins, &stamp) {
-        start_over(&source)?;
+        recreate_dir(&source)?;
         let mut pip = command(python);
         pip.args(["-m", "pip", "download", "--quiet"])
             .args(["--disable-pip-version-check", "--no-deps"])
@@ -126,7 +126,7 @@ pub(crate) fn kafka_python_own(python: &Path, log: &Path) -> Result<(), String> 
 }
 
 /// Returns a client's source folder, and the folder in which its dependencies are installed.
-fn places(client: &str) -> (PathBuf, PathBuf) {
+fn client_dirs(client: &str) -> (PathBuf, PathBuf) {
     (
         root().join("tests/clients").join(client),
         target().join("clients").join(client),
@@ -142,7 +142,7 @@ fn need(program: &str) -> Result<(), String> {
 }
 
 /// Replaces `folder` with an empty one.
-fn start_over(folder: &Path) -> Result<(), String> {
+fn recreate_dir(folder: &Path) -> Result<(), String> {
     let _ = std::fs::remove_dir_all(folder);
     create_dir(folder)
 }

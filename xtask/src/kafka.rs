@@ -327,7 +327,7 @@ fn words(command: &Command) -> Vec<String> {
 }
 
 /// Whether Kafka's jars and a JVM are installed.
-pub(crate) fn is_there() -> bool {
+pub(crate) fn is_installed() -> bool {
     setup::kafka_libs().is_some() && process::installed("java")
 }
 
@@ -429,10 +429,13 @@ fn brokers_known(address: &str) -> std::io::Result<u32> {
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
     // The bytes are: length, API key 3, version 1, correlation id 1, no client id, no topics.
     stream.write_all(&[0, 0, 0, 14, 0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0])?;
-    let mut answer = [0_u8; 12];
-    stream.read_exact(&mut answer)?;
+    let mut response = [0_u8; 12];
+    stream.read_exact(&mut response)?;
     Ok(u32::from_be_bytes([
-        answer[8], answer[9], answer[10], answer[11],
+        response[8],
+        response[9],
+        response[10],
+        response[11],
     ]))
 }
 

@@ -22,7 +22,7 @@ mod tidy;
 mod verify;
 
 use clap::{Parser, Subcommand};
-use process::{Passed, cargo, target};
+use process::{PassthroughArgs, cargo, target};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ enum Task {
         record: bool,
     },
     /// Run three nodes with librdkafka, the Java client and franz-go under faults
-    Chaos(Passed),
+    Chaos(PassthroughArgs),
     /// Build, check and test the pages of the web console
     Console {
         #[command(subcommand)]
@@ -88,9 +88,9 @@ enum Task {
     /// Fuzz the decoders of frames, requests, batches, SASL, peer messages and schemas
     Fuzz(fuzz::Args),
     /// Measure the release binary against its targets, and write target/accept/NAME.md
-    Accept(Passed),
+    Accept(PassthroughArgs),
     /// Short for `accept compare`: compare throughput, CPU and latency with a real Kafka
-    Compare(Passed),
+    Compare(PassthroughArgs),
     /// Build the tarball, the Debian package and the container image in target/dist
     Dist(dist::Args),
     /// Run a real Kafka, the reference for behaviour that the documentation leaves open

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
-        .expect("xtask lies in the repository's folder")
+        .expect("xtask is in the repository's folder")
 }
 
 /// Everything that tasks write goes below this folder.
@@ -167,12 +167,12 @@ pub(crate) fn run_shown_to_end(command: &mut Command) -> Result<(), String> {
 /// `--help`.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
-pub(crate) struct Passed {
+pub(crate) struct PassthroughArgs {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub(crate) words: Vec<String>,
 }
 
-impl Passed {
+impl PassthroughArgs {
     pub(crate) fn has(&self, flag: &str) -> bool {
         self.words
             .iter()

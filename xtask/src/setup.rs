@@ -131,14 +131,14 @@ pub(crate) fn run(log: &Path, scope: Scope, system: bool) -> Result<(), String> 
         ("system packages", &|log| {
             packages(log, system || in_ci(), system)
         }),
-        ("clients of others in Python", &|log| {
+        ("third-party Python clients", &|log| {
             venv(
                 &target().join("clients/venv"),
                 "tests/clients/requirements.txt",
                 log,
             )
         }),
-        ("tests of others in Python", &|log| {
+        ("third-party Python tests", &|log| {
             let python = clients_python().ok_or("the clients in Python are not set up")?;
             foreign::kafka_python_own(&python, log)
         }),

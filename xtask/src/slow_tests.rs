@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listed_test_that_was_renamed_is_named() {
+    fn a_listed_test_that_was_renamed_is_reported() {
         let listing = |skipped| {
             String::from_iter(
                 end_to_end()

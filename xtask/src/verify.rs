@@ -138,8 +138,8 @@ fn run_stages(stages: &[Stage], args: &Args) -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    let known = |name: &&String| stages.iter().all(|stage| stage.name != name.as_str());
-    if let Some(unknown) = args.only.iter().find(known) {
+    let is_unknown = |name: &&String| stages.iter().all(|stage| stage.name != name.as_str());
+    if let Some(unknown) = args.only.iter().find(is_unknown) {
         eprintln!("no stage {unknown}; `cargo xtask verify --list` names them");
         return ExitCode::from(2);
     }

@@ -20,7 +20,7 @@ const STEADY_BATCH_RECORDS: usize = 16;
 const STEADY_KEYS: u64 = 1024;
 
 /// Idempotent producers that send batches of 128 KiB as fast as they can.
-pub(crate) fn flat_out(records: u64) -> Options {
+pub(crate) fn unthrottled(records: u64) -> Options {
     Options {
         workload: Workload::Produce,
         acks: Acks::All,
@@ -65,7 +65,7 @@ pub(crate) fn fixed_rate(
         rate: Some(bytes_per_second / VALUE_BYTES as u64),
         burst: (batches * records) as u64,
         limit,
-        ..flat_out(0)
+        ..unthrottled(0)
     }
 }
 
@@ -141,7 +141,7 @@ pub(crate) async fn fill(
     write(
         kafka,
         &[destination(topic, partitions, 2)],
-        &flat_out(records),
+        &unthrottled(records),
     )
     .await
 }
@@ -156,7 +156,7 @@ pub(crate) fn percentile(measured: &Measurement, percent: usize) -> Duration {
     let millis = match percent {
         50 => measured.latency_ms.p50,
         99 => measured.latency_ms.p99,
-        _ => unreachable!("no part judges the percentile {percent}"),
+        _ => unreachable!("no part evaluates the percentile {percent}"),
     };
     Duration::from_secs_f64(millis / 1e3)
 }

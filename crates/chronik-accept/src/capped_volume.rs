@@ -25,7 +25,7 @@ pub(crate) struct CappedVolume {
 impl CappedVolume {
     pub(crate) fn is_possible() -> bool {
         let has_caps = Path::new(&format!("{THROTTLE}.{}", CAPS[0].0)).exists();
-        has_caps && tools::is_root() && tools::is_there("losetup", "--version")
+        has_caps && tools::is_root() && tools::is_installed("losetup", "--version")
     }
 
     /// Creates the volume's image file and mount point in `folder`, and mounts the volume.

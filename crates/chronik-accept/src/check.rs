@@ -9,30 +9,30 @@ const TOLERANCE: f64 = 1.15;
 /// so on a different machine, first measure the previous release.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
-    today: f64,
+    baseline: f64,
     goal: f64,
     is_upper_bound: bool,
 }
 
 impl Check {
-    pub(crate) const fn at_most(today: f64, goal: f64) -> Self {
+    pub(crate) const fn at_most(baseline: f64, goal: f64) -> Self {
         Self {
-            today,
+            baseline,
             goal,
             is_upper_bound: true,
         }
     }
 
-    pub(crate) const fn at_least(today: f64, goal: f64) -> Self {
+    pub(crate) const fn at_least(baseline: f64, goal: f64) -> Self {
         Self {
-            today,
+            baseline,
             goal,
             is_upper_bound: false,
         }
     }
 
     /// Adds a row that compares `value` with the bound. `measured` is the value as text. NaN fails the check.
-    pub(crate) fn judge(
+    pub(crate) fn evaluate(
         self,
         outcome: &mut Outcome,
         what: impl Into<String>,
@@ -40,14 +40,14 @@ impl Check {
         value: f64,
     ) {
         let Self {
-            today,
+            baseline,
             goal,
             is_upper_bound,
         } = self;
         let (words, limit) = if is_upper_bound {
-            ("at most", today * TOLERANCE)
+            ("at most", baseline * TOLERANCE)
         } else {
-            ("at least", today / TOLERANCE)
+            ("at least", baseline / TOLERANCE)
         };
         let reaches = |bound| {
             if is_upper_bound {
@@ -61,7 +61,7 @@ impl Check {
         } else {
             "not reached"
         };
-        outcome.judge(
+        outcome.check_target(
             what,
             format!("{words} {limit:.2}; the goal of {goal} is {state}"),
             measured,
@@ -111,7 +111,7 @@ mod tests {
             ),
         ] {
             let mut outcome = Outcome::default();
-            check.judge(&mut outcome, "", String::new(), value);
+            check.evaluate(&mut outcome, "", String::new(), value);
             assert_eq!(
                 (outcome.is_met(), &*outcome.rows[0].target),
                 (passes, target)

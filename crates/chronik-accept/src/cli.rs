@@ -29,7 +29,7 @@ impl Cli<'_> {
     }
 
     /// Runs a command that must exit with code 1; returns its error message.
-    pub(crate) fn refusal(&self, words: &str) -> Result<String, Failure> {
+    pub(crate) fn run_expecting_error(&self, words: &str) -> Result<String, Failure> {
         let output = self.command(words).stdin(Stdio::null()).output();
         let output = output.map_err(Failure::io(self.binary.display()))?;
         let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();

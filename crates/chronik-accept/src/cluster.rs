@@ -18,7 +18,7 @@ use crate::load::connect;
 use crate::setup::NODE_TIMEOUT;
 use crate::{Failure, Setup, kafka};
 pub(crate) use elastic::Elastic;
-pub(crate) use view::{Led, Phase, View, Watched, watch_over};
+pub(crate) use view::{PartitionView, Phase, View, WatchResult, watch_metadata};
 
 /// The nodes' ids.
 pub(crate) const NODES: [i32; 3] = [1, 2, 3];
@@ -26,7 +26,7 @@ pub(crate) const NODES: [i32; 3] = [1, 2, 3];
 /// How long any wait may take on a busy machine before the run fails.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The interval at which the nodes' metadata is polled.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The shared cluster secret, which the nodes need when they are not all on the same loopback interface.
 const SECRET: &str = "known to the nodes of an acceptance run";
@@ -59,7 +59,11 @@ impl Cluster {
 
     /// Like [`Self::of`], but gives each node its own network namespace, so that links can be cut. This process must
     /// have a private network, and only one cluster of each system can exist at a time.
-    pub(crate) fn linked(setup: &Setup, system: System, name: &str) -> Result<Self, Failure> {
+    pub(crate) fn with_network_namespaces(
+        setup: &Setup,
+        system: System,
+        name: &str,
+    ) -> Result<Self, Failure> {
         let addresses = Addresses::in_network(Network::new(system as u8)?);
         let mut cluster = Self::at(setup, system, name, addresses)?;
         for id in NODES {
@@ -195,10 +199,10 @@ impl Cluster {
         loop {
             let mut views = Vec::new();
             for (id, _) in self.nodes.running() {
-                views.push(View::ask(self.nodes.addresses.kafka_of(id)).await);
+                views.push(View::request(self.nodes.addresses.kafka_of(id)).await);
             }
-            let told: Result<Vec<View>, Failure> = views.into_iter().collect();
-            let last = match told {
+            let responses: Result<Vec<View>, Failure> = views.into_iter().collect();
+            let last = match responses {
                 Ok(views) if holds(&views) => return Ok(views),
                 last => last,
             };
@@ -208,7 +212,7 @@ impl Cluster {
                     self.log_hint()
                 )));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -218,16 +222,21 @@ impl Cluster {
     }
 
     /// Waits until all nodes know each other and every replica is in sync.
-    pub(crate) async fn whole(&self) -> Result<Vec<View>, Failure> {
-        let is_whole = |views: &[View]| {
+    pub(crate) async fn wait_until_in_sync(&self) -> Result<Vec<View>, Failure> {
+        let is_healthy = |views: &[View]| {
             let all = views.len() == NODES.len();
             all && views.iter().all(|view| {
-                let is_led = |led: &Led| led.leader.is_some() && led.in_sync == led.replicas;
-                view.brokers.len() == NODES.len() && view.partitions.values().all(is_led)
+                let is_in_sync = |state: &PartitionView| {
+                    state.leader.is_some() && state.in_sync == state.replicas
+                };
+                view.brokers.len() == NODES.len() && view.partitions.values().all(is_in_sync)
             })
         };
-        self.until("all brokers registered and all replicas in sync", is_whole)
-            .await
+        self.until(
+            "all brokers registered and all replicas in sync",
+            is_healthy,
+        )
+        .await
     }
 
     /// Creates a topic with three replicas and `min.insync.replicas=2`, and waits until every running node knows it.
@@ -240,11 +249,11 @@ impl Cluster {
         };
         let client = connect(&self.bootstrap()).await?;
         client.create_topic(&topic).await?;
-        self.known(name, partitions).await
+        self.wait_for_topic(name, partitions).await
     }
 
     /// Waits until every running node knows the topic with this number of partitions.
-    pub(crate) async fn known(&self, topic: &str, partitions: i32) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_topic(&self, topic: &str, partitions: i32) -> Result<(), Failure> {
         let last = (topic.to_owned(), partitions - 1);
         let knows = |view: &View| view.partitions.contains_key(&last);
         self.until("every node knows a new topic", |views| {

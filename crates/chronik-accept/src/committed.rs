@@ -27,7 +27,7 @@ const CLIENTS: usize = 8;
 
 /// The backoff before retrying a coordinator that is not ready. Many clients retry at once, and their requests must not
 /// keep the coordinator busy.
-const AGAIN: Duration = Duration::from_millis(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
 
 /// Returns the group id for a group number.
 pub(crate) fn name(group: i32) -> String {
@@ -94,7 +94,7 @@ pub(crate) async fn commit_all(node: &str, groups: &[i32]) -> Result<(), Failure
 }
 
 /// Fetches the offsets of `groups` from their coordinator `node`, and returns how many match what was committed.
-pub(crate) async fn count_right(node: &str, groups: &[i32]) -> Result<i32, Failure> {
+pub(crate) async fn count_correct_offsets(node: &str, groups: &[i32]) -> Result<i32, Failure> {
     let mut readers = JoinSet::new();
     for groups in shares(groups) {
         let connection = Connection::connect(node).await?;
@@ -118,26 +118,29 @@ fn shares(groups: &[i32]) -> Vec<Vec<i32>> {
 
 /// Waits until each group's offsets are all returned correctly by the node that the group is paired with. A node that
 /// is not up or not ready is retried. The timeout counts from `begun`.
-pub(crate) async fn until_right(groups: &[(i32, String)], begun: Instant) -> Result<(), Failure> {
-    let mut askers = JoinSet::new();
+pub(crate) async fn wait_for_correct_offsets(
+    groups: &[(i32, String)],
+    begun: Instant,
+) -> Result<(), Failure> {
+    let mut fetchers = JoinSet::new();
     for (group, node) in groups.iter().cloned() {
-        askers.spawn(async move {
+        fetchers.spawn(async move {
             let connection = connect_early(&node, begun).await?;
             loop {
                 match fetch(&connection, group).await? {
                     Ok(PARTITIONS) => return Ok(()),
                     Ok(right) => {
                         let name = name(group);
-                        return Err(Failure::new(format!("{name} has {right} right offsets")));
+                        return Err(Failure::new(format!("{name} has {right} correct offsets")));
                     }
                     Err(error) if error.is_retriable() && begun.elapsed() < GIVE_UP => {}
                     Err(error) => return Err(Failure::new(format!("OffsetFetch: {error:?}"))),
                 }
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         });
     }
-    all(askers).await.map(drop)
+    all(fetchers).await.map(drop)
 }
 
 /// Returns how many of a group's offsets match what was committed, or the error code of the OffsetFetch response.
@@ -152,7 +155,7 @@ async fn fetch(connection: &Connection, group: i32) -> Result<Result<i32, ErrorC
     };
     let response = connection.call(&request, FETCH_OFFSETS).await?;
     let Some(found) = response.groups.first() else {
-        return Err(Failure::new("OffsetFetch says nothing of its group"));
+        return Err(Failure::new("the OffsetFetch response has no group"));
     };
     match ErrorCode::from_code(found.error_code) {
         Some(ErrorCode::None) => {}
@@ -176,13 +179,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_where_kafka_looks_for_it() {
+    fn a_group_maps_to_the_same_offsets_partition_as_in_kafka() {
         assert_eq!(shard_of("hello"), 22);
         assert_eq!(shard_of("polygenelubricants"), 0);
     }
 
     #[test]
-    fn clients_share_all_groups_and_one_of_each_shard_is_in_every_shard() {
+    fn groups_are_divided_among_clients_and_the_sample_covers_every_shard() {
         let groups: Vec<i32> = (0..401).collect();
         let shares = shares(&groups);
         assert_eq!((shares.len(), shares.concat()), (CLIENTS, groups.clone()));

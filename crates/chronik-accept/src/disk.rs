@@ -59,7 +59,7 @@ pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
 
 /// Waits until no sync has been slow for a second, which shows that the disk has finished the writes of earlier runs.
 /// Gives up after two minutes.
-pub(crate) fn until_calm(folder: &Path) -> Result<(), Failure> {
+pub(crate) fn wait_for_idle_disk(folder: &Path) -> Result<(), Failure> {
     const SLOW: Duration = Duration::from_millis(20);
     let file = tempfile::tempfile_in(folder).map_err(Failure::io(folder.display()))?;
     let (began, mut calm_since) = (Instant::now(), Instant::now());
@@ -69,12 +69,12 @@ pub(crate) fn until_calm(folder: &Path) -> Result<(), Failure> {
             break;
         }
         std::thread::sleep(SLOW / 4);
-        let asked = Instant::now();
+        let write_began = Instant::now();
         let written = file.write_all_at(&[0; 4096], 0);
         written
             .and_then(|()| file.sync_data())
             .map_err(Failure::io("fdatasync"))?;
-        if asked.elapsed() > SLOW {
+        if write_began.elapsed() > SLOW {
             calm_since = Instant::now();
         }
     }

@@ -62,7 +62,7 @@ impl Image {
     }
 
     /// Replaces the image with the copy and mounts it. No process may still be using the file system.
-    pub(crate) fn go_on_from_the_copy(&self) -> Result<(), Failure> {
+    pub(crate) fn restore_from_copy(&self) -> Result<(), Failure> {
         tools::run(Command::new("umount").arg(&self.folder))?;
         std::fs::rename(&self.next, &self.image).map_err(Failure::io("the copy"))?;
         self.mount()

@@ -42,18 +42,18 @@ pub(crate) fn perf_test(
     records: u64,
 ) -> Result<f64, Failure> {
     let count = records.to_string();
-    let said = tools::run(
+    let output = tools::run(
         Command::new(runner)
             .args(["kafka", "run", "org.apache.kafka.tools.ProducerPerformance"])
             .args(["--bootstrap-server", at, "--topic", topic])
             .args(["--num-records", &count, "--record-size", RECORD_BYTES])
             .args(["--throughput", "-1"]),
     )?;
-    let total = said.lines().rev().find_map(|line| {
+    let total = output.lines().rev().find_map(|line| {
         let rest = line.strip_prefix(&format!("{count} records sent, "))?;
         rest.split(' ').next()?.parse::<f64>().ok()
     });
-    let rate = total.ok_or_else(|| Failure::new(format!("no total in: {said}")))?;
+    let rate = total.ok_or_else(|| Failure::new(format!("no total in: {output}")))?;
     Ok(rate * 1024.0 / 1e6)
 }
 

@@ -20,7 +20,7 @@ impl Latencies {
     }
 
     /// Formats the given percentile, the median and the maximum.
-    pub(crate) fn told(&self, percent: usize) -> String {
+    pub(crate) fn summary(&self, percent: usize) -> String {
         let at = |percent| format!("{:.1} ms", self.percentile(percent).as_secs_f64() * 1e3);
         let median = match percent {
             50 => String::new(),
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_is_the_value_that_so_many_do_not_exceed() {
+    fn a_percentile_is_the_value_that_this_share_of_measurements_does_not_exceed() {
         let millis = |from: u64, to: u64| (from..=to).rev().map(Duration::from_millis).collect();
         let hundred = Latencies::new(millis(1, 100)).unwrap();
         assert_eq!(hundred.percentile(99), Duration::from_millis(99));
@@ -48,7 +48,10 @@ mod tests {
         let one = Latencies::new(millis(7, 7)).unwrap();
         assert_eq!(one.percentile(99), Duration::from_millis(7));
         assert!(Latencies::new(Vec::new()).is_err());
-        assert_eq!(hundred.told(95), "95.0 ms, median 50.0 ms, worst 100.0 ms");
-        assert_eq!(hundred.told(50), "50.0 ms, worst 100.0 ms");
+        assert_eq!(
+            hundred.summary(95),
+            "95.0 ms, median 50.0 ms, worst 100.0 ms"
+        );
+        assert_eq!(hundred.summary(50), "50.0 ms, worst 100.0 ms");
     }
 }

@@ -34,9 +34,9 @@ impl Librdkafka {
 
     /// Runs one of the program's commands to completion, and parses its output as JSON.
     pub(crate) fn run<T: for<'a> Deserialize<'a>>(&self, words: &[&str]) -> Result<T, Failure> {
-        let said = tools::run(Command::new(&self.program).args(words))?;
-        let read = serde_json::from_str(&said);
-        read.map_err(|e| Failure::new(format!("{words:?} said {said}: {e}")))
+        let output = tools::run(Command::new(&self.program).args(words))?;
+        let read = serde_json::from_str(&output);
+        read.map_err(|e| Failure::new(format!("{words:?} printed {output}: {e}")))
     }
 
     fn spawn(&self, words: &[&str]) -> Result<(Child, ChildStdin, Lines), Failure> {
@@ -66,7 +66,7 @@ pub(crate) struct Acknowledged {
 
 /// The delivery results of a sender's records so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct Deliveries {
     /// The acknowledged records, in the order in which the acknowledgements arrived.
     pub(crate) acknowledged: Vec<Acknowledged>,
     /// The record number and the reason of each failed delivery.
@@ -79,7 +79,7 @@ pub(crate) struct Heard {
 pub(crate) struct Sender {
     child: Child,
     stdin: Option<ChildStdin>,
-    heard: watch::Receiver<Heard>,
+    deliveries: watch::Receiver<Deliveries>,
 }
 
 impl Sender {
@@ -90,33 +90,33 @@ impl Sender {
         bootstrap: &str,
         (topic, partition): (&str, i32),
         stream: u32,
-        further: &[&str],
+        extra_args: &[&str],
     ) -> Result<Self, Failure> {
         let (partition, stream) = (partition.to_string(), stream.to_string());
         let place = ["--topic", topic, "--partition", &partition];
         let words = ["steady", "--bootstrap", bootstrap, "--stream", &stream];
-        Self::spawn(program, &[&words[..], &place, further].concat())
+        Self::spawn(program, &[&words[..], &place, extra_args].concat())
     }
 
     /// Starts any command of the program that prints a line for each record.
     pub(crate) fn spawn(program: &Librdkafka, words: &[&str]) -> Result<Self, Failure> {
         let (child, stdin, lines) = program.spawn(words)?;
-        let (sender, heard) = watch::channel(Heard::default());
+        let (sender, deliveries) = watch::channel(Deliveries::default());
         std::thread::spawn(move || {
             let mut began = Instant::now();
             for line in lines {
                 if line == "began" {
                     began = Instant::now();
                 } else {
-                    sender.send_modify(|heard| heard.take(began, &line));
+                    sender.send_modify(|deliveries| deliveries.take(began, &line));
                 }
             }
-            sender.send_modify(|heard| heard.ended = true);
+            sender.send_modify(|deliveries| deliveries.ended = true);
         });
         Ok(Self {
             child,
             stdin: Some(stdin),
-            heard,
+            deliveries,
         })
     }
 
@@ -127,12 +127,13 @@ impl Sender {
 
     /// The number of records acknowledged so far.
     pub(crate) fn acknowledged(&self) -> usize {
-        self.heard.borrow().acknowledged.len()
+        self.deliveries.borrow().acknowledged.len()
     }
 
     /// Waits until `wanted` records are acknowledged in total.
     pub(crate) async fn reach(&mut self, wanted: usize) -> Result<(), Failure> {
-        let enough = |heard: &Heard| heard.ended || heard.acknowledged.len() >= wanted;
+        let enough =
+            |deliveries: &Deliveries| deliveries.ended || deliveries.acknowledged.len() >= wanted;
         let reached = self.until(enough).await?;
         match reached {
             true => Ok(()),
@@ -141,24 +142,24 @@ impl Sender {
     }
 
     /// Waits until `holds` is true. Returns whether the sender was still running at that point.
-    async fn until(&mut self, holds: impl FnMut(&Heard) -> bool) -> Result<bool, Failure> {
-        let reached = tokio::time::timeout(PATIENCE, self.heard.wait_for(holds)).await;
+    async fn until(&mut self, holds: impl FnMut(&Deliveries) -> bool) -> Result<bool, Failure> {
+        let reached = tokio::time::timeout(PATIENCE, self.deliveries.wait_for(holds)).await;
         match reached {
-            Ok(Ok(heard)) => Ok(!heard.ended),
+            Ok(Ok(deliveries)) => Ok(!deliveries.ended),
             _ => Err(Failure::new(format!(
-                "acknowledgements stay away for {PATIENCE:?}"
+                "timed out after {PATIENCE:?} waiting for acknowledgements"
             ))),
         }
     }
 
     /// Stops sending, and waits until every record has its result.
-    pub(crate) async fn finish(mut self) -> Result<Heard, Failure> {
+    pub(crate) async fn finish(mut self) -> Result<Deliveries, Failure> {
         drop(self.stdin.take());
-        self.until(|heard| heard.ended).await?;
+        self.until(|deliveries| deliveries.ended).await?;
         let status = self.child.wait().map_err(Failure::io("a sender"))?;
         match status.success() {
-            true => Ok(self.heard.borrow().clone()),
-            false => Err(Failure::new(format!("a sender left with {status}"))),
+            true => Ok(self.deliveries.borrow().clone()),
+            false => Err(Failure::new(format!("a sender exited with {status}"))),
         }
     }
 }
@@ -170,7 +171,7 @@ impl Drop for Sender {
     }
 }
 
-impl Heard {
+impl Deliveries {
     /// Parses one output line: `acked NUMBER OFFSET SENT ACKED` with times in microseconds, or `failed NUMBER REASON`.
     fn take(&mut self, began: Instant, line: &str) {
         let words: Vec<&str> = line.splitn(5, ' ').collect();
@@ -209,7 +210,7 @@ impl Heard {
 
 /// A member of a consumer group that reads a topic.
 #[derive(Debug)]
-pub(crate) struct Follower {
+pub(crate) struct GroupConsumer {
     child: Child,
     stdin: ChildStdin,
     lines: Lines,
@@ -217,7 +218,7 @@ pub(crate) struct Follower {
 
 /// The result that a group consumer reports when it finishes.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
-pub(crate) struct Followed {
+pub(crate) struct ConsumerReport {
     /// The number of distinct records read.
     pub(crate) records: usize,
     /// The number of records read, including those read again after the consumer rejoined its group.
@@ -228,7 +229,7 @@ pub(crate) struct Followed {
     pub(crate) errors: Vec<String>,
 }
 
-impl Follower {
+impl GroupConsumer {
     /// Starts the consumer, and waits until it has read a record.
     pub(crate) fn start(
         program: &Librdkafka,
@@ -238,26 +239,28 @@ impl Follower {
     ) -> Result<Self, Failure> {
         let words = ["follow", "--bootstrap", bootstrap, "--topic", topic];
         let (child, stdin, lines) = program.spawn(&[&words[..], &["--group", group]].concat())?;
-        let mut follower = Self {
+        let mut consumer = Self {
             child,
             stdin,
             lines,
         };
-        match follower.lines.next().as_deref() {
-            Some("reading") => Ok(follower),
-            other => Err(Failure::new(format!("a follower reads nothing: {other:?}"))),
+        match consumer.lines.next().as_deref() {
+            Some("reading") => Ok(consumer),
+            other => Err(Failure::new(format!(
+                "a consumer did not start reading: {other:?}"
+            ))),
         }
     }
 
     /// Lets the consumer read until it has seen `records` distinct records or gives up.
-    pub(crate) fn finish(mut self, records: usize) -> Result<Followed, Failure> {
-        writeln!(self.stdin, "{records}").map_err(Failure::io("a follower"))?;
+    pub(crate) fn finish(mut self, records: usize) -> Result<ConsumerReport, Failure> {
+        writeln!(self.stdin, "{records}").map_err(Failure::io("a consumer"))?;
         let line = self.lines.next().unwrap_or_default();
-        serde_json::from_str(&line).map_err(|e| Failure::new(format!("a follower: {e}: {line}")))
+        serde_json::from_str(&line).map_err(|e| Failure::new(format!("a consumer: {e}: {line}")))
     }
 }
 
-impl Drop for Follower {
+impl Drop for GroupConsumer {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -277,27 +280,30 @@ mod tests {
     fn a_gap_is_between_two_acknowledgements_and_counts_where_it_ends() {
         let began = Instant::now();
         let after = |millis| began + Duration::from_millis(millis);
-        let mut heard = Heard::default();
+        let mut deliveries = Deliveries::default();
         for (number, millis) in [(0, 10), (1, 15), (2, 515), (3, 516), (4, 900)] {
-            heard.take(began, &format!("acked {number} {number} 0 {millis}000"));
+            deliveries.take(began, &format!("acked {number} {number} 0 {millis}000"));
         }
-        assert_eq!(heard.gap(began, after(16)), Duration::from_millis(5));
+        assert_eq!(deliveries.gap(began, after(16)), Duration::from_millis(5));
         assert_eq!(
-            heard.gap(after(100), after(600)),
+            deliveries.gap(after(100), after(600)),
             Duration::from_millis(500)
         );
         assert_eq!(
-            heard.gap(after(600), after(1000)),
+            deliveries.gap(after(600), after(1000)),
             Duration::from_millis(384)
         );
-        assert_eq!(heard.gap(after(910), after(1000)), Duration::ZERO);
+        assert_eq!(deliveries.gap(after(910), after(1000)), Duration::ZERO);
         assert_eq!(
-            heard.latencies(began, after(1))[2],
+            deliveries.latencies(began, after(1))[2],
             Duration::from_millis(515)
         );
-        assert!(heard.latencies(after(1), after(1000)).is_empty());
-        heard.take(began, "failed 5 Local: Message timed out");
-        assert_eq!((heard.acknowledged.len(), heard.failed.len()), (5, 1));
-        assert_eq!(heard.failed[0].0, 5);
+        assert!(deliveries.latencies(after(1), after(1000)).is_empty());
+        deliveries.take(began, "failed 5 Local: Message timed out");
+        assert_eq!(
+            (deliveries.acknowledged.len(), deliveries.failed.len()),
+            (5, 1)
+        );
+        assert_eq!(deliveries.failed[0].0, 5);
     }
 }

@@ -45,7 +45,7 @@ impl Machine {
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let memory_kib = memory.split_whitespace().nth(1).map(str::parse::<u64>);
         let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
-        let place = work.canonicalize().map_err(Failure::io(work.display()))?;
+        let location = work.canonicalize().map_err(Failure::io(work.display()))?;
         let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let cpus = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let model = cpus
@@ -62,7 +62,7 @@ impl Machine {
                 .unwrap_or_default()
                 .trim()
                 .to_owned(),
-            filesystem: filesystem_of(&place, &mounts).unwrap_or_default(),
+            filesystem: filesystem_of(&location, &mounts).unwrap_or_default(),
             open_files: open_files.unwrap_or(u64::MAX),
             sync_p50_micros: micros(p50),
             sync_p99_micros: micros(p99),
@@ -72,11 +72,11 @@ impl Machine {
 
 /// Returns the type of the file system that holds `location`. The longest mount point above it decides, and if it has
 /// several mounts, the last one does.
-fn filesystem_of(place: &Path, mounts: &str) -> Option<String> {
+fn filesystem_of(location: &Path, mounts: &str) -> Option<String> {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
         let (point, kind) = (fields.next()?, fields.next()?);
-        place.starts_with(point).then_some((point.len(), kind))
+        location.starts_with(point).then_some((point.len(), kind))
     });
     above
         .max_by_key(|(length, _)| *length)
@@ -108,10 +108,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_system_is_that_of_the_longest_mount_point_above() {
+    fn the_longest_mount_point_above_a_path_determines_its_file_system() {
         let mounts =
             "/dev/vda / xfs rw 0 0\nnone /tmp tmpfs rw 0 0\n/dev/loop0 /tmp/a ext4 rw 0 0\n";
-        let of = |place: &str| filesystem_of(Path::new(place), mounts);
+        let of = |location: &str| filesystem_of(Path::new(location), mounts);
         assert_eq!(of("/tmp/a/b").as_deref(), Some("ext4"));
         assert_eq!(of("/tmp/ab").as_deref(), Some("tmpfs"));
         assert_eq!(of("/home").as_deref(), Some("xfs"));

@@ -40,7 +40,7 @@ pub struct Outcome {
 
 impl Outcome {
     /// Adds a row that has a target. `met` says whether the target was reached.
-    pub(crate) fn judge(
+    pub(crate) fn check_target(
         &mut self,
         what: impl Into<String>,
         target: impl Into<String>,
@@ -85,7 +85,7 @@ impl Outcome {
 
     /// In the short form, makes the rows informational, because a ratio between a debug build and a cold JVM is
     /// meaningless.
-    pub(crate) fn unjudged_if_short(mut self, size: Size) -> Self {
+    pub(crate) fn without_verdicts_if_short(mut self, size: Size) -> Self {
         for row in self
             .rows
             .iter_mut()
@@ -112,17 +112,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_missed_row_misses_the_part_and_a_figure_never_does() {
+    fn one_missed_target_fails_the_part_and_an_informational_row_never_does() {
         let mut outcome = Outcome::default();
-        outcome.judge("a", "below 2", "1", true);
+        outcome.check_target("a", "below 2", "1", true);
         outcome.figure("b", "3");
         assert!(outcome.is_met());
-        outcome.judge("c", "below 2", "2", false);
+        outcome.check_target("c", "below 2", "2", false);
         assert!(!outcome.is_met());
     }
 
     #[test]
-    fn what_cannot_be_tried_is_named_and_fails_where_everything_has_to_run() {
+    fn a_skipped_measurement_is_listed_and_fails_only_in_strict_mode() {
         let mut outcome = Outcome::default();
         assert_eq!(
             outcome.skip(&Setup::bare(false), "power", "no mount"),

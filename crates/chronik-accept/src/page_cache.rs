@@ -15,7 +15,7 @@ use crate::Failure;
 /// Filling stops once this little memory is free, because the kernel keeps some free memory for itself.
 const FREE_KIB_MAX: u64 = 768 << 10;
 /// The number of bytes read between two checks of the free memory.
-const LOOK: usize = 64 << 20;
+const CHUNK_BYTES: usize = 64 << 20;
 /// The length of the sparse file, which exceeds the memory of any machine.
 const LENGTH: u64 = 1 << 42;
 
@@ -35,7 +35,8 @@ impl PageCache {
 
     /// Reads the file until little memory is free, but reads no more than the size of the machine's memory.
     pub(crate) fn fill(&mut self) -> Result<(), Failure> {
-        self.read_on().map_err(Failure::io(self.path.display()))
+        self.read_until_full()
+            .map_err(Failure::io(self.path.display()))
     }
 
     /// Whether a filled page cache stays full for 30 s. Some virtual machines hand the memory back to their host, and
@@ -50,7 +51,7 @@ impl PageCache {
         Ok(stays)
     }
 
-    fn read_on(&mut self) -> std::io::Result<()> {
+    fn read_until_full(&mut self) -> std::io::Result<()> {
         let mut file = File::options()
             .read(true)
             .write(true)
@@ -60,15 +61,15 @@ impl PageCache {
         file.set_len(LENGTH)?;
         file.seek(SeekFrom::Start(self.at))?;
         let mut buffer = vec![0; 1 << 20];
-        let rounds = memory_kib("MemTotal:")? * 1024 / LOOK as u64;
+        let rounds = memory_kib("MemTotal:")? * 1024 / CHUNK_BYTES as u64;
         for _ in 0..rounds {
             if memory_kib("MemFree:")? <= FREE_KIB_MAX {
                 break;
             }
-            for _ in 0..LOOK / buffer.len() {
+            for _ in 0..CHUNK_BYTES / buffer.len() {
                 file.read_exact(&mut buffer)?;
             }
-            self.at += LOOK as u64;
+            self.at += CHUNK_BYTES as u64;
         }
         Ok(())
     }

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_have_names_of_their_own_and_the_median_is_in_the_middle() {
+    fn part_names_are_unique_and_the_median_is_the_middle_value() {
         let mut names: Vec<_> = RUNS.iter().flat_map(|run| run.parts).collect();
         names.sort_by_key(|part| part.name);
         assert!(names.windows(2).all(|two| two[0].name != two[1].name));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_of_runs_take_turns_in_being_first() {
+    fn interleaved_variants_alternate_in_running_first() {
         let order = |kinds| interleaved(kinds, 3).collect::<Vec<_>>();
         assert_eq!(order(2), [0, 1, 1, 0, 0, 1]);
         assert_eq!(order(3), [0, 1, 2, 2, 1, 0, 0, 1, 2]);

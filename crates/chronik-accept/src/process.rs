@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_texts_are_understood() {
+    fn proc_files_are_parsed() {
         let stat = "7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 111 22 0 0";
         assert_eq!(ticks(stat), Some([111, 22]));
         assert_eq!(
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_is_the_sum_of_what_each_thread_used_and_the_ticks_where_threads_have_ended() {
+    fn cpu_time_is_summed_by_thread_and_falls_back_to_ticks_after_threads_exit() {
         let cpu = |threads: &[(u32, u64)], ticks| Cpu {
             by_thread: threads.iter().copied().collect(),
             ticks: [ticks, 0],

@@ -98,7 +98,7 @@ mod tests {
             sync_p99_micros: 900,
         };
         let mut outcome = Outcome::default();
-        outcome.judge("build", "below 360 s", "361 s", false);
+        outcome.check_target("build", "below 360 s", "361 s", false);
         outcome.figure("a | b", "7");
         let finished = Finished {
             name: "binary".to_owned(),

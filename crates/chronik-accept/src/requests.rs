@@ -89,23 +89,23 @@ pub(crate) async fn create_replicated(
     partitions: i32,
 ) -> Result<(), Failure> {
     let request = create_request(name, partitions, 3);
-    let passes =
+    let should_retry =
         |code: ErrorCode| code.is_retriable() || code == ErrorCode::InvalidReplicationFactor;
-    create(connection, &request, passes).await
+    create(connection, &request, should_retry).await
 }
 
 /// Sends a CreateTopics request for one topic, and repeats it while `should_retry` accepts the error code.
 pub(crate) async fn create(
     connection: &Connection,
     request: &m::CreateTopicsRequest,
-    passes: impl Fn(ErrorCode) -> bool,
+    should_retry: impl Fn(ErrorCode) -> bool,
 ) -> Result<(), Failure> {
     let begun = Instant::now();
     loop {
         let response = connection.call(request, CREATE_TOPICS).await?;
         let code = response.topics.first().map(|topic| topic.error_code);
         let error = code.and_then(ErrorCode::from_code);
-        if !error.is_some_and(&passes) || begun.elapsed() > GIVE_UP {
+        if !error.is_some_and(&should_retry) || begun.elapsed() > GIVE_UP {
             return expect_none("CreateTopics", code.into_iter());
         }
         tokio::time::sleep(PAUSE).await;

@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use crate::Failure;
 
 /// Whether a program can be started. `probe` is an argument that makes the program exit immediately.
-pub(crate) fn is_there(program: &str, probe: &str) -> bool {
+pub(crate) fn is_installed(program: &str, probe: &str) -> bool {
     Command::new(program)
         .arg(probe)
         .stdin(Stdio::null())

@@ -23,7 +23,7 @@ impl Alarm {
         let (deadlines, received) = mpsc::channel();
         let notify = Arc::new(Notify::new());
         let shared = Arc::clone(&notify);
-        chronik_io::thread::spawn("bench-alarm", move || ring(&received, &shared))?;
+        chronik_io::thread::spawn("bench-alarm", move || run_timer_thread(&received, &shared))?;
         Ok(Self {
             deadlines,
             notify,
@@ -47,7 +47,7 @@ impl Alarm {
     }
 }
 
-fn ring(deadlines: &Receiver<Instant>, notify: &Notify) {
+fn run_timer_thread(deadlines: &Receiver<Instant>, notify: &Notify) {
     while let Ok(mut deadline) = deadlines.recv() {
         loop {
             match deadlines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {

@@ -100,9 +100,9 @@ impl Consumer {
         let mut ends = end_offsets.borrow_and_update().clone();
         let mut due = DueTimes::default();
         self.last_progress_ns = self.context.now_ns();
-        while let Some(unfinished) = self.unfinished(ends.as_deref()) {
+        while let Some(first_unfinished) = self.first_unfinished(ends.as_deref()) {
             if ends.is_some() {
-                self.check_progress(unfinished)?;
+                self.check_progress(first_unfinished)?;
             }
             self.send_fetches(ends.as_deref());
             let event = tokio::select! {
@@ -143,7 +143,7 @@ impl Consumer {
         ends.is_some_and(|ends| self.cursors[partition].position >= ends[partition])
     }
 
-    fn unfinished(&self, ends: Option<&[i64]>) -> Option<usize> {
+    fn first_unfinished(&self, ends: Option<&[i64]>) -> Option<usize> {
         let mut assigned = self.assigned.iter().copied();
         assigned.find(|partition| !self.is_finished(*partition, ends))
     }
@@ -334,7 +334,7 @@ fn check_batch(
     };
     let mut unread = u64::try_from(header.count).unwrap_or(0);
     let records = header
-        .checksum_fits(batch)
+        .checksum_matches(batch)
         .then(|| RecordIter::new(batch, DECOMPRESSED_BYTES_MAX));
     let Some(Ok(records)) = records else {
         return tally.corrupt(unread.max(1));

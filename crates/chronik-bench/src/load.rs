@@ -81,7 +81,10 @@ impl Load {
         options: &Options,
     ) -> Result<Self, String> {
         let options = Options {
-            producers: destinations.iter().map(|to| to.producers).sum(),
+            producers: destinations
+                .iter()
+                .map(|destination| destination.producers)
+                .sum(),
             ..options.clone()
         };
         if options.producers == 0 {
@@ -89,10 +92,16 @@ impl Load {
         }
         let (mut topics, mut producers, mut consumers) = (Vec::new(), Vec::new(), Vec::new());
         let epoch = Instant::now();
-        for to in destinations {
-            options.check(to.partitions)?;
-            let context = Context::new(client, &to.topic, to.partitions, &options, epoch);
-            for _ in 0..to.producers {
+        for destination in destinations {
+            options.check(destination.partitions)?;
+            let context = Context::new(
+                client,
+                &destination.topic,
+                destination.partitions,
+                &options,
+                epoch,
+            );
+            for _ in 0..destination.producers {
                 let id = producers.len() as u32;
                 producers.push(Producer::connect(Arc::clone(&context), id).await?);
             }
@@ -233,7 +242,7 @@ mod tests {
     use crate::payload::Stamp;
 
     #[test]
-    fn a_gap_a_repetition_another_order_or_a_corrupt_record_is_not_exact() {
+    fn a_read_back_with_missing_duplicate_reordered_or_corrupt_records_is_not_exact() {
         let mut numbers = Numbers::default();
         numbers.insert(0..3);
         let acknowledged = Streams::from([((0, 0), numbers)]);

@@ -159,7 +159,7 @@ impl Producer {
             tokio::select! {
                 biased;
                 event = self.router.next() => match event.map_err(|error| error.to_string())? {
-                    Some(results) => self.settle(results, meter)?,
+                    Some(results) => self.handle_results(results, meter)?,
                     None => self.check_progress()?,
                 },
                 // Lets the connections write what was just sent.
@@ -300,7 +300,7 @@ impl Producer {
         lingered.chain(record).min()
     }
 
-    fn settle(&mut self, results: Results, meter: &Meter) -> Result<(), String> {
+    fn handle_results(&mut self, results: Results, meter: &Meter) -> Result<(), String> {
         let (now_ns, mut fatal) = (self.context.now_ns(), None);
         for (batch, result) in results {
             let index = batch.partition;

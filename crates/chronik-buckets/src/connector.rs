@@ -29,7 +29,7 @@ const METADATA_HOSTS: [&str; 3] = [
 use crate::errors;
 
 /// The longest wait for a response to begin, and for each further part of its body.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout of an upload is extended by the time that the upload would take at this rate.
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 128 << 10;
 /// S3 closes a connection that is idle for 20 seconds.
@@ -71,7 +71,7 @@ impl Connector {
 
 /// Converts an error of the connection pool. It reports the error's cause, because the pool's own message names only
 /// the step that failed.
-fn of_pool(error: &legacy::Error, address: &str) -> HttpError {
+fn from_pool_error(error: &legacy::Error, address: &str) -> HttpError {
     let cause = error
         .source()
         .map_or_else(|| error.to_string(), ToString::to_string);
@@ -113,7 +113,7 @@ impl HttpService for Connector {
         // Every request is safe to retry, because a key is never written with two different contents.
         let broken =
             |error: hyper::Error| failed(HttpErrorKind::Request, format!("{address}: {error}"));
-        let silent = |_| {
+        let timed_out = |_| {
             failed(
                 HttpErrorKind::Timeout,
                 format!("{address} does not respond"),
@@ -122,10 +122,10 @@ impl HttpService for Connector {
         let upload = request.body().content_length();
         let transfer = Duration::from_secs((upload / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
         let connection = capture_connection(&mut request);
-        let response = timeout(SILENCE_MAX + transfer, self.pool.request(request)).await;
-        let response = response.map_err(silent)?;
+        let response = timeout(READ_TIMEOUT + transfer, self.pool.request(request)).await;
+        let response = response.map_err(timed_out)?;
         let (head, mut incoming) = response
-            .map_err(|error| of_pool(&error, &address))?
+            .map_err(|error| from_pool_error(&error, &address))?
             .into_parts();
         // A server that rejects an upload early may not have read the rest of the body, so the connection must not be
         // reused.
@@ -136,9 +136,9 @@ impl HttpService for Connector {
                 .for_each(|metadata| metadata.poison());
         }
         let mut body = Vec::new();
-        while let Some(frame) = timeout(SILENCE_MAX, incoming.frame())
+        while let Some(frame) = timeout(READ_TIMEOUT, incoming.frame())
             .await
-            .map_err(silent)?
+            .map_err(timed_out)?
         {
             body.extend_from_slice(&frame.map_err(broken)?.into_data().unwrap_or_default());
             if body.len() > RESPONSE_BYTES_MAX {

@@ -88,7 +88,7 @@ impl Options {
         };
         self.0.iter().find(is_invalid).map_or(Ok(()), |(name, _)| {
             Err(format!(
-                "{} has a character that it cannot have",
+                "{} contains an invalid character",
                 name.to_ascii_uppercase()
             ))
         })

@@ -39,8 +39,8 @@ pub(crate) fn summary(body: &[u8]) -> String {
         .join(": ")
 }
 
-/// Replaces the values of secret variables in `text` with `[hidden]`.
-pub(crate) fn hidden(mut text: String, access: &Access) -> String {
+/// Replaces the values of secret variables in `text` with `[redact]`.
+pub(crate) fn redact(mut text: String, access: &Access) -> String {
     for (name, value) in &access.variables {
         let is_secret =
             SECRET_NAMES.iter().any(|part| name.contains(part)) && !name.ends_with("_FILE");
@@ -57,13 +57,13 @@ pub(crate) fn is_beyond_end(error: &object_store::Error) -> bool {
     error.to_string().contains("status code: 416")
 }
 
-pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Error {
+pub(crate) fn to_io_error(error: &object_store::Error, access: &Access) -> io::Error {
     if let object_store::Error::Generic {
         store: PROCESS,
         source,
     } = error
     {
-        return io::Error::other(hidden(format!("{PROCESS} {source}"), access));
+        return io::Error::other(redact(format!("{PROCESS} {source}"), access));
     }
     let whole = error.to_string();
     // `object_store` writes "Error performing <method> <URL> in <time> - <cause>".
@@ -104,5 +104,5 @@ pub(crate) fn of_request(error: &object_store::Error, access: &Access) -> io::Er
         _ => (io::ErrorKind::Other, ""),
     };
     let cause = cause.trim_end_matches([' ', ':', '.']);
-    io::Error::new(kind, hidden(format!("{cause}{advice}"), access))
+    io::Error::new(kind, redact(format!("{cause}{advice}"), access))
 }

@@ -34,7 +34,7 @@ pub struct AwsIdentity {
 
 fn find(access: &Access) -> Result<(AwsCredentialProvider, Option<String>), String> {
     let (client, region) =
-        credentials::s3("unused", access).map_err(|text| errors::hidden(text, access))?;
+        credentials::s3("unused", access).map_err(|text| errors::redact(text, access))?;
     Ok((Arc::clone(client.credentials()), region))
 }
 
@@ -58,7 +58,7 @@ impl AwsIdentity {
             *self.provider.lock() = (Arc::clone(&provider), self.clock.now());
         }
         let keys = provider.get_credential().await;
-        let keys = keys.map_err(|error| errors::of_request(&error, &self.access).to_string())?;
+        let keys = keys.map_err(|error| errors::to_io_error(&error, &self.access).to_string())?;
         Ok(AwsKeys {
             id: keys.key_id.clone(),
             secret: keys.secret_key.clone(),

@@ -108,7 +108,7 @@ impl Shared {
             return Ok(client);
         }
         let built = credentials::client(&self.bucket, &self.access);
-        let client = built.map_err(|text| io::Error::other(errors::hidden(text, &self.access)))?;
+        let client = built.map_err(|text| io::Error::other(errors::redact(text, &self.access)))?;
         *self.client.lock() = Some(Arc::clone(&client));
         Ok(client)
     }
@@ -136,14 +136,14 @@ impl BucketStore {
             let client = built.unwrap_or_else(failed)?;
             let attempt = async {
                 let result = request(Arc::clone(&client), path).await;
-                result.map_err(|error| errors::of_request(&error, &shared.access))
+                result.map_err(|error| errors::to_io_error(&error, &shared.access))
             };
             // The store's responses are untrusted input, so a panic in the response parser must fail only this request.
             let result = chronik_io::task::isolated(attempt)
                 .await
                 .unwrap_or_else(failed);
-            let answers = [io::ErrorKind::NotFound, io::ErrorKind::AlreadyExists];
-            if (result.as_ref()).is_err_and(|error| !answers.contains(&error.kind())) {
+            let expected_errors = [io::ErrorKind::NotFound, io::ErrorKind::AlreadyExists];
+            if (result.as_ref()).is_err_and(|error| !expected_errors.contains(&error.kind())) {
                 // Discards the client only if it is still the current one. Otherwise every failed request would cause
                 // another run of `credential_process`.
                 shared

@@ -232,7 +232,7 @@ async fn a_rotated_credentials_file_is_read_after_a_failure() {
 }
 
 #[tokio::test]
-async fn only_a_container_has_another_url_for_readers() {
+async fn only_an_azure_container_has_a_separate_url_for_readers() {
     let server = Server::start(|_| (400, String::new())).await;
     let account = [("AZURE_STORAGE_ACCOUNT", "a")];
     let url = |url| server.store(url, &account).url_for_readers();
@@ -248,7 +248,7 @@ async fn only_a_container_has_another_url_for_readers() {
 }
 
 #[tokio::test]
-async fn instance_metadata_is_asked_only_if_that_is_allowed() {
+async fn instance_metadata_is_queried_only_if_that_is_allowed() {
     let server = Server::start(|_| (400, String::new())).await;
     let account = [("AZURE_STORAGE_ACCOUNT", "a")];
     for url in ["s3://logs", "az://logs"] {

@@ -2,14 +2,14 @@
 
 mod cluster_wide;
 mod import;
-mod in_words;
+mod summary;
 
 use chronik_io::ExitCode;
 use chronik_settings::{SETTINGS, Setting, Source};
 use clap::{Arg, ArgMatches, Command, ValueHint};
 use serde_json::{Value, json};
 
-use super::given::{self, with_settings};
+use super::config_sources::{self, with_settings};
 use super::output::{self, Output};
 use super::{Failure, Outcome, Server, cluster};
 
@@ -51,7 +51,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         }
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
-            let mut found = given::read(Some(path.as_str()), args)?;
+            let mut found = config_sources::read(Some(path.as_str()), args)?;
             let warnings = (server.check_files)(&found.config);
             let warnings = warnings.map_err(|why| Failure::new(ExitCode::Usage, why))?;
             found.remarks.extend(warnings);
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
                 return out.flush();
             }
             out.line(&format!("{path}: {} settings, valid", found.in_file))?;
-            out.bytes(in_words::of(&found.config).as_bytes())?;
+            out.bytes(summary::of(&found.config).as_bytes())?;
             for remark in found.remarks {
                 out.line(&format!("Warning: {remark}"))?;
             }
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
 }
 
 /// The values of passwords and of the cluster secret are not in `values`.
-fn checked_json(path: &str, found: &given::Configured) -> Value {
+fn checked_json(path: &str, found: &config_sources::Configured) -> Value {
     let config = &found.config;
     let given = config.values.iter();
     let given = given.filter(|(_, (_, source))| *source != Source::Default);

@@ -160,7 +160,9 @@ fn layered_on(
             has_address,
         )?);
     }
-    let has_node_file = args.try_contains_id(super::given::FILE).unwrap_or(false);
+    let has_node_file = args
+        .try_contains_id(super::config_sources::FILE)
+        .unwrap_or(false);
     let names_node = has_node_file && !has_address;
     if profile.is_some() || names_node || settings.get(COMMAND_CONFIG).is_some() {
         return Ok(settings);

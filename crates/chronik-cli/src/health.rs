@@ -14,7 +14,7 @@ use chronik_tls::{Store, TlsSettings};
 use clap::{ArgGroup, ArgMatches, Command};
 use serde_json::json;
 
-use super::{Failure, Outcome, cluster, given, output};
+use super::{Failure, Outcome, cluster, config_sources, output};
 use crate::args::{duration, flag, option, positive_duration, value};
 use crate::{failure, usage};
 
@@ -62,7 +62,7 @@ pub(crate) fn command() -> Command {
                 "FILE",
                 "Use HTTPS and trust this CA [default: with chronik.http.tls, the node's trust store]",
             ),
-            given::file_option().help("The node's configuration file"),
+            config_sources::file_option().help("The node's configuration file"),
             output::json_flag(),
         ])
 }
@@ -107,7 +107,9 @@ struct Probe {
 
 impl Probe {
     fn new(args: &ArgMatches) -> Result<Self, Failure> {
-        let settings = given::read_unvalidated(args.get_one(given::FILE).map(String::as_str))?;
+        let settings = config_sources::read_unvalidated(
+            args.get_one(config_sources::FILE).map(String::as_str),
+        )?;
         let default = Setting::by_name(LISTENER).map_or("", |setting| setting.default);
         let address = args.get_one("http").or_else(|| settings.get(LISTENER));
         let endpoints = parse_endpoints(address.map_or(default, String::as_str));

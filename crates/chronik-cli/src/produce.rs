@@ -25,9 +25,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::with_registry_options;
 use super::format::unescape;
-use super::record_json::Given;
+use super::record_json::InputRecord;
 use super::time::parse_duration;
-use super::{Failure, Outcome, cluster, epoch};
+use super::{Failure, Outcome, cluster, timestamps};
 use crate::args::value;
 use crate::usage;
 use encoding::Encoding;
@@ -241,15 +241,15 @@ impl Common {
         })
     }
 
-    fn without_ignored(&self, given: Given) -> Given {
-        Given {
+    fn without_ignored(&self, given: InputRecord) -> InputRecord {
+        InputRecord {
             partition: given.partition.filter(|_| !self.ignores_partition),
             timestamp: given.timestamp.filter(|_| !self.ignores_timestamp),
             ..given
         }
     }
 
-    fn apply(&self, given: Given, now: i64) -> (Option<PartitionId>, ProducerRecord) {
+    fn apply(&self, given: InputRecord, now: i64) -> (Option<PartitionId>, ProducerRecord) {
         let mut headers = given.headers;
         headers.extend(self.headers.iter().cloned());
         let record = ProducerRecord {
@@ -367,7 +367,8 @@ async fn send_all(
                     Ok(Some(given)) => common.without_ignored(given),
                     Err(reason) => return Err((location, reason)),
                 };
-            if !has_warned && let Some(warning) = given.timestamp.and_then(epoch::unit_warning) {
+            if !has_warned && let Some(warning) = given.timestamp.and_then(timestamps::unit_warning)
+            {
                 has_warned = true;
                 super::output::note(&format!(
                     "chronik: warning: {location}: {warning}. Retention counts from the timestamp, so an old record may be deleted at once"
@@ -403,7 +404,7 @@ async fn send(
     producer: &Producer,
     topic: &str,
     common: &Common,
-    given: Given,
+    given: InputRecord,
     now: i64,
 ) -> Result<Delivery, ClientError> {
     let consumed_from = given.partition.filter(|id| given.is_consumed && *id >= 0);
@@ -505,16 +506,16 @@ mod tests {
     fn the_fields_of_a_line_override_the_options_for_all_records() {
         let args = parse(&["--key", "k", "--partition", "1", "--header", "a=b=c"]).unwrap();
         let common = Common::new(&args);
-        let (partition, record) = common.apply(Given::default(), 7);
+        let (partition, record) = common.apply(InputRecord::default(), 7);
         assert_eq!(partition, Some(PartitionId::new(1)));
         assert_eq!(record.key.as_deref(), Some(&b"k"[..]));
         assert_eq!(record.timestamp.as_millis(), 7);
         assert_eq!(record.headers[0].value.as_deref(), Some(&b"b=c"[..]));
-        let given = Given {
+        let given = InputRecord {
             partition: Some(2),
             timestamp: Some(1),
             key: Some("own".into()),
-            ..Given::default()
+            ..InputRecord::default()
         };
         let (partition, record) = common.apply(given, 7);
         assert_eq!(partition, Some(PartitionId::new(2)));
@@ -525,10 +526,10 @@ mod tests {
     #[test]
     fn the_partition_and_the_timestamp_of_a_line_can_be_ignored() {
         let left = |fields| {
-            let given = Given {
+            let given = InputRecord {
                 partition: Some(2),
                 timestamp: Some(1),
-                ..Given::default()
+                ..InputRecord::default()
             };
             let common = Common::new(&parse(&["--json", "--ignore", fields]).unwrap());
             let given = common.without_ignored(given);

@@ -10,7 +10,7 @@ use clap::{ArgMatches, Command};
 use tempfile::TempDir;
 
 pub use self::summary::Summary;
-use super::given::{self, Configured, RawSettings, with_settings};
+use super::config_sources::{self, Configured, RawSettings, with_settings};
 use super::{Failure, Outcome, Server, StartupFiles};
 use crate::args::flag;
 
@@ -35,7 +35,7 @@ pub(crate) fn command() -> Command {
             "Precedence, highest first: flags, CHRONIK_* environment variables, KAFKA_* variables, the configuration file, defaults. \
              `chronik config reference` lists all settings; `chronik config check` validates a file.",
         )
-        .arg(given::file_option())
+        .arg(config_sources::file_option())
         .arg(flag(
             "dev",
             "For development and tests: use a temporary data directory unless one is set, let consumer groups start without a delay, and print the addresses when ready",
@@ -56,7 +56,9 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
-    let file = args.get_one::<String>(given::FILE).map(String::as_str);
+    let file = args
+        .get_one::<String>(config_sources::FILE)
+        .map(String::as_str);
     let defaults = match args.get_flag("dev") {
         true => development_defaults(args.get_flag("demo")),
         false => RawSettings::new(),
@@ -65,7 +67,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         mut config,
         remarks,
         ..
-    } = given::read_with_defaults(file, args, defaults)?;
+    } = config_sources::read_with_defaults(file, args, defaults)?;
     // The directory is deleted when this is dropped, after the node has stopped.
     let temporary = match args.get_flag("dev") && config.given("log.dirs").is_none() {
         true => Some(use_temporary_directory(&mut config)?),

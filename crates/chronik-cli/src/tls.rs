@@ -14,7 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::json;
 
 use self::authority::Authority;
-use super::given::kafka::items;
+use super::config_sources::kafka::items;
 use super::output;
 use super::{Failure, Outcome};
 

@@ -8,7 +8,7 @@ mod salvage;
 mod trim;
 
 use chronik_client::{Client, ConfigChange, ConfigTarget, IfMissing, NewTopic, Operation};
-use chronik_deletions::lost_with;
+use chronik_deletions::internal_topic_contents;
 use chronik_settings::Scope;
 use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
@@ -360,9 +360,11 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
     // `_schemas` is added here, because the cluster protects it only while the registry owns it.
-    let lost_with =
-        |name: &str| lost_with(name).or_else(|| (name == "_schemas").then_some("all schemas"));
-    let is_allowed = |name: &&String| lost_with(name).is_none() || args.get_flag("force");
+    let internal_topic_contents = |name: &str| {
+        internal_topic_contents(name).or_else(|| (name == "_schemas").then_some("all schemas"))
+    };
+    let is_allowed =
+        |name: &&String| internal_topic_contents(name).is_none() || args.get_flag("force");
     let allowed: Vec<_> = names.clone().filter(is_allowed).cloned().collect();
     let mut lines = guard::preview_deletion(&client, &allowed).await;
     if args.get_flag("dry-run") {
@@ -385,7 +387,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let has_backup = backup::await_upload(args, &client, &allowed).await;
     let mut results = Vec::new();
     for name in names {
-        let result = match lost_with(name).filter(|_| !args.get_flag("force")) {
+        let result = match internal_topic_contents(name).filter(|_| !args.get_flag("force")) {
             Some(lost) => Err(format!(
                 "topic {name} is an internal topic: deleting it loses {lost}; pass --force to delete it anyway"
             )),
@@ -437,7 +439,11 @@ mod tests {
             "orders",
         ] {
             let topic = chronik_types::TopicName::new(name).unwrap();
-            assert_eq!(lost_with(name).is_some(), topic.is_internal(), "{name}");
+            assert_eq!(
+                internal_topic_contents(name).is_some(),
+                topic.is_internal(),
+                "{name}"
+            );
         }
     }
 

@@ -92,7 +92,7 @@ impl Preview {
         .await;
         preview
             .warnings
-            .extend(tables.iter().filter_map(text::unswept));
+            .extend(tables.iter().filter_map(text::erased_rows_warning));
         if preview.deletions.is_empty() {
             preview.warnings.extend(short_retentions(changes));
             preview
@@ -112,7 +112,7 @@ impl Preview {
         preview.warnings.extend(
             tables
                 .iter()
-                .flat_map(|table| [text::lagging(table), text::unswept(table)])
+                .flat_map(|table| [text::lagging(table), text::erased_rows_warning(table)])
                 .flatten(),
         );
         if !topics.is_empty() {
@@ -205,7 +205,7 @@ async fn tables_of(client: &Client, topics: &[String]) -> Vec<TableStatus> {
 
 /// Describes the data that is lost if an internal topic is deleted, which requires force. Returns `None` for other
 /// topics.
-pub fn lost_with(topic: &str) -> Option<&'static str> {
+pub fn internal_topic_contents(topic: &str) -> Option<&'static str> {
     match topic {
         "__consumer_offsets" => Some("all consumer groups and their committed offsets"),
         "__transaction_state" => Some("the state of all transactional producers"),
@@ -216,7 +216,7 @@ pub fn lost_with(topic: &str) -> Option<&'static str> {
 
 /// Returns the reason why DeleteRecords would reject the topic, if any. The DeleteRecords response itself gives no
 /// reason.
-pub async fn trim_obstacle(
+pub async fn trim_rejection_reason(
     client: &Client,
     topic: &str,
 ) -> Result<Option<&'static str>, ClientError> {

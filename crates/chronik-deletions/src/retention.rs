@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_change_that_keeps_less_has_a_cause() {
+    fn only_a_change_that_retains_less_data_has_a_deletion_cause() {
         let read = |settings: &'static str| {
             Retention::read(|name| {
                 let mut given = settings.split(' ').filter_map(|pair| pair.split_once('='));

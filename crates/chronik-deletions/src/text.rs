@@ -219,7 +219,7 @@ pub(crate) fn lagging(table: &TableStatus) -> Option<String> {
 }
 
 /// Returns a warning if stopping the table's writer would leave erased rows in the store.
-pub(crate) fn unswept(table: &TableStatus) -> Option<String> {
+pub(crate) fn erased_rows_warning(table: &TableStatus) -> Option<String> {
     let (topic, until) = (&table.topic, rfc3339(table.erased_until_ms?));
     Some(format!(
         "old files of the table of {topic} have erased rows, and stay unless the table is on after {until}"

@@ -231,13 +231,14 @@ impl Service<Uri> for Dialer {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let silent = match self.proxy(&uri) {
+        let timeout_message = match self.proxy(&uri) {
             Some(_) => "timed out, through the proxy of HTTPS_PROXY or HTTP_PROXY",
             None => "timed out",
         };
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.clone().open(uri));
         Box::pin(async move {
-            (opened.await).unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, silent)))
+            (opened.await)
+                .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, timeout_message)))
         })
     }
 }

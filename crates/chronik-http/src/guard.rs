@@ -134,9 +134,10 @@ fn comes_from_proxy(headers: &HeaderMap) -> bool {
     let lists = headers
         .get_all(CONNECTION)
         .iter()
-        .flat_map(|it| it.to_str());
+        .flat_map(|value| value.to_str());
     let mut options = lists.flat_map(|list| list.split(','));
-    has_proxy_header(headers) && !options.any(|it| it.trim().eq_ignore_ascii_case("keep-alive"))
+    has_proxy_header(headers)
+        && !options.any(|option| option.trim().eq_ignore_ascii_case("keep-alive"))
 }
 
 fn authority(headers: &HeaderMap) -> Option<Authority> {
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_a_web_page_can_have_is_refused_unless_it_is_known() {
+    fn a_public_host_name_is_refused_unless_it_is_configured() {
         for (host, expected) in [
             ("localhost:1", "+++"),
             ("[::1]:9080", "+++"),

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_is_as_secure_as_its_issuer() {
+    fn an_https_issuer_must_have_https_endpoints() {
         for (endpoint, expected) in [
             ("https://b/in?p=1", Some("https://b/in?p=1&a=b%26c")),
             ("http://a/in", None),

@@ -105,7 +105,7 @@ impl Header {
     }
 
     /// Whether the CRC in the header matches the batch's bytes.
-    pub(crate) fn checksum_fits(&self, batch: &[u8]) -> bool {
+    pub(crate) fn checksum_matches(&self, batch: &[u8]) -> bool {
         batch.len() == self.size && checksum(&batch[ATTRIBUTES_AT..]) == self.crc
     }
 }
@@ -238,7 +238,7 @@ mod tests {
         let mut batch = placed.pieces().concat();
         assert_eq!(placed.len(), batch.len());
         let header = Header::parse(&batch).unwrap();
-        assert!(header.checksum_fits(&batch));
+        assert!(header.checksum_matches(&batch));
         assert_eq!(header.max_timestamp, 77);
         assert_eq!(header.next_offset(), Offset::new(41));
         assert_eq!(header.leader_epoch, LeaderEpoch::new(3));
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(twice.iter().count(), 2);
         assert!(twice.iter().all(|both| both == (header, records)));
         batch[50] ^= 1;
-        assert!(!header.checksum_fits(&batch));
+        assert!(!header.checksum_matches(&batch));
     }
 
     #[test]

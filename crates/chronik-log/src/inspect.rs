@@ -223,7 +223,7 @@ impl Reader<'_> {
                 )));
             }
             let batch = self.read(at, header.size)?;
-            if !header.checksum_fits(&batch) {
+            if !header.checksum_matches(&batch) {
                 return Ok(Some((at, "batch checksum mismatch".to_owned())));
             }
             if header.base_offset < *end {

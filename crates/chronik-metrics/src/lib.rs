@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_value_cannot_end_its_quotes_or_its_line() {
+    fn quotes_and_line_breaks_in_a_label_value_are_escaped() {
         let mut scrape = Scrape::default();
         let lag = scrape.family(MetricType::Gauge, "lag", "Lag.");
         lag.add(&[("group", "a\"} 1\nb\\"), ("topic", "t")], -3_i64);

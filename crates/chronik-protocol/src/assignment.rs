@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_assign_nothing_and_a_part_of_an_assignment_is_none() {
+    fn empty_bytes_are_an_empty_assignment_and_a_truncated_assignment_is_rejected() {
         assert_eq!(
             read(&Bytes::new()),
             Ok(ConsumerProtocolAssignment::default())
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_count_is_refused_before_anything_is_allocated_for_it() {
+    fn a_false_array_count_is_rejected_before_the_array_is_allocated() {
         let claims: [&[u8]; 4] = [
             // False topic counts.
             b"\x7f\xff\xff\xff\0\x01t\0\0\0\0",
@@ -144,8 +144,9 @@ mod tests {
         ];
         for claim in claims {
             let refused = read(&in_version(0, claim));
-            let is_seen = matches!(refused, Err(DecodeError::Truncated { what: "array", .. }));
-            assert!(is_seen, "{claim:?}: {refused:?}");
+            let is_array_truncated =
+                matches!(refused, Err(DecodeError::Truncated { what: "array", .. }));
+            assert!(is_array_truncated, "{claim:?}: {refused:?}");
         }
         // A correct count is subject to the caller's limit. This assignment has three elements: one topic and two
         // partitions.

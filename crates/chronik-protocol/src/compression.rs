@@ -136,13 +136,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_compressed_opens_at_exactly_its_size() {
+    fn data_decompresses_within_a_budget_of_exactly_its_size() {
         for codec in COMPRESSED {
             for length in [0, 1, 1000, 100_000, 1_000_000] {
                 let plain = sample(length);
                 let packed = compress(codec.into(), &plain).expect("compresses");
-                let opened = decompress(codec, &packed, length).expect("within the budget");
-                assert!(opened == plain, "{codec:?} of {length}");
+                let decompressed = decompress(codec, &packed, length).expect("within the budget");
+                assert!(decompressed == plain, "{codec:?} of {length}");
                 if length > 0 {
                     let failure = decompress(codec, &packed, length - 1).map(|_| ());
                     assert!(matches!(failure, Err(Failure::OverBudget)), "{codec:?}");
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_or_changed_stream_is_refused_or_opens_within_the_budget() {
+    fn a_truncated_or_corrupt_stream_is_rejected_or_decompresses_within_the_budget() {
         for codec in COMPRESSED {
             let packed = compress(codec.into(), &sample(2000)).expect("compresses");
             for cut in 0..packed.len() {
@@ -161,8 +161,8 @@ mod tests {
                 assert!(truncated.is_err() || (codec, cut) == (Codec::Snappy, 16));
                 let mut changed = packed.clone();
                 changed[cut] ^= 0x41;
-                if let Ok(opened) = decompress(codec, &changed, 4000) {
-                    assert!(opened.len() <= 4000);
+                if let Ok(decompressed) = decompress(codec, &changed, 4000) {
+                    assert!(decompressed.len() <= 4000);
                 }
             }
         }
@@ -177,8 +177,8 @@ mod tests {
             encoder.window_log(window_log).expect("is in range");
             encoder.write_all(&sample(100)).expect("compresses");
             let packed = encoder.finish().expect("compresses");
-            let opened = decompress(Codec::Zstd, &packed, 1 << 20).expect("is valid");
-            assert_eq!(opened, sample(100));
+            let decompressed = decompress(Codec::Zstd, &packed, 1 << 20).expect("is valid");
+            assert_eq!(decompressed, sample(100));
         }
     }
 
@@ -255,15 +255,17 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_snappy_block_opens_and_a_boasting_one_does_not() {
+    fn a_bare_snappy_block_decompresses_unless_it_declares_an_impossible_size() {
         let plain = sample(5000);
         let block = snap::raw::Encoder::new()
             .compress_vec(&plain)
             .expect("compresses");
-        assert!(decompress(Codec::Snappy, &block, 5000).is_ok_and(|opened| opened == plain));
-        let boast = [0xff, 0xff, 0xff, 0x7f, 0];
+        assert!(
+            decompress(Codec::Snappy, &block, 5000).is_ok_and(|decompressed| decompressed == plain)
+        );
+        let oversized = [0xff, 0xff, 0xff, 0x7f, 0];
         assert!(matches!(
-            decompress(Codec::Snappy, &boast, usize::MAX),
+            decompress(Codec::Snappy, &oversized, usize::MAX),
             Err(Failure::Malformed(_))
         ));
     }

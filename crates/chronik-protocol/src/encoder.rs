@@ -91,16 +91,16 @@ impl Encoder {
 
     /// Returns the encoded bytes before the first gap, and the bytes after each gap.
     pub(crate) fn finish_around_gaps(self) -> (Rope, Vec<Rope>) {
-        let (mut first, mut behind) = (Rope::default(), Vec::new());
+        let (mut first, mut after_gaps) = (Rope::default(), Vec::new());
         for chunk in self.chunks.into_iter().chain([Chunk::Own(self.tail)]) {
-            let rope = behind.last_mut().unwrap_or(&mut first);
+            let rope = after_gaps.last_mut().unwrap_or(&mut first);
             match chunk {
                 Chunk::Own(bytes) => rope.push(bytes.freeze()),
                 Chunk::Shared(bytes) => rope.push(bytes),
-                Chunk::Gap(_) => behind.push(Rope::default()),
+                Chunk::Gap(_) => after_gaps.push(Rope::default()),
             }
         }
-        (first, behind)
+        (first, after_gaps)
     }
 
     /// Writes the frame's size into the first four bytes, which were reserved for it.

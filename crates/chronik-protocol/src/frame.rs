@@ -106,7 +106,11 @@ impl RequestFrame {
     /// # Panics
     /// If `R` is not the request type of [`Self::api_key`]. The caller must choose `R` by that key.
     pub fn decode<R: Request>(&self, limits: Limits) -> Result<(R, usize), DecodeError> {
-        assert_eq!(R::KEY, self.api_key, "a body is decoded as another API's");
+        assert_eq!(
+            R::KEY,
+            self.api_key,
+            "the request type does not match the frame's API key"
+        );
         let mut d = Decoder::new(self.body.clone(), limits);
         let request = R::decode(&mut d, self.version)?;
         Ok((request, d.finish(Trailing::Accept)?))
@@ -198,7 +202,7 @@ mod tests {
     };
 
     #[test]
-    fn a_response_whose_gaps_are_filled_is_the_whole_one() {
+    fn a_response_with_its_gaps_filled_equals_the_complete_encoding() {
         let records = |len: usize| Some(Bytes::from(vec![len.to_le_bytes()[0]; len]));
         let response = |records: [Option<Bytes>; 5]| FetchResponse {
             responses: Vec::from(records.map(|records| FetchableTopicResponse {
@@ -220,9 +224,9 @@ mod tests {
         let around = response([records(0), None, records(5000), records(9), None]);
         for version in ApiKey::Fetch.request_versions() {
             let gaps = vec![Some(70_000), None, None, None, Some(200)];
-            let (mut sent, behind) = encode_response_around(7, version, &around, gaps).unwrap();
-            assert_eq!(behind.len(), 2);
-            for (len, rope) in [70_000, 200].into_iter().zip(behind) {
+            let (mut sent, after_gaps) = encode_response_around(7, version, &around, gaps).unwrap();
+            assert_eq!(after_gaps.len(), 2);
+            for (len, rope) in [70_000, 200].into_iter().zip(after_gaps) {
                 sent.push(records(len).unwrap());
                 sent.push(rope.into_bytes());
             }
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_api_versions_request_of_the_future_still_has_a_header() {
+    fn the_header_of_an_api_versions_request_of_an_unknown_version_is_decoded() {
         let frame = Bytes::from_static(b"\0\x12\0\x7f\0\0\0\x05\0\x02me\0rest");
         let read = decode_request_header(&frame).expect("a header");
         assert_eq!((read.version, read.correlation_id), (127, 5));
@@ -268,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_api_without_a_schema_is_named() {
+    fn an_unknown_api_key_is_reported_in_the_error() {
         let frame = Bytes::from_static(b"\0\x04\0\0\0\0\0\x05\0\x02me");
         assert_eq!(
             decode_request_header(&frame),

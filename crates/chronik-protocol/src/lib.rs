@@ -16,7 +16,7 @@ mod extension;
 mod frame;
 #[allow(
     clippy::field_reassign_with_default,
-    reason = "a line a field keeps generated code short"
+    reason = "one line per field keeps generated code short"
 )]
 pub mod generated;
 mod rope;

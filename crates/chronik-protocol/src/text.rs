@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_not_utf8_are_no_text() {
+    fn bytes_that_are_not_utf8_are_rejected() {
         assert!(Str::from_utf8(Bytes::from_static(b"\xff")).is_err());
     }
 }

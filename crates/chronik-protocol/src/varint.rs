@@ -112,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_integer_reads_back_and_takes_the_promised_bytes(a: u32, b: i32, c: i64, shift in 0u32..63) {
+        fn every_integer_round_trips_and_has_the_computed_length(a: u32, b: i32, c: i64, shift in 0u32..63) {
             let mut out = BytesMut::new();
             put_u32(&mut out, a);
             prop_assert_eq!(read_u32(&out), Ok((a, out.len())));

@@ -30,7 +30,7 @@ use with_schema::{decoding_entries, present};
 
 /// A record parsed from an input line.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Given {
+pub struct InputRecord {
     /// The partition to produce to.
     pub partition: Option<i32>,
     /// Whether the line has an offset, which means that `partition` refers to the topic that the record was consumed
@@ -114,12 +114,12 @@ impl Text {
 }
 
 /// Parses one line. Relative timestamps are resolved against `now`.
-pub fn read(line: &[u8], now: i64) -> Result<Given, String> {
+pub fn read(line: &[u8], now: i64) -> Result<InputRecord, String> {
     read_with(line, now, Encoders::default())
 }
 
 /// Like [`read`], but encodes the JSON of the key and of the value if `encoders` has an encoder for it.
-pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<Given, String> {
+pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<InputRecord, String> {
     let line: Line<'_> = match serde_json::from_slice(line) {
         Ok(line) => line,
         Err(error) if encoders.key.or(encoders.value).is_some() => return Err(error.to_string()),
@@ -146,7 +146,7 @@ pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<Given,
     };
     let mut headers = line.headers.0;
     headers.retain(|header| !encoders.replaces(header));
-    Ok(Given {
+    Ok(InputRecord {
         partition: line.partition,
         is_consumed: line.offset.is_some(),
         is_uncommitted: line.transaction.is_some_and(|state| state != "committed"),
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_read_back_to_the_same_bytes() {
+    fn a_printed_record_is_read_back_to_the_same_bytes() {
         for headers in [
             vec![],
             vec![
@@ -371,16 +371,16 @@ mod tests {
     }
 
     #[test]
-    fn times_may_be_texts_and_everything_is_optional() {
+    fn timestamps_may_be_strings_and_every_member_is_optional() {
         let given = read(br#"{"timestamp":"1970-01-01T00:00:01Z"}"#, 0).unwrap();
         assert_eq!(given.timestamp, Some(1000));
-        assert_eq!(read(b"{}", 0), Ok(Given::default()));
+        assert_eq!(read(b"{}", 0), Ok(InputRecord::default()));
         let null = br#"{"key":null,"value":null,"headers":null,"timestamp":null}"#;
-        assert_eq!(read(null, 0), Ok(Given::default()));
+        assert_eq!(read(null, 0), Ok(InputRecord::default()));
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_with_its_reason() {
+    fn an_invalid_line_is_rejected_with_the_reason() {
         for (line, reason) in [
             (&br#"{"valeu":"x"}"#[..], "unknown field `valeu`"),
             (

@@ -62,7 +62,7 @@ impl<'a> Record<'a> {
         let json = self
             .key_decoding()
             .zip(self.key)
-            .map(|(own, bytes)| own.decoded(bytes));
+            .map(|(decoding, bytes)| decoding.decoded(bytes));
         json.or_else(|| self.key.map(|bytes| self.encodings.key.decode(bytes)))
     }
 
@@ -72,7 +72,7 @@ impl<'a> Record<'a> {
         let json = self
             .value_decoding()
             .zip(self.value)
-            .map(|(own, bytes)| own.decoded(bytes));
+            .map(|(decoding, bytes)| decoding.decoded(bytes));
         json.or_else(|| self.value.map(|bytes| encoding.decode_payload(bytes)))
     }
 

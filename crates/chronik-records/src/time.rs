@@ -95,7 +95,7 @@ mod tests {
     const NOW: i64 = 1_795_276_845_678;
 
     #[test]
-    fn known_moments_are_written_right() {
+    fn known_timestamps_are_formatted_correctly() {
         assert_eq!(rfc3339(0), "1970-01-01T00:00:00.000Z");
         assert_eq!(rfc3339(951_782_400_000), "2000-02-29T00:00:00.000Z");
         assert_eq!(rfc3339(1_795_276_845_678), "2026-11-21T16:00:45.678Z");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn known_moments_are_read_right_in_any_zone() {
+    fn known_timestamps_are_parsed_correctly_in_any_zone() {
         for (text, expected) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2000-02-29", 951_782_400_000),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_for_centuries() {
+    fn formatted_times_round_trip_over_centuries() {
         let mut millis = -3_000_000_000_000;
         while millis < 30_000_000_000_000 {
             assert_eq!(parse_time(&rfc3339(millis), 0), Ok(millis));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_leaves_something_open_is_refused_with_an_example() {
+    fn an_incomplete_or_invalid_time_is_rejected_with_an_example() {
         for text in [
             "",
             "yesterday",

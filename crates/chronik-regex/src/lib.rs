@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_syntaxes_read_differently_is_rewritten() {
+    fn constructs_that_differ_between_the_syntaxes_are_rewritten() {
         for (dialect, pattern, expected) in [
             (Re2, r"orders-[\w-.]+", r"orders-[\w\-\.]+"),
             (Re2, "[a-z-_][^-a][a-]", r"[a-z\-_][^\-a][a\-]"),

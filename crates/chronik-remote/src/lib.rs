@@ -13,7 +13,7 @@
 //! Invariants: no key is used twice, and the highest version in a folder is the current one. Only `archive`, `check`,
 //! `chunk_reader`, `point`, `records`, `salvage` and `sweep` make requests.
 //!
-//! A node's decisions are made by state machines without I/O (decision 0046). `upload`, `eviction` and `sweep/schedule`
+//! A node's decisions are made by state machines without I/O (decision 0042). `upload`, `eviction` and `sweep/schedule`
 //! exist once for each partition that the node leads; `rounds`, `cache` and `read_problems` exist once per node.
 
 mod aborted;

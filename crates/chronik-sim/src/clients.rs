@@ -37,7 +37,7 @@ use chronik_verify::workload::produced;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::auto_create::Made;
+pub(crate) use self::auto_create::AutoCreatedTopics;
 pub(crate) use self::backup::{BackupClients, DEPOSED, LOSSY};
 pub(crate) use self::converted::CONVERTED;
 pub(crate) use self::groups::{GroupClients, Groups};
@@ -47,7 +47,7 @@ pub(crate) use self::restless::{RESTLESS, Restless};
 pub(crate) use self::table::{Outcomes, Table};
 pub(crate) use self::tiering::TieringClients;
 pub(crate) use self::transactions::{TRANSACTIONAL_ID_PREFIX, TransactionClients};
-pub(crate) use self::upkeep::Upkeep;
+pub(crate) use self::upkeep::ShortLivedTopics;
 use crate::operation::Operations;
 use crate::recorder::Recorder;
 use crate::roster::Roster;
@@ -79,9 +79,9 @@ pub(crate) struct Clients {
     pub(crate) has_memory_topics: bool,
     pub(crate) stopping: Arc<AtomicBool>,
     pub(crate) groups: Groups,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) upkeep: ShortLivedTopics,
     pub(crate) keys: Keys,
-    pub(crate) made: Made,
+    pub(crate) made: AutoCreatedTopics,
     pub(crate) restless: Restless,
     pub(crate) operations: Operations,
 }
@@ -309,7 +309,7 @@ impl Clients {
         let mut readers = JoinSet::new();
         readers.spawn(self.clone().reader(11));
         readers.spawn(self.clone().reader(12));
-        readers.spawn(self.clone().ask_for_log_ends(21));
+        readers.spawn(self.clone().poll_log_ends(21));
         readers.join_all().await;
         Ok(())
     }
@@ -397,7 +397,7 @@ impl Clients {
         }
     }
 
-    async fn ask_for_log_ends(self, process: u32) {
+    async fn poll_log_ends(self, process: u32) {
         let mut known = BTreeMap::new();
         while !self.is_stopping() {
             let client = self.connect().await;
@@ -405,7 +405,7 @@ impl Clients {
                 Some(ends) => self.compare_log_ends(&mut known, ends),
                 None => self
                     .recorder
-                    .note(format_args!("{process} cannot ask for log ends")),
+                    .note(format_args!("{process} cannot list the log end offsets")),
             }
             sleep(Duration::from_millis(300)).await;
         }
@@ -415,16 +415,19 @@ impl Clients {
     fn compare_log_ends(
         &self,
         known: &mut BTreeMap<PartitionId, (Option<LeaderEpoch>, Offset)>,
-        told: BTreeMap<PartitionId, ListedOffset>,
+        reported: BTreeMap<PartitionId, ListedOffset>,
     ) {
-        for (partition, told) in told {
-            let told = (told.leader_epoch, told.offset);
-            let before = known.entry(partition).or_insert(told);
-            if told.0 >= before.0 && told.1 < before.1 {
-                let text = format!("the end of {} was {before:?}, then {told:?}", at(partition));
+        for (partition, reported) in reported {
+            let reported = (reported.leader_epoch, reported.offset);
+            let before = known.entry(partition).or_insert(reported);
+            if reported.0 >= before.0 && reported.1 < before.1 {
+                let text = format!(
+                    "the end of {} was {before:?}, then {reported:?}",
+                    at(partition)
+                );
                 self.recorder.violation(text);
             }
-            *before = (*before).max(told);
+            *before = (*before).max(reported);
         }
     }
 
@@ -459,10 +462,10 @@ impl Clients {
     pub(crate) async fn judge(self) -> turmoil::Result {
         let process = 31;
         let client = self.connect().await;
-        self.look_for_topics(&client).await;
+        self.check_short_lived_topics(&client).await;
         self.write_once(&client, process).await;
         self.read_committed_offsets(process).await;
-        self.look_for_made_topics(&client).await;
+        self.check_auto_created_topics(&client).await;
         let Some(ends) = self.log_ends(&client, process).await else {
             self.recorder.violation("the log ends cannot be found");
             return Ok(());

@@ -14,7 +14,7 @@
 
 pub mod absences;
 pub mod backup;
-mod blows;
+mod cluster_faults;
 mod compacted;
 pub(crate) mod completion;
 pub(crate) mod corruption;
@@ -26,8 +26,8 @@ pub mod migration;
 mod redundancy;
 pub mod registry;
 pub(crate) mod schedule;
-mod strangers;
 pub mod transactions;
+mod unauthenticated;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,15 +41,15 @@ use chronik_server::{Inspector, Replica};
 use chronik_types::{Offset, PartitionId, TopicId, TopicName};
 use tracing::Level;
 
-use self::blows::Fault;
-pub use self::blows::Kind;
+use self::cluster_faults::Fault;
+pub use self::cluster_faults::Kind;
 use self::completion::voters_match;
 use self::schedule::{Schedule, Shape};
 use crate::clients::{CONVERTED, Clients, KEYED, RESTLESS};
-use crate::machine::{Machine, Plan, Variant, place};
+use crate::machine::{Machine, Plan, Variant, machine_index};
+use crate::machine_fault::millis;
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::millis;
 use crate::world::{Stuck, World};
 
 /// The number of nodes that initially form the cluster.
@@ -88,7 +88,7 @@ fn make_usual_faults(
 ) -> Result<(), Stuck> {
     match schedule {
         Some(schedule) => schedule.run(world, clients),
-        None => strike_all(world, only),
+        None => inject_random_faults(world, only),
     }
 }
 
@@ -102,11 +102,11 @@ fn all(
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
     world.outage_max = session * 3 / 2;
     if only.is_none() {
-        let last = world.start_apart();
+        let last = world.start_staggered();
         let is_disturbed = world.rng.below(4) == 0;
         if is_disturbed {
             world.run_for(last + millis(&world.rng, 1, 400))?;
-            let at = blows::any(world);
+            let at = cluster_faults::any(world);
             world.cut_power(at);
         }
     }
@@ -114,10 +114,10 @@ fn all(
     world.until_clients_end("the topic is not created")?;
 
     world.start_clients(clients);
-    world.start("upkeep", clients.clone().keep_up());
+    world.start("upkeep", clients.clone().cycle_short_lived_topics());
     world.start("keys", clients.clone().write_keys());
-    world.start("operators", clients.clone().unsettle());
-    world.start("askers", clients.clone().ask_for_missing_topics());
+    world.start("operators", clients.clone().churn_topic());
+    world.start("askers", clients.clone().auto_create_topics());
     if only.is_none() {
         // If a majority can form the cluster, the third node may not have joined yet. A fault that duplicates that node
         // must wait, or the duplicate process would be the first to register.
@@ -134,7 +134,7 @@ fn all(
     world.end_clients(clients)?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
     if equal.is_err() {
-        tell_ends(world);
+        log_replica_offsets(world);
     }
     equal?;
     compare_replicas(world, clients);
@@ -142,11 +142,11 @@ fn all(
     Ok(())
 }
 
-fn strike_all(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
+fn inject_random_faults(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
     for _ in 0..3 + world.rng.below(8) {
         world.run_for(millis(&world.rng, 10, 1200))?;
         if let Some(fault) = Fault::draw(world, only) {
-            fault.strike(world)?;
+            fault.inject(world)?;
         }
     }
     world.note("no more trouble");
@@ -160,7 +160,7 @@ pub(crate) fn inspectors(world: &World<'_>) -> Vec<Inspector> {
 }
 
 /// Returns the metadata image of these nodes, if they all have the same one.
-pub(crate) fn shown_by_all(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
+pub(crate) fn agreed_image(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
     let images: Vec<_> = nodes.iter().map(Inspector::image).collect();
     let first = images.first().cloned().flatten()?;
     let is_common = images.iter().flatten().all(|image| *image == first);
@@ -171,8 +171,8 @@ pub(crate) fn shown_by_all(nodes: &[Inspector]) -> Option<Arc<MetadataImage>> {
 fn common_image(world: &World<'_>) -> Option<Arc<MetadataImage>> {
     let nodes = inspectors(world);
     let in_service = world.roster.machines();
-    let image = shown_by_all(&nodes).filter(|_| nodes.len() == in_service.len())?;
-    let registered = image.brokers().map(|broker| place(broker.node));
+    let image = agreed_image(&nodes).filter(|_| nodes.len() == in_service.len())?;
+    let registered = image.brokers().map(|broker| machine_index(broker.node));
     let is_complete = registered.eq(in_service);
     is_complete.then_some(image)
 }
@@ -220,7 +220,7 @@ fn ends_are_equal(world: &World<'_>) -> bool {
 }
 
 /// Logs the offsets of every replica, to help find the replica that differs.
-fn tell_ends(world: &World<'_>) {
+fn log_replica_offsets(world: &World<'_>) {
     for replica in replicas(world).iter().flatten() {
         let key = replica.log.key();
         let name = name(&key.topic, key.partition);
@@ -233,13 +233,15 @@ fn tell_ends(world: &World<'_>) {
 fn compare_replicas(world: &World<'_>, clients: &Clients) {
     for replicas in replicas(world) {
         let key = replicas[0].log.key();
-        let starts = replicas.iter().map(|one| one.log.offsets().log_start);
+        let starts = replicas
+            .iter()
+            .map(|replica| replica.log.offsets().log_start);
         let start = starts.max().unwrap_or(Offset::ZERO);
         let by_records = |mut acknowledged: Vec<Record>| {
             acknowledged.retain(|record| record.offset >= start.get());
             let all = replicas
                 .iter()
-                .map(|one| compacted::records(&one.log, start));
+                .map(|replica| compacted::records(&replica.log, start));
             let all = all.collect::<Result<Vec<_>, _>>()?;
             let was_unclean = world.watch.was_led_uncleanly((key.topic_id, key.partition));
             compacted::judge(&all, &acknowledged, was_unclean)
@@ -261,7 +263,7 @@ fn compare_replicas(world: &World<'_>, clients: &Clients) {
 }
 
 fn by_bytes(replicas: &[Replica], start: Offset) -> Result<(), String> {
-    let all = replicas.iter().map(|one| contents(&one.log, start));
+    let all = replicas.iter().map(|replica| contents(&replica.log, start));
     let all = all.collect::<Result<Vec<_>, _>>()?;
     if all.iter().all(|bytes| *bytes == all[0]) {
         return Ok(());

@@ -22,10 +22,10 @@ use std::time::Duration;
 use chronik_types::NodeId;
 use tracing::Level;
 
-use self::files::{HARMS, Harm, TARGETS, Target};
+use self::files::{DAMAGE_KINDS, DamageKind, TARGETS, Target};
 use self::records::{KEYED, PLAIN, Records};
 use crate::cluster_scenario::corruption;
-use crate::machine::{node_at, place};
+use crate::machine::{machine_index, node_at};
 use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::world::Stuck;
@@ -34,7 +34,7 @@ const REMEDY: &str = "Move the data directory aside and restart";
 const MOMENTS: [Moment; 3] = [Moment::AfterStop, Moment::AfterPowerCut, Moment::Running];
 const ROLES: [Role; 3] = [Role::Leader, Role::Follower, Role::Alone];
 /// The seeds from 1 to this number cover the whole matrix. Higher seeds repeat it with other timings.
-pub const CELLS: u64 = (TARGETS.len() * HARMS.len() * MOMENTS.len() * ROLES.len()) as u64;
+pub const CELLS: u64 = (TARGETS.len() * DAMAGE_KINDS.len() * MOMENTS.len() * ROLES.len()) as u64;
 /// A prime above [`CELLS`], so that even a few consecutive seeds are spread over the whole matrix.
 const STRIDE: u64 = 5113;
 
@@ -57,17 +57,17 @@ enum Role {
 #[derive(Clone, Copy, Debug)]
 struct Cell {
     target: Target,
-    harm: Harm,
+    damage_kind: DamageKind,
     moment: Moment,
     role: Role,
 }
 
 impl Cell {
     fn of(seed: u64) -> Self {
-        let mut next = digits(seed % CELLS * STRIDE % CELLS);
+        let mut next = coordinates(seed % CELLS * STRIDE % CELLS);
         Self {
             target: TARGETS[next(TARGETS.len())],
-            harm: HARMS[next(HARMS.len())],
+            damage_kind: DAMAGE_KINDS[next(DAMAGE_KINDS.len())],
             moment: MOMENTS[next(MOMENTS.len())],
             role: ROLES[next(ROLES.len())],
         }
@@ -76,7 +76,7 @@ impl Cell {
 
 /// Splits a cell's number into its coordinates. Each call of the returned closure takes the size of the next dimension
 /// and returns the index in it.
-fn digits(cell: u64) -> impl FnMut(usize) -> usize {
+fn coordinates(cell: u64) -> impl FnMut(usize) -> usize {
     let mut rest = usize::try_from(cell).unwrap_or(0);
     move |count| {
         let at = rest % count;
@@ -91,7 +91,7 @@ pub fn run(seed: u64, level: Level) -> Report {
     let cell = Cell::of(seed);
     let machines = if cell.role == Role::Alone { 1 } else { 3 };
     let mut report = steered::run(steered::with_defaults(seed), machines, level, |nodes| {
-        play(nodes, cell)
+        run_steps(nodes, cell)
     });
     for violation in &mut report.violations {
         *violation += &format!(" ({cell:?})");
@@ -99,7 +99,7 @@ pub fn run(seed: u64, level: Level) -> Report {
     report
 }
 
-fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
+fn run_steps(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     nodes.note(&format!("{cell:?}"));
     let mut records = fill(nodes)?;
     let topic = if cell.target.dir.starts_with(KEYED) {
@@ -115,9 +115,9 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
         Moment::Running => {}
     }
     let since = nodes.world.recorder.noted();
-    let machine = &mut nodes.world.machines[place(victim)];
+    let machine = &mut nodes.world.machines[machine_index(victim)];
     machine.disk_changes += 1;
-    machine.may_end = true;
+    machine.may_exit = true;
     machine.may_refuse = (cell.role != Role::Alone).then_some(REMEDY);
     let what = files::damage(&machine.disk, cell)?;
     nodes.note(&what);
@@ -142,12 +142,12 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     for (node, delay) in order.iter().zip([0, 200, 3000]) {
         nodes
             .world
-            .start_node_after(place(*node), Duration::from_millis(delay));
+            .start_node_after(machine_index(*node), Duration::from_millis(delay));
     }
     records.check(nodes)?;
     records.write(nodes, 1)?;
-    nodes.until_whole()?;
-    corruption::until_repaired(nodes.world, place(victim))?;
+    nodes.until_healthy()?;
+    corruption::until_repaired(nodes.world, machine_index(victim))?;
     replicas_of(nodes, topic)?;
     records.check(nodes)
 }
@@ -162,7 +162,7 @@ fn fill(nodes: &mut Nodes<'_, '_>) -> Result<Records, Stuck> {
         nodes.stop(node)?;
         nodes.start(node);
         nodes.until_ready()?;
-        nodes.until_whole()?;
+        nodes.until_healthy()?;
     }
     records.write(nodes, 1)?;
     // Wait until the sync marks cover all records. `lost_tail` tests the time before they do.

@@ -13,7 +13,7 @@ impl EventLog {
     /// Adds a line.
     pub fn note(&mut self, at: Duration, event: impl Display) {
         let micros = at.as_micros();
-        writeln!(self.0, "{micros:>10} {event}").expect("a string takes everything");
+        writeln!(self.0, "{micros:>10} {event}").expect("writing to a String cannot fail");
     }
 
     /// All lines.

@@ -18,7 +18,7 @@
 
 #![cfg(feature = "sim")]
 
-#[allow(unexpected_cfgs, reason = "tokio's, which Cargo has not heard of")]
+#[allow(unexpected_cfgs, reason = "Cargo does not know the cfg tokio_unstable")]
 mod guards {
     #[cfg(not(tokio_unstable))]
     compile_error!("a seed repeats only with RUSTFLAGS=\"--cfg tokio_unstable\"");
@@ -36,6 +36,7 @@ pub mod event_log;
 pub mod liveness;
 mod lying_disk;
 mod machine;
+mod machine_fault;
 mod node_log;
 pub mod node_scenario;
 mod operation;
@@ -49,7 +50,6 @@ mod scenario;
 mod settings;
 pub mod steered;
 mod target_cluster;
-mod trouble;
 pub mod variants;
 mod watch;
 mod world;

@@ -7,8 +7,8 @@
 //! The first seeds reproduce known outages, and the other seeds draw random faults. Every topic has a replica on each
 //! node, so that the majority satisfies `min.insync.replicas`. Absent: faults between clients and nodes.
 
-mod ailments;
 pub mod comparison;
+mod node_faults;
 mod schedule;
 mod workload;
 
@@ -21,13 +21,13 @@ use chronik_io::net::faults::LinkFault;
 use chronik_types::NodeId;
 use tracing::Level;
 
-use self::ailments::{Ailment, Direction, Injector, Kind};
+use self::node_faults::{Direction, Injector, Kind, NodeFault};
 use self::workload::{Job, Load, Observed, Workload};
 use crate::cluster_scenario::inspectors;
 use crate::machine::node_at;
+use crate::machine_fault::millis;
 use crate::run::Report;
 use crate::steered::{self, Nodes};
-use crate::trouble::millis;
 use crate::world::Stuck;
 
 /// The longest time that a job may go without a success. After this time, a constant fault must no longer slow the job
@@ -38,7 +38,7 @@ const INTERMITTENT_BOUND: Duration = Duration::from_secs(60);
 const OBSERVATION: Duration = Duration::from_secs(30);
 /// A longer gap between two successes counts as a delay. Recurring faults may cause delays for a quarter of the
 /// observation period.
-const PROMPT: Duration = Duration::from_millis(1400);
+const DELAY_THRESHOLD: Duration = Duration::from_millis(1400);
 /// The cluster status must report a problem once a write has waited this long.
 const STATUS_BOUND: Duration = Duration::from_secs(5);
 /// The most elections for each partition and for the controller during the observation period: one when the faulty node
@@ -60,36 +60,36 @@ pub fn run(seed: u64, level: Level) -> Report {
     steered::run_long(steered::with_defaults(seed), count, level, |nodes| {
         let mut run = Run::start(nodes, "10")?;
         let observed = run.start_workload(Load::AllJobs)?;
-        let ailments = if seed <= KNOWN_OUTAGES {
+        let node_faults = if seed <= KNOWN_OUTAGES {
             run.known_outage(seed)?
         } else {
             run.draw_minority()
         };
-        run.nodes.note(&format!("lasting faults: {ailments:?}"));
-        let has_prelude = seed > KNOWN_OUTAGES && seed.is_multiple_of(2);
-        if has_prelude {
-            run.prelude(&ailments)?;
+        run.nodes.note(&format!("lasting faults: {node_faults:?}"));
+        let has_transient_faults = seed > KNOWN_OUTAGES && seed.is_multiple_of(2);
+        if has_transient_faults {
+            run.run_transient_faults(&node_faults)?;
         }
         // Allow twice the time, because faults that follow or mask each other are detected one after the other.
-        let gap_max = if has_prelude || ailments.len() > 1 {
+        let gap_max = if has_transient_faults || node_faults.len() > 1 {
             BOUND * 2
         } else {
             BOUND
         };
-        let bound = if ailments.iter().all(Ailment::is_lasting) {
+        let bound = if node_faults.iter().all(NodeFault::is_lasting) {
             gap_max
         } else {
             INTERMITTENT_BOUND
         };
         let began = run.nodes.elapsed();
-        run.may_fence_majority = has_prelude;
-        run.suffer(&ailments, bound)?;
-        run.count_elections(&ailments, OBSERVATION, ELECTIONS_MAX)?;
+        run.may_fence_majority = has_transient_faults;
+        run.run_with_faults(&node_faults, bound)?;
+        run.count_elections(&node_faults, OBSERVATION, ELECTIONS_MAX)?;
         let observed = observed.observed.borrow();
         check_progress(&observed, began, gap_max, run.nodes.elapsed())?;
-        check_status(&observed.problems, &ailments, &run.all)?;
+        check_status(&observed.problems, &node_faults, &run.all)?;
 
-        run.check_controller(&ailments)
+        run.check_controller(&node_faults)
     })
 }
 
@@ -102,18 +102,18 @@ pub fn intermittent_loss(seed: u64, level: Level) -> Report {
         let workload = run.start_workload(Load::AllJobs)?;
         let controller = run.nodes.controller()?;
         let other = NodeId::new(controller.get() % 3 + 1);
-        let lossy = Ailment {
+        let lossy = NodeFault {
             node: controller,
             kind: Kind::Links(LinkFault::Lossy(32), Direction::Inbound),
             peers: vec![other],
-            rhythm: Some((Duration::from_millis(2045), Duration::from_millis(5314))),
+            duty_cycle: Some((Duration::from_millis(2045), Duration::from_millis(5314))),
         };
-        let cut = run.ailment(other, Kind::Links(LinkFault::Cut, Direction::Inbound));
+        let cut = run.node_fault(other, Kind::Links(LinkFault::Cut, Direction::Inbound));
         run.may_fence_majority = true;
-        run.suffer(&[lossy.clone(), cut], Duration::from_millis(4600))?;
+        run.run_with_faults(&[lossy.clone(), cut], Duration::from_millis(4600))?;
         let began = run.nodes.elapsed();
         let lasting = [lossy];
-        run.suffer(&lasting, INTERMITTENT_BOUND)?;
+        run.run_with_faults(&lasting, INTERMITTENT_BOUND)?;
         run.count_elections(&lasting, OBSERVATION, ELECTIONS_MAX)?;
         check_progress(
             &workload.observed.borrow(),
@@ -137,12 +137,12 @@ pub fn flapping(seed: u64, level: Level) -> Report {
             Kind::Links(LinkFault::PortClosed, Direction::Inbound),
         ][(seed % 3) as usize];
         let node = run.nodes.controller()?;
-        let ailment = Ailment {
-            rhythm: Some((Duration::from_secs(active), Duration::from_secs(period))),
-            ..run.ailment(node, kind)
+        let node_fault = NodeFault {
+            duty_cycle: Some((Duration::from_secs(active), Duration::from_secs(period))),
+            ..run.node_fault(node, kind)
         };
         run.count_elections(
-            &[ailment],
+            &[node_fault],
             Duration::from_secs(3600),
             ELECTIONS_PER_HOUR_MAX,
         )
@@ -200,22 +200,22 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         Ok(workload)
     }
 
-    fn ailment(&self, node: NodeId, kind: Kind) -> Ailment {
+    fn node_fault(&self, node: NodeId, kind: Kind) -> NodeFault {
         let peers = self
             .all
             .iter()
             .copied()
             .filter(|peer| *peer != node)
             .collect();
-        Ailment {
+        NodeFault {
             node,
             kind,
             peers,
-            rhythm: None,
+            duty_cycle: None,
         }
     }
 
-    fn known_outage(&mut self, seed: u64) -> Result<Vec<Ailment>, Stuck> {
+    fn known_outage(&mut self, seed: u64) -> Result<Vec<NodeFault>, Stuck> {
         use Direction::{Both, Inbound};
         let controller = self.nodes.controller()?;
         let others: Vec<_> = self
@@ -224,46 +224,46 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
             .copied()
             .filter(|node| *node != controller)
             .collect();
-        let of_other = |kind| self.ailment(others[0], kind);
-        let one_link = |fault| Ailment {
+        let of_other = |kind| self.node_fault(others[0], kind);
+        let one_link = |fault| NodeFault {
             peers: vec![others[1]],
             ..of_other(Kind::Links(fault, Both))
         };
         let every = |period| Some((Duration::from_secs(3), Duration::from_secs(period)));
         Ok(vec![match seed {
-            1 => self.ailment(controller, Kind::Links(LinkFault::PortClosed, Inbound)),
+            1 => self.node_fault(controller, Kind::Links(LinkFault::PortClosed, Inbound)),
             2 => {
                 let slow: Vec<_> = self
                     .all
                     .iter()
-                    .map(|node| self.ailment(*node, Kind::SlowResolver))
+                    .map(|node| self.node_fault(*node, Kind::SlowResolver))
                     .collect();
-                self.suffer(&slow, STEP)?;
+                self.run_with_faults(&slow, STEP)?;
                 self.nodes.stop(controller)?;
                 return Ok(slow);
             }
             3 => of_other(Kind::Links(LinkFault::PortClosed, Inbound)),
-            4 => self.ailment(
+            4 => self.node_fault(
                 controller,
                 Kind::Links(LinkFault::LargePacketsDropped, Both),
             ),
             5 => one_link(LinkFault::Cut),
             6 => of_other(Kind::Links(LinkFault::Cut, Both)),
             7 => one_link(LinkFault::Slow(6_000)),
-            8 => Ailment {
-                rhythm: every(8),
+            8 => NodeFault {
+                duty_cycle: every(8),
                 ..of_other(Kind::StalledDisk)
             },
             9 => one_link(LinkFault::Lossy(20)),
-            10 => self.ailment(
+            10 => self.node_fault(
                 controller,
                 Kind::Links(LinkFault::NewConnectionsDropped, Inbound),
             ),
-            11 => Ailment {
-                rhythm: every(6),
+            11 => NodeFault {
+                duty_cycle: every(6),
                 ..of_other(Kind::Links(LinkFault::Cut, Both))
             },
-            _ => self.ailment(controller, Kind::SlowDisk),
+            _ => self.node_fault(controller, Kind::SlowDisk),
         }])
     }
 
@@ -272,32 +272,35 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
     }
 
     /// Draws one or two faults for each node of a minority.
-    fn draw_minority(&self) -> Vec<Ailment> {
-        let sick = (0..self.all.len() / 2)
+    fn draw_minority(&self) -> Vec<NodeFault> {
+        let faulty = (0..self.all.len() / 2)
             .flat_map(|_| vec![self.draw_node(); 1 + usize::from(self.nodes.draw(4) == 0)]);
-        sick.map(|node| Ailment::draw(&self.nodes.world.rng, node, &self.all))
+        faulty
+            .map(|node| NodeFault::draw(&self.nodes.world.rng, node, &self.all))
             .collect()
     }
 
     /// Injects additional faults on random nodes for a while.
-    fn prelude(&mut self, lasting: &[Ailment]) -> Result<(), Stuck> {
+    fn run_transient_faults(&mut self, lasting: &[NodeFault]) -> Result<(), Stuck> {
         let rng = self.nodes.world.rng.clone();
-        let mut ailments = lasting.to_vec();
-        ailments
-            .extend((0..=rng.below(3)).map(|_| Ailment::draw(&rng, self.draw_node(), &self.all)));
-        self.nodes
-            .note(&format!("passing faults: {:?}", &ailments[lasting.len()..]));
+        let mut node_faults = lasting.to_vec();
+        node_faults
+            .extend((0..=rng.below(3)).map(|_| NodeFault::draw(&rng, self.draw_node(), &self.all)));
+        self.nodes.note(&format!(
+            "passing faults: {:?}",
+            &node_faults[lasting.len()..]
+        ));
         self.may_fence_majority = true;
-        self.suffer(&ailments, millis(&rng, 2_000, 15_000))?;
-        let is_healthy = |node: &NodeId| lasting.iter().all(|ailment| ailment.node != *node);
+        self.run_with_faults(&node_faults, millis(&rng, 2_000, 15_000))?;
+        let is_healthy = |node: &NodeId| lasting.iter().all(|node_fault| node_fault.node != *node);
         let image = self.image();
         let mut states = image.topics().flat_map(|topic| topic.partitions());
         if !states.all(|(_, state)| state.isr.iter().chain(&state.elr).any(is_healthy)) {
             self.nodes.note(
                 "the majority lacks committed records, so all faults pause until it has them",
             );
-            self.suffer(&[], STEP)?;
-            self.nodes.until_whole()?;
+            self.run_with_faults(&[], STEP)?;
+            self.nodes.until_healthy()?;
         }
         self.nodes.note("the majority is healthy");
         Ok(())
@@ -307,17 +310,21 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         self.nodes.world.watch.newest().cloned().unwrap_or_default()
     }
 
-    fn suffer(&mut self, ailments: &[Ailment], time: Duration) -> Result<(), Stuck> {
+    fn run_with_faults(&mut self, node_faults: &[NodeFault], time: Duration) -> Result<(), Stuck> {
         let end = self.nodes.elapsed() + time;
         while self.nodes.elapsed() < end {
-            self.injector.apply(self.nodes.world, ailments);
+            self.injector.apply(self.nodes.world, node_faults);
             self.nodes.run_for(STEP)?;
             let (image, minority) = (self.image(), self.all.len() / 2);
             let aside = image.brokers().filter(|broker| broker.has_fault()).count();
-            require(aside <= minority, || format!("{aside} brokers are aside"))?;
-            let healthy = image
-                .brokers()
-                .filter(|broker| ailments.iter().all(|ailment| ailment.node != broker.node));
+            require(aside <= minority, || {
+                format!("{aside} brokers have stepped aside")
+            })?;
+            let healthy = image.brokers().filter(|broker| {
+                node_faults
+                    .iter()
+                    .all(|node_fault| node_fault.node != broker.node)
+            });
             let fenced = healthy.filter(|broker| broker.fenced).count();
             require(fenced <= minority || self.may_fence_majority, || {
                 format!("{fenced} healthy brokers are fenced")
@@ -328,7 +335,7 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
 
     /// Checks that a controller that no other node can reach has handed over leadership. A controller whose existing
     /// connections still work may remain.
-    fn check_controller(&self, ailments: &[Ailment]) -> Result<(), Stuck> {
+    fn check_controller(&self, node_faults: &[NodeFault]) -> Result<(), Stuck> {
         let leaderships = inspectors(self.nodes.world)
             .into_iter()
             .map(|node| node.leadership());
@@ -337,10 +344,10 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
             .filter(|leadership| leadership.is_local)
             .max_by_key(|leadership| leadership.term);
         let controller = newest.and_then(|leadership| Some(leadership.leader?.node_id));
-        let ([ailment], Some(controller)) = (ailments, controller) else {
+        let ([node_fault], Some(controller)) = (node_faults, controller) else {
             return Ok(());
         };
-        let failed = ailment.links().into_iter().filter(|(_, to, fault)| {
+        let failed = node_fault.links().into_iter().filter(|(_, to, fault)| {
             *to == controller
                 && matches!(
                     fault,
@@ -348,7 +355,7 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
                 )
         });
         require(
-            !ailment.is_lasting() || failed.count() < self.all.len() - 1,
+            !node_fault.is_lasting() || failed.count() < self.all.len() - 1,
             || format!("node {controller} is still the controller, although no node reaches it"),
         )
     }
@@ -377,12 +384,12 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
 
     fn count_elections(
         &mut self,
-        ailments: &[Ailment],
+        node_faults: &[NodeFault],
         time: Duration,
         most: i64,
     ) -> Result<(), Stuck> {
         let before = self.epochs();
-        self.suffer(ailments, time)?;
+        self.run_with_faults(node_faults, time)?;
         self.epochs().into_iter().try_for_each(|(name, epoch)| {
             let elections = epoch - before.get(&name).unwrap_or(&epoch);
             let text = format!("{name} had {elections} elections in {time:?}");
@@ -412,17 +419,16 @@ fn check_progress(
         for (from, to) in times
             .windows(2)
             .map(|pair| (pair[0], pair[1]))
-            .filter(|(from, to)| to.saturating_sub(*from) > PROMPT)
+            .filter(|(from, to)| to.saturating_sub(*from) > DELAY_THRESHOLD)
         {
             require(to.saturating_sub(from.max(began)) <= gap_max, || {
                 format!("{job:?} made no progress from {from:?} to {to:?}")
             })?;
             delayed += to.saturating_sub(from.max(end - OBSERVATION));
             // Allow some slack, because a client needs a moment to notice that its partition works again.
-            let healthy = observed
-                .healthy
-                .iter()
-                .find(|(asked, answered)| *asked > from + STATUS_BOUND && *answered + PROMPT < to);
+            let healthy = observed.healthy.iter().find(|(check_began, check_ended)| {
+                *check_began > from + STATUS_BOUND && *check_ended + DELAY_THRESHOLD < to
+            });
             require(healthy.is_none() || !matches!(job, Job::Write(_)), || {
                 format!(
                     "the status was healthy at {healthy:?}, while {job:?} had waited since {from:?}"
@@ -439,7 +445,11 @@ fn check_progress(
 
 /// Checks that the last cluster status reports no healthy node or link as faulty. If there is a single constant fault,
 /// the status must name the affected links and the reason.
-fn check_status(problems: &[String], ailments: &[Ailment], all: &[NodeId]) -> Result<(), Stuck> {
+fn check_status(
+    problems: &[String],
+    node_faults: &[NodeFault],
+    all: &[NodeId],
+) -> Result<(), Stuck> {
     let has = |start: String, words: &str| {
         problems
             .iter()
@@ -447,18 +457,20 @@ fn check_status(problems: &[String], ailments: &[Ailment], all: &[NodeId]) -> Re
     };
     let link = |from: NodeId, to: NodeId| format!("the link from node {from} to node {to} ");
     let healthy = || {
-        all.iter()
-            .copied()
-            .filter(|node| ailments.iter().all(|ailment| ailment.node != *node))
+        all.iter().copied().filter(|node| {
+            node_faults
+                .iter()
+                .all(|node_fault| node_fault.node != *node)
+        })
     };
     let mut pairs = healthy().flat_map(|from| healthy().map(move |to| (from, to)));
     require(!pairs.any(|(from, to)| has(link(from, to), "")), || {
         format!("the status blames a healthy link: {problems:?}")
     })?;
-    let ([ailment], true) = (ailments, ailments[0].is_lasting()) else {
+    let ([node_fault], true) = (node_faults, node_faults[0].is_lasting()) else {
         return Ok(());
     };
-    for (from, to, fault) in ailment.links() {
+    for (from, to, fault) in node_fault.links() {
         let reason = match fault {
             LinkFault::Cut | LinkFault::PortClosed | LinkFault::NewConnectionsDropped => "(silent)",
             LinkFault::NewConnectionsRefused => "(refused)",
@@ -470,7 +482,7 @@ fn check_status(problems: &[String], ailments: &[Ailment], all: &[NodeId]) -> Re
         })?;
     }
     // If a single link is faulty, the node at either end may step aside.
-    let is_blamed = |node| has(format!("node {node} "), "") && ailment.peers != [node];
+    let is_blamed = |node| has(format!("node {node} "), "") && node_fault.peers != [node];
     require(!healthy().any(is_blamed), || {
         format!("the status blames a healthy node: {problems:?}")
     })

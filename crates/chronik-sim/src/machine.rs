@@ -62,7 +62,7 @@ pub enum Entry {
 
 /// The lifecycle state of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Life {
+pub(crate) enum NodeState {
     Starting,
     Ready,
     /// The node stopped on request.
@@ -114,10 +114,10 @@ impl Plan {
 
     /// Whether every acknowledged record is on two disks, regardless of which nodes restart.
     pub(crate) fn keeps_two_copies(&self) -> bool {
-        self.in_sync_min() == "2" && !self.has_memory_topics()
+        self.min_insync_replicas() == "2" && !self.has_memory_topics()
     }
 
-    fn in_sync_min(&self) -> &'static str {
+    fn min_insync_replicas(&self) -> &'static str {
         match self.seed % 3 {
             _ if self.machines == 1 => "1",
             0 => "1",
@@ -170,10 +170,10 @@ pub(crate) struct Machine {
     pub(crate) restart_at: Option<Duration>,
     /// Whether the node may exit or refuse to start, because its disk is failing or was failing at the node's last
     /// write.
-    pub(crate) may_end: bool,
+    pub(crate) may_exit: bool,
     /// Whether a second process has used this node's id. If that happened while the node was starting, one of the two
     /// processes must exit.
-    pub(crate) had_double: bool,
+    pub(crate) had_duplicate_process: bool,
     /// The removal of its node was requested, so the node may exit for that reason.
     pub(crate) may_be_removed: bool,
     /// How many times the disk was replaced or lost data.
@@ -198,8 +198,8 @@ impl Machine {
             disk,
             starts: 1,
             restart_at: None,
-            may_end: at >= plan.machines,
-            had_double: false,
+            may_exit: at >= plan.machines,
+            had_duplicate_process: false,
             may_be_removed: false,
             disk_changes: 0,
             may_refuse: None,
@@ -227,7 +227,7 @@ impl Machine {
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        self.restart_at.is_none() && self.host.life() == Life::Ready
+        self.restart_at.is_none() && self.host.node_state() == NodeState::Ready
     }
 
     /// The inspector of the machine's node, or `None` if no node is running.
@@ -246,13 +246,13 @@ pub(crate) fn wall_millis() -> i64 {
 }
 
 /// Draws a clock skew, in milliseconds.
-pub(crate) fn skew_of(rng: &Rng) -> i64 {
+pub(crate) fn draw_skew(rng: &Rng) -> i64 {
     let most = SKEW_MAX.unsigned_abs();
     i64::try_from(rng.below(2 * most + 1)).unwrap_or(0) - SKEW_MAX
 }
 
 /// The index of a node's machine.
-pub(crate) fn place(node: NodeId) -> usize {
+pub(crate) fn machine_index(node: NodeId) -> usize {
     usize::try_from(node.get() - 1).unwrap_or(0)
 }
 
@@ -282,13 +282,13 @@ struct Shared {
 
 struct State {
     disk: SimDisk,
-    life: Life,
+    node_state: NodeState,
     incarnation: u64,
     /// Whether the machine runs without a node.
     is_off: bool,
     /// The index of the machine whose node id this process uses. That is its own index, except on the [`DOUBLE`]
     /// machine.
-    poses_as: usize,
+    claimed_index: usize,
     entry: Entry,
     /// The skew of the machine's wall clock.
     skew_ms: i64,
@@ -307,7 +307,7 @@ struct State {
 
 impl std::fmt::Debug for State {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?} ({})", self.life, self.incarnation)
+        write!(f, "{:?} ({})", self.node_state, self.incarnation)
     }
 }
 
@@ -316,14 +316,14 @@ impl Host {
         let skew = Rng::seeded(plan.seed.rotate_left(29) ^ at as u64);
         let state = State {
             disk,
-            life: Life::Starting,
+            node_state: NodeState::Starting,
             incarnation: 0,
             is_off: at >= plan.machines,
-            poses_as: at,
+            claimed_index: at,
             entry: Entry::Founder,
             skew_ms: match plan.machines {
                 1 => 0,
-                _ => skew_of(&skew),
+                _ => draw_skew(&skew),
             },
             settings: Vec::new(),
             first_epoch: None,
@@ -349,33 +349,33 @@ impl Host {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn life(&self) -> Life {
-        self.state().life.clone()
+    pub(crate) fn node_state(&self) -> NodeState {
+        self.state().node_state.clone()
     }
 
     /// Changes the state, unless the node has already ended: any later change would come from a dead process.
-    fn enter(&self, life: Life) {
+    fn enter(&self, node_state: NodeState) {
         let mut state = self.state();
-        if matches!(state.life, Life::Starting | Life::Ready) {
-            state.life = life;
+        if matches!(state.node_state, NodeState::Starting | NodeState::Ready) {
+            state.node_state = node_state;
         }
     }
 
     /// Requests a clean stop of the node.
-    pub(crate) fn ask_to_stop(&self) {
+    pub(crate) fn request_stop(&self) {
         self.0.stop.notify_one();
     }
 
     /// Sets whether the next start brings up only the machine (`is_off`) or also its node.
-    pub(crate) fn switch(&self, is_off: bool) {
+    pub(crate) fn set_node_off(&self, is_off: bool) {
         let mut state = self.state();
         state.is_off = is_off;
-        state.life = Life::Starting;
+        state.node_state = NodeState::Starting;
     }
 
     /// Makes the next incarnation use the node id of another machine.
-    pub(crate) fn pose_as(&self, at: usize) {
-        self.state().poses_as = at;
+    pub(crate) fn claim_node_id_of(&self, at: usize) {
+        self.state().claimed_index = at;
     }
 
     pub(crate) fn entry(&self) -> Entry {
@@ -423,7 +423,7 @@ impl Host {
         if state.is_off {
             return None;
         }
-        state.life = Life::Starting;
+        state.node_state = NodeState::Starting;
         state.incarnation += 1;
         Some(state.incarnation)
     }
@@ -447,7 +447,7 @@ impl Host {
                     () = self.0.stop.notified() => {}
                     () = async {
                         node.until_ready().await;
-                        self.enter(Life::Ready);
+                        self.enter(NodeState::Ready);
                         if let Some(clients) = &registry {
                             clients.run(&node, self.0.at).await;
                         }
@@ -455,9 +455,9 @@ impl Host {
                     } => {}
                 }
                 Box::pin(node.shutdown()).await;
-                self.enter(Life::Stopped);
+                self.enter(NodeState::Stopped);
             }
-            Err(error) => self.enter(Life::Refused(error.to_string())),
+            Err(error) => self.enter(NodeState::Refused(error.to_string())),
         }
         std::future::pending().await
     }
@@ -478,19 +478,19 @@ impl Host {
             let clock = Clock::simulated(Timestamp::from_millis(wall_millis() + state.skew_ms));
             state.clock.insert(clock).clone()
         };
-        let life = incarnation + 1_000_003 * *at as u64;
+        let seed_offset = incarnation + 1_000_003 * *at as u64;
         let host = self.clone();
         Env {
             disk: seen,
             clock,
-            rng: Rng::seeded(plan.seed.wrapping_mul(1009).wrapping_add(life)),
+            rng: Rng::seeded(plan.seed.wrapping_mul(1009).wrapping_add(seed_offset)),
             exit: Exit::with(move |code, reason| {
                 // The process ends immediately, and its writes remain in the page cache. If the disk has already
                 // stopped, the exit is treated as a power cut instead.
                 if !disk.is_stopped() {
                     disk.kill();
                 }
-                host.enter(Life::Ended(code, reason.to_owned()));
+                host.enter(NodeState::Ended(code, reason.to_owned()));
             }),
             waits: chronik_io::Waits::default(),
         }
@@ -498,7 +498,7 @@ impl Host {
 
     fn config(&self) -> NodeConfig {
         let Shared { plan, at, .. } = &*self.0;
-        let id = (self.state().poses_as + 1).to_string();
+        let id = (self.state().claimed_index + 1).to_string();
         let advertised = format!("{}:9092", self.name());
         let entry = self.entry();
         let internal_advertised = match entry {
@@ -518,7 +518,7 @@ impl Host {
             ),
             ("chronik.cluster.secret", "known to simulated nodes"),
             ("chronik.http.listener", ""),
-            ("min.insync.replicas", plan.in_sync_min()),
+            ("min.insync.replicas", plan.min_insync_replicas()),
             // The partition count of automatically created topics.
             ("num.partitions", "2"),
             ("replica.lag.time.max.ms", plan.lag_max()),

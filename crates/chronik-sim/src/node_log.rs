@@ -22,7 +22,7 @@ pub(crate) struct NodeLog {
 struct Hosts {
     /// The host names. A span's id is the index of its host in this list, plus 1.
     names: Vec<String>,
-    present: u64,
+    current: u64,
 }
 
 impl NodeLog {
@@ -68,7 +68,7 @@ impl Subscriber for NodeLog {
         event.record(&mut text);
         let host = {
             let hosts = self.hosts();
-            let at = usize::try_from(hosts.present).unwrap_or(0);
+            let at = usize::try_from(hosts.current).unwrap_or(0);
             let name = at.checked_sub(1).and_then(|at| hosts.names.get(at));
             name.cloned().unwrap_or_default()
         };
@@ -78,11 +78,11 @@ impl Subscriber for NodeLog {
     }
 
     fn enter(&self, span: &Id) {
-        self.hosts().present = span.into_u64();
+        self.hosts().current = span.into_u64();
     }
 
     fn exit(&self, _: &Id) {
-        self.hosts().present = 0;
+        self.hosts().current = 0;
     }
 }
 
@@ -109,6 +109,6 @@ impl Visit for Text {
             "message" => write!(self.0, " {value:?}"),
             _ => write!(self.0, " {name}={value:?}"),
         };
-        written.expect("a string takes everything");
+        written.expect("writing to a String cannot fail");
     }
 }

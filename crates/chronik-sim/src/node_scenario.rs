@@ -20,9 +20,9 @@ use tracing::Level;
 
 use crate::clients::Clients;
 use crate::machine::{Plan, Variant};
+use crate::machine_fault::{MachineFault, millis};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{Trouble, millis};
 use crate::world::{Stuck, World};
 
 /// The event that recovery logs when a log has lost synced bytes.
@@ -48,20 +48,20 @@ pub fn run(seed: u64, variant: Variant, level: Level) -> Report {
         replicas: 1,
         pause_max: 60,
     };
-    run_scenario(plan, level, &load, all)
+    run_scenario(plan, level, &load, run_steps)
 }
 
-fn all(world: &mut World<'_>, clients: &Clients) -> Result<(), Stuck> {
+fn run_steps(world: &mut World<'_>, clients: &Clients) -> Result<(), Stuck> {
     world.start("admin", clients.clone().create_topic());
     world.until_clients_end("the topic is not created")?;
 
     world.start_clients(clients);
     for _ in 0..3 + world.rng.below(4) {
         world.run_for(millis(&world.rng, 100, 1200))?;
-        let trouble = Trouble::draw(&world.rng);
-        world.make(0, trouble)?;
+        let fault = MachineFault::draw(&world.rng);
+        world.inject_fault(0, fault)?;
     }
-    world.note("no more trouble");
+    world.note("no more faults");
     world.until_ready()?;
     // The faults of this scenario never corrupt synced data, so no log may go offline.
     if world.plan.variant == Variant::Honest && world.recorder.has_noted(0, LOG_OFFLINE) {

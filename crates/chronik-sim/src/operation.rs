@@ -204,28 +204,32 @@ impl Operations {
     }
 
     pub(crate) fn have_ended(&self) -> bool {
-        self.lock().attempts.iter().all(|one| one.ended.is_some())
+        self.lock()
+            .attempts
+            .iter()
+            .all(|attempt| attempt.ended.is_some())
     }
 
     /// Whether a pending or in-doubt request may still remove this node from the voters, although the metadata does not
     /// show that yet.
     pub(crate) fn may_take_vote_of(&self, node: NodeId) -> bool {
-        self.lock().attempts.iter().any(|one| {
-            one.operation.leaving_voter() == Some(node) && (one.ended.is_none() || one.is_in_doubt)
+        self.lock().attempts.iter().any(|attempt| {
+            attempt.operation.leaving_voter() == Some(node)
+                && (attempt.ended.is_none() || attempt.is_in_doubt)
         })
     }
 
     /// The accepted operations that must be in effect, because no other operation can have undone them.
     pub(crate) fn binding(&self) -> Vec<Operation> {
         let log = self.lock();
-        let is_undone = |one: &Attempt| {
+        let is_undone = |attempt: &Attempt| {
             log.attempts.iter().any(|other| {
-                other.operation.undoes(&one.operation) && other.may_act_after(one.begun_ns)
+                other.operation.undoes(&attempt.operation) && other.may_act_after(attempt.begun_ns)
             })
         };
-        let accepted = log.attempts.iter().filter(|one| one.is_accepted());
-        let binding = accepted.filter(|one| !is_undone(one));
-        binding.map(|one| one.operation.clone()).collect()
+        let accepted = log.attempts.iter().filter(|attempt| attempt.is_accepted());
+        let binding = accepted.filter(|attempt| !is_undone(attempt));
+        binding.map(|attempt| attempt.operation.clone()).collect()
     }
 }
 

@@ -10,7 +10,7 @@ use chronik_verify::history::{Operation, Outcome};
 use chronik_verify::{Anomaly, History, check};
 use tracing::Level;
 
-use crate::clients::{Clients, Groups, KEYED, Keys, Made, Restless, Upkeep};
+use crate::clients::{AutoCreatedTopics, Clients, Groups, KEYED, Keys, Restless, ShortLivedTopics};
 use crate::event_log::EventLog;
 use crate::machine::{DATA_DIR, Plan, addresses};
 use crate::node_log::NodeLog;
@@ -132,10 +132,10 @@ pub(crate) fn run(
         has_memory_topics: plan.has_memory_topics(),
         stopping: Arc::new(AtomicBool::new(false)),
         groups: Groups::default(),
-        upkeep: Upkeep::default(),
+        upkeep: ShortLivedTopics::default(),
         restless: Restless::default(),
         keys: Keys::default(),
-        made: Made::default(),
+        made: AutoCreatedTopics::default(),
         operations: Operations::default(),
     };
     // Catching the unwind is safe: a panic poisons the hosts but not the recorder, and the hosts do not run again.

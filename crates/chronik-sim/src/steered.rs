@@ -19,8 +19,8 @@ use chronik_types::{ChronikVersion, NodeId};
 use tracing::Level;
 
 use crate::clients::Clients;
-use crate::cluster_scenario::{completion, inspectors, is_whole, schedule, shown_by_all};
-use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Plan, Variant, place};
+use crate::cluster_scenario::{agreed_image, completion, inspectors, is_whole, schedule};
+use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Plan, Variant, machine_index};
 use crate::operation::{Operation, Response};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
@@ -31,7 +31,7 @@ pub struct Nodes<'w, 's> {
     pub(crate) world: &'w mut World<'s>,
     clients: &'w Clients,
     /// The number of clients that the test has started.
-    asked: u32,
+    client_count: u32,
     /// The ports that [`Self::close_port`] has closed.
     closed_ports: Faults,
 }
@@ -96,11 +96,11 @@ fn run_with(
         pause_max: 100,
     };
     run_scenario(plan, level, &load, |world, clients| {
-        world.hold_back();
+        world.defer_node_starts();
         steps(&mut Nodes {
             world,
             clients,
-            asked: 0,
+            client_count: 0,
             closed_ports: Faults::default(),
         })
     })
@@ -110,7 +110,8 @@ fn run_with(
 impl Nodes<'_, '_> {
     /// Starts a node, for the first time or again.
     pub fn start(&mut self, node: NodeId) {
-        self.world.start_node_after(place(node), Duration::ZERO);
+        self.world
+            .start_node_after(machine_index(node), Duration::ZERO);
     }
 
     /// Starts all nodes, and waits until they serve.
@@ -123,48 +124,48 @@ impl Nodes<'_, '_> {
 
     /// Kills a node's process.
     pub fn kill(&mut self, node: NodeId) {
-        self.world.kill_for_good(place(node));
+        self.world.kill_without_restart(machine_index(node));
     }
 
     /// Stops a node cleanly.
     pub fn stop(&mut self, node: NodeId) -> Result<(), Stuck> {
-        self.world.stop_cleanly(place(node))?;
-        self.world.machines[place(node)].restart_at = Some(Duration::MAX);
+        self.world.stop_cleanly(machine_index(node))?;
+        self.world.machines[machine_index(node)].restart_at = Some(Duration::MAX);
         Ok(())
     }
 
     /// Cuts the power of a node's machine.
     pub fn cut_power(&mut self, node: NodeId) {
-        self.world.machines[place(node)].restart_at = Some(Duration::MAX);
-        self.world.cut_power(place(node));
+        self.world.machines[machine_index(node)].restart_at = Some(Duration::MAX);
+        self.world.cut_power(machine_index(node));
     }
 
     /// Returns a node's disk, for injecting faults.
     #[must_use]
     pub fn disk(&self, node: NodeId) -> SimDisk {
-        self.world.machines[place(node)].disk.clone()
+        self.world.machines[machine_index(node)].disk.clone()
     }
 
     /// Allows a node to exit with an error that contains `words`. The node then restarts with an empty disk.
     pub fn allow_refusal(&mut self, node: NodeId, words: &'static str) {
-        self.world.machines[place(node)].may_refuse = Some(words);
+        self.world.machines[machine_index(node)].may_refuse = Some(words);
     }
 
     /// Pauses a node's network and disk for a while.
     pub fn freeze(&mut self, node: NodeId, lasts: Duration) -> Result<(), Stuck> {
-        self.world.stand_still(place(node), lasts)
+        self.world.pause_machine(machine_index(node), lasts)
     }
 
     /// Silently drops all traffic between two nodes for a while.
     pub fn silence(&mut self, between: [NodeId; 2], lasts: Duration) -> Result<(), Stuck> {
-        let [one, other] = between.map(|node| self.world.machines[place(node)].name);
+        let [one, other] = between.map(|node| self.world.machines[machine_index(node)].name);
         self.world.hold_for(&[(one, other)], lasts, true)
     }
 
     /// Drops the traffic from one node to another for a while. The existing connections never deliver in that direction
     /// again.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId, lasts: Duration) -> Result<(), Stuck> {
-        let [from, to] = [from, to].map(|node| self.world.machines[place(node)].name);
+        let [from, to] = [from, to].map(|node| self.world.machines[machine_index(node)].name);
         self.world.cut_for(&[(from, to)], lasts)
     }
 
@@ -172,7 +173,8 @@ impl Nodes<'_, '_> {
     /// still work.
     pub fn close_port(&mut self, from: NodeId, to: NodeId) {
         let world = &self.world;
-        let [from, to] = [from, to].map(|node| world.sim.lookup(world.machines[place(node)].name));
+        let [from, to] =
+            [from, to].map(|node| world.sim.lookup(world.machines[machine_index(node)].name));
         let closed = &mut self.closed_ports;
         closed.links.push((from, to, LinkFault::PortClosed));
         faults::set(INTERNAL_PORT, &world.rng, closed.clone());
@@ -186,9 +188,9 @@ impl Nodes<'_, '_> {
     }
 
     /// Sets the round-trip time between this node and every other node.
-    pub fn move_away(&mut self, node: NodeId, round_trip: Duration) {
+    pub fn set_round_trip(&mut self, node: NodeId, round_trip: Duration) {
         let (sim, machines) = (&self.world.sim, self.world.nodes());
-        let far = machines[place(node)].name;
+        let far = machines[machine_index(node)].name;
         for other in machines.iter().filter(|other| other.name != far) {
             sim.set_link_latency(far, other.name, round_trip / 2);
         }
@@ -198,11 +200,11 @@ impl Nodes<'_, '_> {
     pub fn with_fault(&mut self, folder: &str, fault: Fault, lasts: Duration) -> Result<(), Stuck> {
         let disks = self.world.nodes().iter().map(|node| node.disk.clone());
         let files = format!("{DATA_DIR}/{folder}/*");
-        let struck: Vec<_> = disks
+        let injected: Vec<_> = disks
             .map(|disk| (disk.inject(&files, fault), disk))
             .collect();
         let ran = self.world.run_for(lasts);
-        for (fault, disk) in struck {
+        for (fault, disk) in injected {
             disk.heal(fault);
         }
         ran
@@ -213,18 +215,18 @@ impl Nodes<'_, '_> {
 impl Nodes<'_, '_> {
     /// Makes a spare machine, or the machine of a removed node, join with an empty disk.
     pub fn join(&mut self, node: NodeId, entry: Entry) {
-        self.world.join(place(node), entry);
+        self.world.join(machine_index(node), entry);
     }
 
     /// Kills a node and takes its machine out of service.
     pub fn retire(&mut self, node: NodeId) {
-        self.world.retire(place(node));
-        self.world.kill(place(node));
+        self.world.retire(machine_index(node));
+        self.world.kill(machine_index(node));
     }
 
     /// Starts a machine that is out of service with its old disk.
     pub fn restore(&mut self, node: NodeId) {
-        self.world.restore(place(node));
+        self.world.restore(machine_index(node));
     }
 
     /// Requests an operation, and retries while the cluster is busy or has no controller.
@@ -234,7 +236,7 @@ impl Nodes<'_, '_> {
             self.world
                 .start(HOST, self.clients.clone().run_operations());
         }
-        schedule::insist(self.world, &self.clients.operations, operation)
+        schedule::request_until_final(self.world, &self.clients.operations, operation)
     }
 
     /// Waits until all accepted operations are complete and the cluster is healthy.
@@ -244,7 +246,7 @@ impl Nodes<'_, '_> {
             completion::is_complete(world, operations)
         });
         waited.inspect_err(|_| completion::report(self.world, operations))?;
-        self.until_whole()
+        self.until_healthy()
     }
 
     /// The voters, as the first running node knows them.
@@ -266,7 +268,7 @@ impl Nodes<'_, '_> {
     /// Waits until a node serves.
     pub fn until_serves(&mut self, node: NodeId) -> Result<(), Stuck> {
         self.world.until("a node does not serve", |world| {
-            world.machines[place(node)].is_ready()
+            world.machines[machine_index(node)].is_ready()
         })
     }
 
@@ -277,7 +279,7 @@ impl Nodes<'_, '_> {
 
     /// Waits until a node leads the metadata log, and returns that node.
     pub fn controller(&mut self) -> Result<NodeId, Stuck> {
-        self.until_some("nobody leads the metadata log", |nodes| {
+        self.until_some("the metadata log has no leader", |nodes| {
             let leader = nodes.iter().find(|node| node.is_controller())?;
             Some(leader.member()?.node_id)
         })
@@ -287,10 +289,10 @@ impl Nodes<'_, '_> {
     pub fn until_all_show(
         &mut self,
         otherwise: &str,
-        is_so: impl Fn(&MetadataImage) -> bool,
+        condition: impl Fn(&MetadataImage) -> bool,
     ) -> Result<Arc<MetadataImage>, Stuck> {
         self.until_some(otherwise, |nodes| {
-            shown_by_all(nodes).filter(|image| is_so(image))
+            agreed_image(nodes).filter(|image| condition(image))
         })
     }
 
@@ -298,20 +300,20 @@ impl Nodes<'_, '_> {
     pub fn until_any_shows(
         &mut self,
         otherwise: &str,
-        is_so: impl Fn(&MetadataImage) -> bool,
+        condition: impl Fn(&MetadataImage) -> bool,
     ) -> Result<Arc<MetadataImage>, Stuck> {
         self.until_some(otherwise, |nodes| {
             nodes
                 .iter()
                 .filter_map(Inspector::image)
-                .find(|image| is_so(image))
+                .find(|image| condition(image))
         })
     }
 
     /// Waits until all nodes in service vote and every partition has a leader and a full ISR. Returns the metadata
     /// image.
-    pub fn until_whole(&mut self) -> Result<Arc<MetadataImage>, Stuck> {
-        let otherwise = "not all partitions are led and in sync everywhere";
+    pub fn until_healthy(&mut self) -> Result<Arc<MetadataImage>, Stuck> {
+        let otherwise = "not every node shows all partitions with a leader and a full ISR";
         self.world.until(otherwise, is_whole)?;
         self.until_all_show(otherwise, |_| true)
     }
@@ -319,11 +321,11 @@ impl Nodes<'_, '_> {
     fn until_some<T>(
         &mut self,
         otherwise: &str,
-        look: impl Fn(&[Inspector]) -> Option<T>,
+        find_value: impl Fn(&[Inspector]) -> Option<T>,
     ) -> Result<T, Stuck> {
         self.world
-            .until(otherwise, |world| look(&inspectors(world)).is_some())?;
-        look(&inspectors(self.world)).ok_or_else(|| Stuck(otherwise.to_owned()))
+            .until(otherwise, |world| find_value(&inspectors(world)).is_some())?;
+        find_value(&inspectors(self.world)).ok_or_else(|| Stuck(otherwise.to_owned()))
     }
 }
 
@@ -336,14 +338,14 @@ impl Nodes<'_, '_> {
 
     /// The client address of a node.
     pub fn address(&self, node: NodeId) -> String {
-        self.clients.addresses[place(node)].clone()
+        self.clients.addresses[machine_index(node)].clone()
     }
 
     /// Starts a client on its own host.
     pub fn begin(&mut self, client: impl Future<Output = ()> + 'static) {
-        self.asked += 1;
+        self.client_count += 1;
         // The simulation needs `'static` host names. A test has only a few clients, so the name is leaked.
-        let host: &'static str = format!("client-{}", self.asked).leak();
+        let host: &'static str = format!("client-{}", self.client_count).leak();
         self.world.start(host, async move {
             client.await;
             Ok(())
@@ -351,19 +353,19 @@ impl Nodes<'_, '_> {
     }
 
     /// Like [`Self::begin`], but waits for the client and returns its result.
-    pub fn ask<T: 'static>(
+    pub fn run_client<T: 'static>(
         &mut self,
         otherwise: &str,
         client: impl Future<Output = T> + 'static,
     ) -> Result<T, Stuck> {
-        let answer = Rc::new(RefCell::new(None));
-        let told = Rc::clone(&answer);
+        let result = Rc::new(RefCell::new(None));
+        let result_slot = Rc::clone(&result);
         self.begin(async move {
             let found = client.await;
-            *told.borrow_mut() = Some(found);
+            *result_slot.borrow_mut() = Some(found);
         });
-        self.world.until(otherwise, |_| answer.borrow().is_some())?;
-        RefCell::take(&answer).ok_or_else(|| Stuck(otherwise.to_owned()))
+        self.world.until(otherwise, |_| result.borrow().is_some())?;
+        RefCell::take(&result).ok_or_else(|| Stuck(otherwise.to_owned()))
     }
 }
 
@@ -393,7 +395,7 @@ impl Nodes<'_, '_> {
     /// Waits until this many more records are acknowledged.
     pub fn until_written(&mut self, records: usize) -> Result<(), Stuck> {
         let enough = self.world.recorder.acknowledged() + records;
-        self.world.until("the writers do not go on", |world| {
+        self.world.until("the writers make no progress", |world| {
             world.recorder.acknowledged() >= enough
         })
     }

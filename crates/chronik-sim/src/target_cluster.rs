@@ -8,10 +8,10 @@ use std::time::Duration;
 use chronik_io::Rng;
 use chronik_types::ChronikVersion;
 
-use crate::machine::{Life, Machine, Plan, TARGET_NAMES};
+use crate::machine::{Machine, NodeState, Plan, TARGET_NAMES};
+use crate::machine_fault::{coin, millis};
 use crate::recorder::Recorder;
 use crate::settings::Settings;
-use crate::trouble::{coin, millis};
 use crate::world::Stuck;
 
 /// The host of the only client that connects to the target cluster.
@@ -65,10 +65,12 @@ impl TargetCluster {
             let name = machine.name;
             if machine.restart_at.take_if(|then| *then <= now).is_some() {
                 self.recorder.note(format_args!("{name} starts"));
-                machine.host.switch(false);
+                machine.host.set_node_off(false);
                 sim.bounce(name);
-            } else if let Life::Ended(_, reason) | Life::Refused(reason) = machine.host.life() {
-                return Err(Stuck(format!("{name} ends itself: {reason}")));
+            } else if let NodeState::Ended(_, reason) | NodeState::Refused(reason) =
+                machine.host.node_state()
+            {
+                return Err(Stuck(format!("{name} exits: {reason}")));
             }
         }
         let is_due = self.next_fault.is_some_and(|then| then <= now);
@@ -96,7 +98,7 @@ impl TargetCluster {
         sim.crash(name);
         others.for_each(|other| sim.repair(name, other));
         if has_power {
-            machine.host.switch(true);
+            machine.host.set_node_off(true);
             sim.bounce(name);
         }
         machine.restart_at = Some(sim.elapsed() + millis(&self.rng, 5, 2_500));

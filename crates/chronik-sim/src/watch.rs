@@ -15,24 +15,24 @@ use chronik_types::{
     ChronikVersion, Durability, LeaderEpoch, LogIndex, NodeId, Offset, PartitionId, TopicId,
 };
 
-use crate::machine::{Machine, place};
+use crate::machine::{Machine, machine_index};
 use crate::recorder::Recorder;
 
 /// One incarnation of a node: the index of its machine, and the number of times that it has started.
-type Life = (usize, u64);
+type Incarnation = (usize, u64);
 type Partition = (TopicId, PartitionId);
 
 /// The observations so far, against which each step is checked.
 #[derive(Default)]
 pub(crate) struct Watch {
-    leaders: BTreeMap<(Partition, LeaderEpoch), BTreeSet<Life>>,
+    leaders: BTreeMap<(Partition, LeaderEpoch), BTreeSet<Incarnation>>,
     /// The last leader epoch, high watermark and number of rebuilds of each replica.
-    high_watermarks: BTreeMap<(Life, Partition), (LeaderEpoch, Offset, u64)>,
+    high_watermarks: BTreeMap<(Incarnation, Partition), (LeaderEpoch, Offset, u64)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
     /// The newest image that any node has begun to apply. A node deletes a moved replica before it publishes the image
     /// with that move.
     committed: Option<Arc<MetadataImage>>,
-    applied: BTreeMap<Life, LogIndex>,
+    applied: BTreeMap<Incarnation, LogIndex>,
     /// The offset up to which each partition was written with `quorum-memory`.
     in_memory: BTreeMap<Partition, Offset>,
     /// The I6 violations that were already reported. Each is reported once, although it may last many steps.
@@ -51,29 +51,29 @@ impl Watch {
         intents.any(|intent| matches!(intent.drain, Drain::Removed(_)))
     }
 
-    pub(crate) fn look(&mut self, machines: &[Machine], recorder: &Recorder) {
+    pub(crate) fn check(&mut self, machines: &[Machine], recorder: &Recorder) {
         let mut all = BTreeMap::new();
         for (at, machine) in machines.iter().enumerate() {
             let Some(inspector) = machine.inspector() else {
                 continue;
             };
-            let life = (at, machine.starts);
+            let incarnation = (at, machine.starts);
             if let Some(image) = inspector.image() {
-                self.look_at_image(life, &image, machine.name, recorder);
+                self.check_image(incarnation, &image, machine.name, recorder);
             }
             let committed = self.committed.take().into_iter();
             let committed = committed.chain(inspector.committed_image());
             self.committed = committed.max_by_key(|image| image.applied());
             for replica in inspector.replicas() {
-                self.look_at_replica(life, &replica, machine.name, recorder);
+                self.check_replica(incarnation, &replica, machine.name, recorder);
                 let key = replica.log.key();
                 all.insert(((key.topic_id, key.partition), at), replica);
             }
         }
-        self.look_at_the_in_sync(machines, &all, recorder);
+        self.check_isr(machines, &all, recorder);
     }
 
-    fn look_at_the_in_sync(
+    fn check_isr(
         &mut self,
         machines: &[Machine],
         replicas: &BTreeMap<(Partition, usize), Replica>,
@@ -89,9 +89,10 @@ impl Watch {
             // Skip records that were committed with `quorum-memory`, because a power cut may lose them. A node
             // publishes an image only after applying it, so check the log's durability too.
             let name = &leader.log.key().topic;
-            let told = shown(&machines[*at]).map(|image| image.durability(name));
+            let configured = published_image(&machines[*at]).map(|image| image.durability(name));
             let in_memory = self.in_memory.entry(*partition).or_default();
-            if [told, Some(leader.log.durability())].contains(&Some(Durability::QuorumMemory)) {
+            if [configured, Some(leader.log.durability())].contains(&Some(Durability::QuorumMemory))
+            {
                 *in_memory = leader.log.offsets().log_end.max(*in_memory);
             }
             if status.high_watermark <= *in_memory {
@@ -109,11 +110,11 @@ impl Watch {
                 continue;
             };
             for node in &state.isr {
-                let Some(replica) = replicas.get(&(*partition, place(*node))) else {
+                let Some(replica) = replicas.get(&(*partition, machine_index(*node))) else {
                     continue;
                 };
                 // A node whose disk has lost data remains in the ISR until its new registration is published.
-                let machine = &machines[place(*node)];
+                let machine = &machines[machine_index(*node)];
                 if machine.disk_changes > 0 && !machine.is_ready() {
                     continue;
                 }
@@ -129,9 +130,9 @@ impl Watch {
         }
     }
 
-    fn look_at_image(
+    fn check_image(
         &mut self,
-        life: Life,
+        incarnation: Incarnation,
         image: &Arc<MetadataImage>,
         name: &str,
         recorder: &Recorder,
@@ -139,7 +140,7 @@ impl Watch {
         let Some(applied) = image.applied() else {
             return;
         };
-        let before = self.applied.insert(life, applied);
+        let before = self.applied.insert(incarnation, applied);
         if before == Some(applied) {
             return;
         }
@@ -150,7 +151,7 @@ impl Watch {
         recorder.note(format_args!("{name} shows entry {applied}"));
         if !self.images.contains_key(&applied) {
             if let Some((_, last)) = self.images.range(..applied).next_back() {
-                tell_partitions(last, image, recorder);
+                note_partition_changes(last, image, recorder);
                 note_intents(last, image, recorder);
             }
             let has_intents = image.node_intents().count() + image.planned_move_count() > 0;
@@ -178,12 +179,20 @@ impl Watch {
         })
     }
 
-    fn look_at_replica(&mut self, life: Life, replica: &Replica, name: &str, recorder: &Recorder) {
+    fn check_replica(
+        &mut self,
+        incarnation: Incarnation,
+        replica: &Replica,
+        name: &str,
+        recorder: &Recorder,
+    ) {
         let Some(now) = replica.status else { return };
         let key = replica.log.key();
         let partition = (key.topic_id, key.partition);
         let now_at = (now.leader_epoch, now.high_watermark, now.rebuilds);
-        let before = self.high_watermarks.insert((life, partition), now_at);
+        let before = self
+            .high_watermarks
+            .insert((incarnation, partition), now_at);
         if let Some((epoch, high_watermark, rebuilds)) = before
             && (epoch, rebuilds) == (now.leader_epoch, now.rebuilds)
             && high_watermark > now.high_watermark
@@ -196,13 +205,13 @@ impl Watch {
         }
         // Check even if the epoch is unchanged, because a follower must not become a second leader in the same epoch.
         if now.leads {
-            let lives = self
+            let incarnations = self
                 .leaders
                 .entry((partition, now.leader_epoch))
                 .or_default();
-            if lives.insert(life) && lives.len() > 1 {
+            if incarnations.insert(incarnation) && incarnations.len() > 1 {
                 recorder.violation(format_args!(
-                    "I3: {}-{} has several leaders in epoch {}: {lives:?}",
+                    "I3: {}-{} has several leaders in epoch {}: {incarnations:?}",
                     key.topic, key.partition, now.leader_epoch
                 ));
             }
@@ -221,7 +230,7 @@ impl Watch {
     }
 }
 
-fn shown(machine: &Machine) -> Option<Arc<MetadataImage>> {
+fn published_image(machine: &Machine) -> Option<Arc<MetadataImage>> {
     machine.inspector()?.image()
 }
 
@@ -234,7 +243,7 @@ fn note_intents(before: &MetadataImage, image: &MetadataImage, recorder: &Record
 }
 
 /// Writes the partition changes between two images to the event log.
-fn tell_partitions(before: &MetadataImage, image: &MetadataImage, recorder: &Recorder) {
+fn note_partition_changes(before: &MetadataImage, image: &MetadataImage, recorder: &Recorder) {
     for (topic, change) in MetadataDelta::between(before, image).topics {
         let Some(topic) = image.topic_by_id(topic) else {
             continue;

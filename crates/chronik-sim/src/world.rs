@@ -15,15 +15,17 @@ use chronik_types::NodeId;
 
 use crate::backup::Checker;
 use crate::clients::{Clients, Groups};
-use crate::machine::{DATA_DIR, Entry, INTERNAL_PORT, Life, Machine, Plan, node_at, place};
+use crate::machine::{
+    DATA_DIR, Entry, INTERNAL_PORT, Machine, NodeState, Plan, machine_index, node_at,
+};
+use crate::machine_fault::{MachineFault, coin, millis};
 use crate::recorder::Recorder;
 use crate::roster::Roster;
 use crate::target_cluster::TargetCluster;
-use crate::trouble::{Trouble, coin, millis};
 use crate::watch::Watch;
 
 /// The virtual time within which an awaited condition must hold once all faults have ended.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(90);
 
 /// The usual upper limit of a node's downtime, in milliseconds.
 const OUTAGE: u64 = 800;
@@ -37,7 +39,7 @@ pub(crate) type Link = (&'static str, &'static str);
 
 /// How a machine behaves while its node is down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Gone {
+enum DownState {
     /// The machine has no power and does not respond.
     Silent,
     /// The machine refuses connections.
@@ -124,9 +126,9 @@ impl World<'_> {
 
     /// Keeps each node from running until it is started explicitly. Until then its machine refuses connections. Must be
     /// called before the first step.
-    pub(crate) fn hold_back(&mut self) {
+    pub(crate) fn defer_node_starts(&mut self) {
         for machine in &mut self.machines[..self.plan.machines] {
-            machine.host.switch(true);
+            machine.host.set_node_off(true);
             machine.starts = 0;
             machine.restart_at = Some(Duration::MAX);
         }
@@ -139,8 +141,8 @@ impl World<'_> {
 
     /// Schedules the nodes to start in random order, seconds apart in half of the seeds. Returns the delay of the last
     /// start. Must be called before the first step.
-    pub(crate) fn start_apart(&mut self) -> Duration {
-        self.hold_back();
+    pub(crate) fn start_staggered(&mut self) -> Duration {
+        self.defer_node_starts();
         let longest = if coin(&self.rng) { 50 } else { 5_000 };
         let mut last = Duration::ZERO;
         for at in 0..self.plan.founders {
@@ -177,7 +179,7 @@ impl World<'_> {
     /// Allows the node to exit as removed from now on. The founders switch to listing all machines as voters, because a
     /// founder with an empty disk might otherwise find no other founder left.
     pub(crate) fn expect_removal(&mut self, node: NodeId) {
-        self.machines[place(node)].may_be_removed = true;
+        self.machines[machine_index(node)].may_be_removed = true;
         let hosts = self.nodes().iter().map(|machine| &machine.host);
         for host in hosts.filter(|host| host.entry() == Entry::Founder) {
             host.set_entry(Entry::Listed);
@@ -223,7 +225,7 @@ impl World<'_> {
         let stable = self.until("the groups do not become stable", |_| {
             clients.groups.are_stable_since(since)
         });
-        Groups::record_lives(&self.recorder, since);
+        Groups::record_undisturbed_since(&self.recorder, since);
         stable
     }
 
@@ -247,26 +249,30 @@ impl World<'_> {
     }
 
     /// Injects a fault into a machine, and runs until the fault has ended.
-    pub(crate) fn make(&mut self, at: usize, trouble: Trouble) -> Result<(), Stuck> {
-        self.note_of(at, &format!("has trouble: {trouble:?}"));
+    pub(crate) fn inject_fault(
+        &mut self,
+        at: usize,
+        machine_fault: MachineFault,
+    ) -> Result<(), Stuck> {
+        self.note_of(at, &format!("has a fault: {machine_fault:?}"));
         let disk = self.machines[at].disk.clone();
-        match trouble {
-            Trouble::PowerCut => self.cut_power(at),
-            Trouble::PowerCutAtOperation { first, again } => {
+        match machine_fault {
+            MachineFault::PowerCut => self.cut_power(at),
+            MachineFault::PowerCutAtOperation { first, again } => {
                 self.cut_power_at(at, first)?;
                 if let Some(again) = again {
                     self.cut_power_at(at, again)?;
                 }
             }
-            Trouble::Kill => self.kill(at),
-            Trouble::Stop => self.stop_cleanly(at)?,
-            Trouble::Slow { max, lasts } => {
+            MachineFault::Kill => self.kill(at),
+            MachineFault::Stop => self.stop_cleanly(at)?,
+            MachineFault::Slow { max, lasts } => {
                 let min = Duration::from_millis(1);
                 let fault = disk.inject("*", Fault::SlowSync { min, max });
                 self.run_for(lasts)?;
                 disk.heal(fault);
             }
-            Trouble::Hung { lasts, power_cut } => {
+            MachineFault::Hung { lasts, power_cut } => {
                 let fault = disk.inject("*", Fault::HungSync);
                 self.run_for(lasts)?;
                 if power_cut {
@@ -274,7 +280,7 @@ impl World<'_> {
                 }
                 disk.heal(fault);
             }
-            Trouble::Failing {
+            MachineFault::Failing {
                 fault,
                 pattern,
                 times,
@@ -283,21 +289,21 @@ impl World<'_> {
                 let fault = disk.inject_times(&pattern, fault, times);
                 self.fail_for(at, lasts, Some(fault))?;
             }
-            Trouble::DiskFull {
-                room,
+            MachineFault::DiskFull {
+                free_bytes,
                 lasts,
                 power_cut,
             } => {
                 if let Ok(space) = disk.space(DATA_DIR.as_ref()) {
                     let used = space.total - space.available;
-                    disk.set_capacity(Some(used + room));
+                    disk.set_capacity(Some(used + free_bytes));
                 }
                 self.fail_for(at, lasts, None)?;
                 if power_cut {
                     self.cut_power(at);
                 }
             }
-            Trouble::Unreachable { host, lasts } => {
+            MachineFault::Unreachable { host, lasts } => {
                 let name = self.machines[at].name;
                 let both = [(name, host), (host, name)];
                 self.cut_for(&both, lasts)?;
@@ -372,7 +378,7 @@ impl World<'_> {
         lasts: Duration,
         fault: Option<FaultId>,
     ) -> Result<(), Stuck> {
-        self.machines[at].may_end = true;
+        self.machines[at].may_exit = true;
         self.run_for(lasts)?;
         if let Some(fault) = fault {
             self.machines[at].disk.heal(fault);
@@ -381,7 +387,7 @@ impl World<'_> {
         self.machines[at].disk.set_capacity(capacity);
         // Give a node that is about to exit the time to do so.
         self.run_for(Duration::from_millis(20))?;
-        self.machines[at].may_end = false;
+        self.machines[at].may_exit = false;
         Ok(())
     }
 
@@ -396,16 +402,16 @@ impl World<'_> {
             0 => disk.crash_losing_unsynced(),
             _ => disk.crash(&self.rng),
         }
-        self.down(at, "power cut", Gone::Silent);
+        self.down(at, "power cut", DownState::Silent);
     }
 
     pub(crate) fn kill(&mut self, at: usize) {
         self.machines[at].disk.kill();
-        self.down(at, "killed", Gone::Refusing);
+        self.down(at, "killed", DownState::Refusing);
     }
 
     /// Like [`Self::kill`], but the node stays down until it is started explicitly.
-    pub(crate) fn kill_for_good(&mut self, at: usize) {
+    pub(crate) fn kill_without_restart(&mut self, at: usize) {
         self.machines[at].restart_at = Some(Duration::MAX);
         self.kill(at);
     }
@@ -418,7 +424,7 @@ impl World<'_> {
 
     /// Makes a machine appear frozen for a while: its messages are held back and its syncs hang. Afterwards everything
     /// completes at once.
-    pub(crate) fn stand_still(&mut self, at: usize, lasts: Duration) -> Result<(), Stuck> {
+    pub(crate) fn pause_machine(&mut self, at: usize, lasts: Duration) -> Result<(), Stuck> {
         let name = self.machines[at].name;
         let links: Vec<_> = self.others(at).iter().map(|other| (name, *other)).collect();
         let disk = self.machines[at].disk.clone();
@@ -433,14 +439,14 @@ impl World<'_> {
     pub(crate) fn double(&mut self, at: usize, lasts: Duration) -> Result<(), Stuck> {
         let double = self.plan.machines;
         self.machines[double].replace_disk();
-        self.machines[double].host.pose_as(at);
+        self.machines[double].host.claim_node_id_of(at);
         let entry = self.machines[at].host.entry();
         self.machines[double].host.set_entry(entry);
-        self.machines[at].had_double = true;
+        self.machines[at].had_duplicate_process = true;
         self.switch_on(double);
         let ran = self.run_for(lasts);
         self.machines[double].disk.kill();
-        self.down(double, "taken away", Gone::Refusing);
+        self.down(double, "taken away", DownState::Refusing);
         self.machines[double].restart_at = None;
         ran
     }
@@ -454,7 +460,7 @@ impl World<'_> {
         if !self.until_started(at)? {
             return Ok(());
         }
-        self.machines[at].may_end = true;
+        self.machines[at].may_exit = true;
         self.machines[at].disk.crash_after_ops(operation);
         let starts = self.machines[at].starts;
         let deadline = self.sim.elapsed() + Duration::from_secs(2);
@@ -465,7 +471,7 @@ impl World<'_> {
             }
             self.step()?;
         }
-        self.machines[at].may_end = false;
+        self.machines[at].may_exit = false;
         Ok(())
     }
 
@@ -473,7 +479,7 @@ impl World<'_> {
         if !self.until_started(at)? {
             return Ok(());
         }
-        self.machines[at].host.ask_to_stop();
+        self.machines[at].host.request_stop();
         let started = self.machines[at].starts;
         self.until("a clean stop does not end", |world| {
             let machine = &world.machines[at];
@@ -482,7 +488,7 @@ impl World<'_> {
     }
 
     /// Ends the node's process with all its tasks and sockets, and schedules its restart.
-    fn down(&mut self, at: usize, why: &str, gone: Gone) {
+    fn down(&mut self, at: usize, why: &str, down_state: DownState) {
         self.note_of(at, &format!("is down: {why}"));
         let name = self.machines[at].name;
         let others = self.others(at);
@@ -502,8 +508,8 @@ impl World<'_> {
         for (one, other) in &self.holds {
             self.sim.hold(*one, *other);
         }
-        if gone == Gone::Refusing {
-            self.machines[at].host.switch(true);
+        if down_state == DownState::Refusing {
+            self.machines[at].host.set_node_off(true);
             self.sim.bounce(name);
         }
         if self.machines[at].restart_at.is_none() {
@@ -543,7 +549,7 @@ impl World<'_> {
         otherwise: &str,
         done: impl Fn(&Self) -> bool,
     ) -> Result<(), Stuck> {
-        let end = self.sim.elapsed() + PATIENCE;
+        let end = self.sim.elapsed() + WAIT_MAX;
         while !done(self) {
             if self.sim.elapsed() > end {
                 return Err(Stuck(otherwise.to_owned()));
@@ -554,7 +560,7 @@ impl World<'_> {
     }
 
     pub(crate) fn until_clients_end(&mut self, otherwise: &str) -> Result<(), Stuck> {
-        let end = self.sim.elapsed() + PATIENCE;
+        let end = self.sim.elapsed() + WAIT_MAX;
         while !self.step()? {
             if self.sim.elapsed() > end {
                 return Err(Stuck(otherwise.to_owned()));
@@ -567,7 +573,7 @@ impl World<'_> {
         self.machines[at].restart_at = None;
         self.machines[at].starts += 1;
         self.note_of(at, "starts");
-        self.machines[at].host.switch(false);
+        self.machines[at].host.set_node_off(false);
         self.sim.bounce(self.machines[at].name);
     }
 
@@ -594,32 +600,36 @@ impl World<'_> {
         self.recorder.set_now(self.sim.elapsed());
         for at in 0..self.machines.len() {
             if self.machines[at].restart_at.is_none() {
-                self.look_at(at)?;
+                self.check_machine(at)?;
             }
         }
         let nodes = &self.machines[..self.plan.machines];
-        self.watch.look(nodes, &self.recorder);
+        self.watch.check(nodes, &self.recorder);
         if let Some(backup) = &mut self.backup {
-            backup.look(nodes, self.sim.elapsed());
+            backup.check_step(nodes, self.sim.elapsed());
         }
         Ok(ended)
     }
 
-    fn look_at(&mut self, at: usize) -> Result<(), Stuck> {
+    fn check_machine(&mut self, at: usize) -> Result<(), Stuck> {
         let machine = &self.machines[at];
-        let (name, may_end, had_double) = (machine.name, machine.may_end, machine.had_double);
-        let life = machine.host.life();
+        let (name, may_exit, had_duplicate_process) = (
+            machine.name,
+            machine.may_exit,
+            machine.had_duplicate_process,
+        );
+        let node_state = machine.host.node_state();
         // A process that was replaced by a duplicate with the same node id exits with the same code as a removed node.
-        let is_removed = || !had_double || self.watch.was_removed(node_at(at));
-        if let Life::Ended(ExitCode::Replaced, reason) = &life
+        let is_removed = || !had_duplicate_process || self.watch.was_removed(node_at(at));
+        if let NodeState::Ended(ExitCode::Replaced, reason) = &node_state
             && machine.may_be_removed
             && is_removed()
         {
             self.retire(at);
-            self.down(at, &format!("removed: {reason}"), Gone::Refusing);
+            self.down(at, &format!("removed: {reason}"), DownState::Refusing);
             return Ok(());
         }
-        if let Life::Ended(_, reason) | Life::Refused(reason) = &life
+        if let NodeState::Ended(_, reason) | NodeState::Refused(reason) = &node_state
             && machine
                 .may_refuse
                 .is_some_and(|words| reason.contains(words))
@@ -628,29 +638,29 @@ impl World<'_> {
             self.lose_disk(at);
             return Ok(());
         }
-        match life {
+        match node_state {
             _ if machine.disk.is_stopped() => self.cut_power(at),
-            Life::Starting | Life::Ready => {}
-            Life::Stopped => {
+            NodeState::Starting | NodeState::Ready => {}
+            NodeState::Stopped => {
                 machine.disk.kill();
-                self.down(at, "stopped", Gone::Refusing);
+                self.down(at, "stopped", DownState::Refusing);
             }
-            Life::Ended(code, reason) => {
-                let may_end = may_end || (had_double && code == ExitCode::Replaced);
-                if !may_end || code == ExitCode::Internal {
-                    let text = format!("{name} ends itself, {code:?}: {reason}");
+            NodeState::Ended(code, reason) => {
+                let may_exit = may_exit || (had_duplicate_process && code == ExitCode::Replaced);
+                if !may_exit || code == ExitCode::Internal {
+                    let text = format!("{name} exits, {code:?}: {reason}");
                     self.recorder.violation(text);
                 }
-                let why = format!("ended itself, {code:?}: {reason}");
-                self.down(at, &why, Gone::Refusing);
+                let why = format!("exited, {code:?}: {reason}");
+                self.down(at, &why, DownState::Refusing);
             }
-            Life::Refused(reason) => {
+            NodeState::Refused(reason) => {
                 machine.disk.kill();
-                if !may_end {
+                if !may_exit {
                     return Err(Stuck(format!("{name} does not start: {reason}")));
                 }
                 let why = format!("did not start: {reason}");
-                self.down(at, &why, Gone::Refusing);
+                self.down(at, &why, DownState::Refusing);
             }
         }
         Ok(())

@@ -6,10 +6,10 @@
 
 mod backlog;
 mod erase;
+mod maintenance;
 mod origins;
 mod rewrite;
 mod time_slice;
-mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +20,9 @@ use chronik_io::task::isolated;
 use chronik_types::{Instant, PartitionId};
 
 use self::backlog::Backlog;
+use self::maintenance::Maintenance;
 use self::origins::Origins;
 use self::time_slice::TimeSlices;
-use self::upkeep::Maintenance;
 use crate::progress::{Gap, Progress};
 use crate::round::{Logs, Previous, Read, Source};
 use crate::rows::Identity;

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quantile_is_that_of_what_was_counted_in_between() {
+    fn a_quantile_covers_only_the_observations_between_two_scrapes() {
         let histogram = |counts: [u32; 4]| {
             let bounds = ["0.001", "0.002", "0.004", "+Inf"];
             let line = |(bound, count)| format!("s_bucket{{le=\"{bound}\"}} {count}\n");
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_is_summed_over_its_labels_and_no_other_name_is_taken_for_it() {
+    fn a_counter_is_summed_over_its_labels_and_similar_names_do_not_match() {
         let text = "# HELP a b\na_total{api=\"x\",o=\"ok\"} 3\na_total{api=\"y\",o=\"ok\"} 4\n\
                     a_total_more 50\na 7\n";
         let metrics = Metrics::parse(text).unwrap();

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_ready_when_it_says_so_with_its_address() {
+    fn a_node_is_ready_once_it_logs_the_ready_event_with_its_address() {
         let mut log = Vec::new();
         for line in [
             "INFO ready to begin",
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_own_lines_are_understood() {
+    fn the_addresses_are_parsed_from_real_log_lines() {
         let at = "2026-11-21T16:04:05.678Z  INFO";
         let mut node = shell(&format!(
             r#"echo '{at} listening for Kafka clients event="listening" kafka=127.0.0.1:4100 listener=PLAINTEXT'

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reserved_port_can_be_listened_on_and_is_given_to_nobody_else() {
+    fn a_reserved_port_can_be_listened_on_but_not_reserved_again() {
         let reserved = Reserved::new().unwrap();
         drop(TcpListener::bind(reserved.address).expect("the owner may listen"));
         drop(TcpListener::bind(reserved.address).expect("and again"));

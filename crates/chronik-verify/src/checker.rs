@@ -35,7 +35,7 @@ mod property_tests;
 mod tests;
 mod transactions;
 
-pub use anomaly::{Anomaly, Sighting};
+pub use anomaly::{Anomaly, Observation};
 pub use transactions::TransactionAnomaly;
 
 pub(crate) use self::transactions::{Decision, decisions};
@@ -47,9 +47,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns every anomaly in a history, ordered by rule. An empty result shows only that these rules hold.
 pub fn check(history: &History) -> Vec<Anomaly> {
-    let facts = Facts::gather(history);
+    let facts = HistoryIndex::gather(history);
     let mut found = Vec::new();
-    check_places(&facts, &mut found);
+    check_unique_offsets(&facts, &mut found);
     check_polls(&facts, &mut found);
     check_reads(&facts, &mut found);
     check_acknowledged(&facts, &mut found);
@@ -82,7 +82,7 @@ struct Poll<'a> {
 }
 
 /// The history, indexed for the rules.
-struct Facts<'a> {
+struct HistoryIndex<'a> {
     history: &'a History,
     sends: BTreeMap<Value, Send<'a>>,
     decisions: BTreeMap<Transaction, Decision>,
@@ -94,13 +94,13 @@ struct Facts<'a> {
     /// The polls that went back. `gather_polls` finds them, and `check_polls` reports them.
     went_back: Vec<Anomaly>,
     /// All acknowledgements followed by all reads, each in the history's order.
-    sightings: Vec<Sighting>,
+    observations: Vec<Observation>,
     read: BTreeSet<Value>,
     /// The first observation of each partition and offset, as an index into `observations`.
     contents: BTreeMap<&'a TopicPartition, BTreeMap<u64, usize>>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> HistoryIndex<'a> {
     fn gather(history: &'a History) -> Self {
         let mut facts = Self {
             history,
@@ -110,19 +110,19 @@ impl<'a> Facts<'a> {
             cleaned: BTreeMap::new(),
             polls: Vec::new(),
             went_back: Vec::new(),
-            sightings: Vec::new(),
+            observations: Vec::new(),
             read: BTreeSet::new(),
             contents: BTreeMap::new(),
         };
         facts.gather_sends();
         facts.gather_polls();
-        for (index, sighting) in facts.sightings.iter().enumerate() {
-            let at = facts.at_of(sighting);
+        for (index, observation) in facts.observations.iter().enumerate() {
+            let at = facts.partition_of(observation);
             facts
                 .contents
                 .entry(at)
                 .or_default()
-                .entry(sighting.offset)
+                .entry(observation.offset)
                 .or_insert(index);
         }
         facts
@@ -150,7 +150,7 @@ impl<'a> Facts<'a> {
                         "{value} is sent twice by the workload"
                     );
                     if let (Outcome::Ok, Some(offset)) = (entry.outcome, *offset) {
-                        self.sightings.push(Sighting {
+                        self.observations.push(Observation {
                             entry: index,
                             at: at.clone(),
                             offset,
@@ -188,7 +188,7 @@ impl<'a> Facts<'a> {
             let mut next = expected;
             let mut offsets = BTreeSet::new();
             for read in reads {
-                let sighting = Sighting {
+                let observation = Observation {
                     entry: index,
                     at: at.clone(),
                     offset: read.offset,
@@ -198,7 +198,7 @@ impl<'a> Facts<'a> {
                     self.went_back.push(Anomaly::PollWentBack {
                         process: entry.process,
                         expected_at_least,
-                        read: sighting.clone(),
+                        read: observation.clone(),
                     });
                 }
                 next = next.max(Some(read.offset + 1));
@@ -206,9 +206,9 @@ impl<'a> Facts<'a> {
                 self.read.insert(read.value);
                 if *isolation == Isolation::ReadCommitted {
                     let first = self.read_committed.entry(read.value);
-                    first.or_insert(self.sightings.len());
+                    first.or_insert(self.observations.len());
                 }
-                self.sightings.push(sighting);
+                self.observations.push(observation);
             }
             let Some(end) = next else { continue };
             positions.insert(key, end);
@@ -225,10 +225,10 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns an observation's partition as a reference into the history, which outlives the observation.
-    fn at_of(&self, sighting: &Sighting) -> &'a TopicPartition {
-        match &self.history.entries[sighting.entry].operation {
+    fn partition_of(&self, observation: &Observation) -> &'a TopicPartition {
+        match &self.history.entries[observation.entry].operation {
             Operation::Produce { at, .. } | Operation::Poll { at, .. } => at,
-            _ => unreachable!("only sends and polls are sightings"),
+            _ => unreachable!("only sends and polls are observations"),
         }
     }
 
@@ -254,39 +254,41 @@ fn in_order(entries: &[Entry]) -> Vec<usize> {
 }
 
 /// Checks that each offset has one value (I2), and that each value has one partition and offset (I7).
-fn check_places(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
-    let mut place_of: BTreeMap<Value, &Sighting> = BTreeMap::new();
+fn check_unique_offsets(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
+    let mut first_of_value: BTreeMap<Value, &Observation> = BTreeMap::new();
     let mut reported: BTreeSet<(&TopicPartition, u64, Value)> = BTreeSet::new();
-    for sighting in &facts.sightings {
-        let first = &facts.sightings[facts.contents[&sighting.at][&sighting.offset]];
-        let place = (&sighting.at, sighting.offset, sighting.value);
-        if first.value != sighting.value && reported.insert(place) {
+    for observation in &facts.observations {
+        let first = &facts.observations[facts.contents[&observation.at][&observation.offset]];
+        let location = (&observation.at, observation.offset, observation.value);
+        if first.value != observation.value && reported.insert(location) {
             found.push(Anomaly::ChangedContent {
                 first: first.clone(),
-                second: sighting.clone(),
+                second: observation.clone(),
             });
         }
-        let first = *place_of.entry(sighting.value).or_insert(sighting);
-        let elsewhere = (&first.at, first.offset) != (&sighting.at, sighting.offset);
-        if elsewhere && reported.insert(place) {
+        let first = *first_of_value
+            .entry(observation.value)
+            .or_insert(observation);
+        let elsewhere = (&first.at, first.offset) != (&observation.at, observation.offset);
+        if elsewhere && reported.insert(location) {
             found.push(Anomaly::Duplicated {
                 first: first.clone(),
-                second: sighting.clone(),
+                second: observation.clone(),
             });
         }
     }
 }
 
 /// Checks that polls move forward, and skip no record that another poll returned.
-fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
+fn check_polls(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
     found.extend(facts.went_back.iter().cloned());
     for poll in &facts.polls {
         let contents = facts.contents.get(poll.at);
         let Some(contents) = contents.filter(|_| !facts.cleaned.contains_key(poll.at)) else {
             continue;
         };
-        for (offset, sighting) in contents.range(poll.covered.clone()) {
-            let known = &facts.sightings[*sighting];
+        for (offset, observation) in contents.range(poll.covered.clone()) {
+            let known = &facts.observations[*observation];
             // A value that no poll read is reported once, as lost, and not once per poll.
             if !poll.offsets.contains(offset)
                 && facts.read.contains(&known.value)
@@ -303,28 +305,28 @@ fn check_polls(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
 }
 
 /// Checks that every value that a poll returned was sent, and that its send did not fail.
-fn check_reads(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
-    for sighting in &facts.sightings {
-        let Operation::Poll { .. } = &facts.history.entries[sighting.entry].operation else {
+fn check_reads(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
+    for observation in &facts.observations {
+        let Operation::Poll { .. } = &facts.history.entries[observation.entry].operation else {
             continue;
         };
-        let Some(send) = facts.sends.get(&sighting.value) else {
+        let Some(send) = facts.sends.get(&observation.value) else {
             found.push(Anomaly::NeverSent {
-                read: sighting.clone(),
+                read: observation.clone(),
             });
             continue;
         };
         if send.outcome == Outcome::Fail {
             found.push(Anomaly::FailedRead {
                 sent: send.entry,
-                read: sighting.clone(),
+                read: observation.clone(),
             });
         }
     }
 }
 
 /// Checks that no acknowledged value is lost (I1). Transactions have their own rules.
-fn check_acknowledged(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
+fn check_acknowledged(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
     for (value, send) in &facts.sends {
         if send.outcome != Outcome::Ok
             || facts.read.contains(value)
@@ -339,7 +341,7 @@ fn check_acknowledged(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
         });
         if let Some((offset, passed_by)) = passed_by {
             found.push(Anomaly::Lost {
-                sent: Sighting {
+                sent: Observation {
                     entry: send.entry,
                     at: send.at.clone(),
                     offset,
@@ -359,8 +361,8 @@ fn check_acknowledged(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
 }
 
 /// Checks that the acknowledged sends of each process are in the log in the order in which they began (I7).
-fn check_send_order(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
-    let mut last: BTreeMap<(Process, &TopicPartition), Sighting> = BTreeMap::new();
+fn check_send_order(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
+    let mut last: BTreeMap<(Process, &TopicPartition), Observation> = BTreeMap::new();
     for index in in_order(&facts.history.entries) {
         let entry = &facts.history.entries[index];
         let (
@@ -375,7 +377,7 @@ fn check_send_order(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
         else {
             continue;
         };
-        let second = Sighting {
+        let second = Observation {
             entry: index,
             at: at.clone(),
             offset: *offset,
@@ -393,12 +395,12 @@ fn check_send_order(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
 }
 
 /// Checks that the latest offset never goes back, and is above every record that was known before the query began.
-fn check_log_ends(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
+fn check_log_ends(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
     let entries = &facts.history.entries;
-    let returned = |sighting: &&Sighting| entries[sighting.entry].returned_ns;
-    let mut known: Vec<&Sighting> = facts.sightings.iter().collect();
+    let returned = |observation: &&Observation| entries[observation.entry].returned_ns;
+    let mut known: Vec<&Observation> = facts.observations.iter().collect();
     known.sort_by_key(returned);
-    let mut answers: Vec<(usize, &TopicPartition, u64)> = Vec::new();
+    let mut results: Vec<(usize, &TopicPartition, u64)> = Vec::new();
     for (index, entry) in entries.iter().enumerate() {
         let (
             Outcome::Ok,
@@ -410,32 +412,32 @@ fn check_log_ends(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
         else {
             continue;
         };
-        answers.push((index, at, *offset));
+        results.push((index, at, *offset));
     }
-    let mut earlier_answers = answers.clone();
-    earlier_answers.sort_by_key(|(index, ..)| entries[*index].returned_ns);
-    answers.sort_by_key(|(index, ..)| entries[*index].invoked_ns);
+    let mut earlier_results = results.clone();
+    earlier_results.sort_by_key(|(index, ..)| entries[*index].returned_ns);
+    results.sort_by_key(|(index, ..)| entries[*index].invoked_ns);
 
     let mut known = known.into_iter().peekable();
-    let mut earlier_answers = earlier_answers.into_iter().peekable();
-    let mut highest_record: BTreeMap<&TopicPartition, &Sighting> = BTreeMap::new();
-    let mut highest_answer: BTreeMap<&TopicPartition, (usize, u64)> = BTreeMap::new();
-    for (query, at, log_end) in answers {
+    let mut earlier_results = earlier_results.into_iter().peekable();
+    let mut highest_record: BTreeMap<&TopicPartition, &Observation> = BTreeMap::new();
+    let mut highest_result: BTreeMap<&TopicPartition, (usize, u64)> = BTreeMap::new();
+    for (query, at, log_end) in results {
         let began = entries[query].invoked_ns;
-        while let Some(sighting) = known.next_if(|s| entries[s.entry].returned_ns < began) {
-            let highest = highest_record.entry(&sighting.at).or_insert(sighting);
-            if highest.offset < sighting.offset {
-                *highest = sighting;
+        while let Some(observation) = known.next_if(|s| entries[s.entry].returned_ns < began) {
+            let highest = highest_record.entry(&observation.at).or_insert(observation);
+            if highest.offset < observation.offset {
+                *highest = observation;
             }
         }
-        let before = |answer: &(usize, &TopicPartition, u64)| entries[answer.0].returned_ns < began;
-        while let Some((index, at, offset)) = earlier_answers.next_if(before) {
-            let highest = highest_answer.entry(at).or_insert((index, offset));
+        let before = |result: &(usize, &TopicPartition, u64)| entries[result.0].returned_ns < began;
+        while let Some((index, at, offset)) = earlier_results.next_if(before) {
+            let highest = highest_result.entry(at).or_insert((index, offset));
             if highest.1 < offset {
                 *highest = (index, offset);
             }
         }
-        if let Some((earlier, earlier_offset)) = highest_answer.get(at).copied()
+        if let Some((earlier, earlier_offset)) = highest_result.get(at).copied()
             && earlier_offset > log_end
         {
             found.push(Anomaly::LogEndWentBack {

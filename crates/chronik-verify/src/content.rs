@@ -36,11 +36,11 @@ pub fn identify(value: &[u8]) -> Option<(u32, u64)> {
     let (number, filler) = rest.split_first_chunk()?;
     let (stream, number) = (u32::from_be_bytes(*stream), u64::from_be_bytes(*number));
     let mut state = seed(stream, number);
-    let whole = filler.chunks(8).all(|chunk| {
+    let is_intact = filler.chunks(8).all(|chunk| {
         let expected = next(&mut state).to_le_bytes();
         chunk == &expected[..chunk.len()]
     });
-    whole.then_some((stream, number))
+    is_intact.then_some((stream, number))
 }
 
 fn seed(stream: u32, number: u64) -> u64 {

@@ -271,7 +271,11 @@ impl History {
 
 impl fmt::Display for MalformedLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is no history entry: {}", self.line, self.reason)
+        write!(
+            f,
+            "line {} is not a history entry: {}",
+            self.line, self.reason
+        )
     }
 }
 
@@ -372,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_line_is_named() {
+    fn a_malformed_line_is_reported_with_its_number() {
         let broken = format!("{}\n{{\"op\":\"nonsense\"}}\n", sample().to_json_lines());
         let refused =
             History::from_json_lines(&broken, true).expect_err("the last line is no entry");

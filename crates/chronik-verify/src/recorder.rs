@@ -194,7 +194,7 @@ mod tests {
     use crate::history::{TopicPartition, Value};
 
     #[test]
-    fn timestamps_increase_while_the_clock_stands_still() {
+    fn timestamps_increase_even_if_the_clock_does_not_advance() {
         let recorder = Recorder::with_clock(|| Duration::from_nanos(7));
         assert_eq!([recorder.stamp(), recorder.stamp()], [7, 8]);
     }

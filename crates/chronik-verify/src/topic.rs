@@ -44,8 +44,10 @@ impl TemporaryTopic {
     pub fn new(client: &Client, prefix: &str, options: &TopicOptions) -> Self {
         let brokers = client.cluster().brokers.len();
         let default_factor = brokers.clamp(1, DEFAULT_REPLICATION_FACTOR) as i16;
-        let is_given = |name: &str| options.configs.iter().any(|(given, _)| given == name);
-        let defaults = DEFAULT_CONFIGS.iter().filter(|(name, _)| !is_given(name));
+        let is_overridden = |name: &str| options.configs.iter().any(|(given, _)| given == name);
+        let defaults = DEFAULT_CONFIGS
+            .iter()
+            .filter(|(name, _)| !is_overridden(name));
         let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         Self {
             name: format!("{prefix}-{:012x}", Rng::from_entropy().below(1 << 48)),

@@ -26,21 +26,21 @@ pub(crate) async fn run(node: &Node, files: Option<StartupFiles>, ready: &Arc<No
         ready.notify_one();
         return Ok(());
     };
-    let own = Arc::new(Own {
+    let local_node = Arc::new(LocalNode {
         node: node.startup_access(),
         ready: Arc::clone(ready),
     });
-    let mut applying = files.apply(own.clone());
+    let mut applying = files.apply(local_node.clone());
     let result = tokio::select! {
         result = &mut applying => result,
         () = tokio::time::sleep(READINESS_WAIT_MAX), if !files.are_required => {
-            own.announce(FilesStatus::NotApplied);
+            local_node.announce(FilesStatus::NotApplied);
             applying.await
         }
     };
     match result {
         Ok(AppliedAtStart { changes, drift }) if drift.is_empty() => {
-            own.announce_match(changes);
+            local_node.announce_match(changes);
             return Ok(());
         }
         Ok(AppliedAtStart { changes, drift }) => {
@@ -50,7 +50,7 @@ pub(crate) async fn run(node: &Node, files: Option<StartupFiles>, ready: &Arc<No
                 drift = some_of(drift),
                 "the cluster differs from the files of chronik.apply, of which a start applies only the changes; update the files, or enforce them with `chronik apply`"
             );
-            own.announce(FilesStatus::Drifted);
+            local_node.announce(FilesStatus::Drifted);
         }
         Err(cause) if files.are_required => return Err(Failure::new(ExitCode::Usage, cause)),
         Err(error) => {
@@ -59,20 +59,20 @@ pub(crate) async fn run(node: &Node, files: Option<StartupFiles>, ready: &Arc<No
                 error,
                 "cannot apply the files of chronik.apply; the node serves without them"
             );
-            own.announce(FilesStatus::NotApplied);
+            local_node.announce(FilesStatus::NotApplied);
         }
     }
-    files.until_matching(own.clone()).await;
-    own.announce_match(0);
+    files.until_matching(local_node.clone()).await;
+    local_node.announce_match(0);
     Ok(())
 }
 
-struct Own {
+struct LocalNode {
     node: StartupAccess,
     ready: Arc<Notify>,
 }
 
-impl Own {
+impl LocalNode {
     fn announce(&self, status: FilesStatus) {
         self.node.report(status);
         self.ready.notify_one();
@@ -88,7 +88,7 @@ impl Own {
     }
 }
 
-impl OwnNode for Own {
+impl OwnNode for LocalNode {
     fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         self.node.client.send(to, request)
     }

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_says_the_level_of_every_logger_and_changes_come_after_it() {
+    fn the_filter_sets_every_loggers_level_and_runtime_changes_override_it() {
         let levels = at_start("warn,openraft=error,chronik_log::journal=trace");
         assert_eq!(levels["root"], LogLevel::Warn);
         assert_eq!(levels["chronik_server"], LogLevel::Warn);

@@ -40,7 +40,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         None => rest.to_vec(),
     };
     if batch.len() > ATTRIBUTES_AT {
-        check(&sealed(batch));
+        check(&with_length_and_crc(batch));
     }
 });
 
@@ -64,7 +64,7 @@ fn patched(valid: &[u8], patches: &[u8]) -> Vec<u8> {
 }
 
 /// Sets the batch's length and CRC fields to match its bytes.
-fn sealed(mut batch: Vec<u8>) -> Bytes {
+fn with_length_and_crc(mut batch: Vec<u8>) -> Bytes {
     let length = u32::try_from(batch.len() - LENGTH_AT - 4).expect("inputs are short");
     batch[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
     let crc = crc_fast::crc32_iscsi(&batch[ATTRIBUTES_AT..]);

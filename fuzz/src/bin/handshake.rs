@@ -98,10 +98,10 @@ async fn relay(mut ends: [DuplexStream; 2], changes: &[u8]) -> bool {
             break;
         };
         let mut message = original.to_vec();
-        for [of, at, mask] in changes.as_chunks().0 {
+        for [message_index, at, mask] in changes.as_chunks().0 {
             if let Some(byte) = message
                 .get_mut(usize::from(*at))
-                .filter(|_| usize::from(*of) == turn)
+                .filter(|_| usize::from(*message_index) == turn)
             {
                 *byte ^= mask;
             }

@@ -159,7 +159,9 @@ fn emit_message(message: &Message) -> Result<String, String> {
         }
         seen.push(&def.name);
         emit_struct(message, def, &mut body)?;
-        if message.kind == Kind::Response && def.name != message.name && tells_errors(message, def)
+        if message.kind == Kind::Response
+            && def.name != message.name
+            && has_error_code(message, def)
         {
             let name = &def.name;
             let visits = emit_visits(message, def);
@@ -265,9 +267,9 @@ fn inner<'a>(message: &'a Message, field: &Field) -> Option<&'a Struct> {
 }
 
 /// Whether a struct, or a struct nested in it, has an error code field.
-fn tells_errors(message: &Message, def: &Struct) -> bool {
+fn has_error_code(message: &Message, def: &Struct) -> bool {
     def.fields.iter().any(|field| {
-        is_error(field) || inner(message, field).is_some_and(|part| tells_errors(message, part))
+        is_error(field) || inner(message, field).is_some_and(|part| has_error_code(message, part))
     })
 }
 
@@ -278,7 +280,7 @@ fn emit_visits(message: &Message, def: &Struct) -> String {
         let id = ident(&field.name);
         if is_error(field) {
             let _ = writeln!(out, "visit(self.{id});");
-        } else if inner(message, field).is_some_and(|part| tells_errors(message, part)) {
+        } else if inner(message, field).is_some_and(|part| has_error_code(message, part)) {
             let many = matches!(field.kind, Type::Array(_));
             let _ = match (many, field.null.is_some()) {
                 (false, false) => writeln!(out, "self.{id}.visit_errors(visit);"),

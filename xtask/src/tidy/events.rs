@@ -88,12 +88,12 @@ fn compare(page: &str, written: &BTreeMap<String, Event>) -> Vec<Finding> {
         what,
     };
     let mut findings = Vec::new();
-    let mut told = BTreeSet::new();
+    let mut documented = BTreeSet::new();
     for (index, line) in page.lines().enumerate() {
         let Some((name, _)) = line.strip_prefix("| `").and_then(|row| row.split_once('`')) else {
             continue;
         };
-        told.insert(name);
+        documented.insert(name);
         match written.get(name) {
             None => findings.push(find(
                 index + 1,
@@ -108,7 +108,7 @@ fn compare(page: &str, written: &BTreeMap<String, Event>) -> Vec<Finding> {
     }
     let missing = written
         .iter()
-        .filter(|(name, _)| !told.contains(name.as_str()));
+        .filter(|(name, _)| !documented.contains(name.as_str()));
     findings.extend(missing.map(|(name, event)| {
         let row = event.row(name);
         find(
@@ -180,7 +180,7 @@ fn fields(text: &[char], code: &[char]) -> (Option<String>, Vec<String>) {
 mod tests {
     use super::*;
 
-    fn says(code: &str, page: &str) -> Vec<String> {
+    fn findings_for(code: &str, page: &str) -> Vec<String> {
         let file = |path: &str, text: &str| SourceFile {
             path: path.to_owned(),
             text: text.to_owned(),
@@ -208,14 +208,14 @@ mod tests {
     #[test]
     fn a_page_with_every_event_is_complete() {
         let row = "| `full` | error, warn | `available`, `error`, `log` | Free some. |\n";
-        assert_eq!(says(CODE, row), Vec::<String>::new());
+        assert_eq!(findings_for(CODE, row), Vec::<String>::new());
     }
 
     #[test]
-    fn what_is_missing_too_much_or_different_is_told_with_the_row() {
+    fn missing_obsolete_and_outdated_rows_are_reported_with_the_expected_row() {
         let missing = "a row is missing: | `full` | error, warn | `available`, `error`, `log` |";
-        assert!(says(CODE, "")[0].starts_with(missing));
-        let found = says(
+        assert!(findings_for(CODE, "")[0].starts_with(missing));
+        let found = findings_for(
             CODE,
             "| `full` | warn | `log` | x |\n| `gone` | info |  | y |\n",
         );
@@ -225,9 +225,9 @@ mod tests {
 
     #[test]
     fn a_line_at_info_or_above_has_a_name() {
-        let found = says("fn f() { tracing::info!(a, \"event = \"); }", "");
+        let found = findings_for("fn f() { tracing::info!(a, \"event = \"); }", "");
         assert_eq!(found, ["a line of the log without its `event`"]);
         let tests = "#[cfg(test)]\nmod tests { fn f() { tracing::info!(\"x\") } }";
-        assert_eq!(says(tests, ""), Vec::<String>::new());
+        assert_eq!(findings_for(tests, ""), Vec::<String>::new());
     }
 }

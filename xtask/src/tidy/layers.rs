@@ -405,10 +405,15 @@ fn check_manifest(manifest: &SourceFile) -> Vec<Finding> {
             ));
         }
         let confined = CONFINED.iter().find(|(package, _)| *package == dependency);
-        if let Some((_, homes)) = confined.filter(|(_, homes)| !homes.contains(&name)) {
+        if let Some((_, allowed_crates)) =
+            confined.filter(|(_, allowed_crates)| !allowed_crates.contains(&name))
+        {
             findings.push(finding(
                 line,
-                format!("only {} may depend on {dependency}", homes.join(" and ")),
+                format!(
+                    "only {} may depend on {dependency}",
+                    allowed_crates.join(" and ")
+                ),
             ));
         }
         if PURE.contains(&name) && IMPURE.contains(&dependency) {

@@ -7,19 +7,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let pages = || files.iter().filter(|file| file.path.ends_with(".md"));
-    let anchors: BTreeMap<_, _> = pages().map(|it| (it.path.as_str(), anchors(it))).collect();
+    let anchors: BTreeMap<_, _> = pages()
+        .map(|page| (page.path.as_str(), anchors(page)))
+        .collect();
     let mut findings = Vec::new();
     for page in pages() {
         for (number, line) in prose(page) {
             for link in line
                 .split("](")
                 .skip(1)
-                .filter_map(|it| it.split(')').next())
+                .filter_map(|rest| rest.split(')').next())
             {
                 let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
                 let path = match file {
                     "" => page.path.clone(),
-                    _ if file.ends_with(".md") && !file.contains("://") => beside(&page.path, file),
+                    _ if file.ends_with(".md") && !file.contains("://") => {
+                        resolve_link(&page.path, file)
+                    }
                     _ => continue,
                 };
                 let found = anchors.get(path.as_str());
@@ -57,7 +61,7 @@ fn anchors(page: &SourceFile) -> BTreeSet<String> {
 }
 
 /// Resolves a relative link on `page` to a path from the repository root.
-fn beside(page: &str, link: &str) -> String {
+fn resolve_link(page: &str, link: &str) -> String {
     let mut parts: Vec<_> = page.split('/').collect();
     parts.pop();
     for part in link.split('/') {

@@ -37,7 +37,7 @@ const BANNED_CODE: &[(&str, &[&str], &str)] = &[
     (
         "openraft",
         &["chronik-raft"],
-        "chronik-raft is the only door to openraft",
+        "only chronik-raft may use openraft",
     ),
     (
         "turmoil",
@@ -90,8 +90,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
             check.has_no_banned_words();
             if file.is_rust() {
                 check.keeps_to_its_layer();
-                check.leaves_the_world_to_the_seam();
-                check.takes_locks_from_the_seam();
+                check.does_io_only_through_chronik_io();
+                check.takes_locks_from_chronik_io();
                 check.detaches_no_thread();
                 check.has_no_random_order();
                 check.reads_no_environment();
@@ -215,7 +215,7 @@ impl Check<'_> {
         if !self.file.text.starts_with("//!") {
             self.find(
                 1,
-                "opens without `//!`: say what it is, what it keeps, what is absent",
+                "opens without `//!`: say what the file is, which invariants it maintains, and what is absent",
             );
         }
     }
@@ -261,7 +261,7 @@ impl Check<'_> {
         self.find_lines(
             &self.file.text,
             phase,
-            "code tells what is, not when it was made",
+            "describe the code as it is, not the phase in which it was written",
         );
         self.find_lines(&self.file.text, |line| line.contains(is_emoji), "no emoji");
     }
@@ -269,14 +269,14 @@ impl Check<'_> {
     fn keeps_to_its_layer(&mut self) {
         let name = self.file.crate_name().unwrap_or_default().to_owned();
         let code = code_only(&self.file.text);
-        for (text, homes, instead) in BANNED_CODE {
-            if !homes.contains(&name.as_str()) {
+        for (text, allowed_crates, instead) in BANNED_CODE {
+            if !allowed_crates.contains(&name.as_str()) {
                 self.find_lines(&code, |line| has_word(line, text), instead);
             }
         }
     }
 
-    fn leaves_the_world_to_the_seam(&mut self) {
+    fn does_io_only_through_chronik_io(&mut self) {
         // The benchmark, the acceptance runs and the test kit are exempt, because they work with real processes, files
         // and clocks.
         let exempt = [
@@ -322,7 +322,7 @@ impl Check<'_> {
         );
     }
 
-    fn takes_locks_from_the_seam(&mut self) {
+    fn takes_locks_from_chronik_io(&mut self) {
         let in_node = [
             "chronik-log",
             "chronik-raft",
@@ -361,7 +361,7 @@ impl Check<'_> {
                 line.contains("collections::") || (imports_std && line.contains("::new()"));
             (map && default) || has_word(line, "RandomState")
         };
-        self.find_lines(&code, random, "a map with the default hasher has another order in every run: use BTreeMap, or a map with a fixed hasher");
+        self.find_lines(&code, random, "a map with the default hasher has a different order in every run: use BTreeMap, or a map with a fixed hasher");
     }
 
     fn reads_no_environment(&mut self) {

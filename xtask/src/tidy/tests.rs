@@ -13,15 +13,15 @@ fn tidy(path: &str, text: &str) -> Vec<String> {
     report.findings.iter().map(line).collect()
 }
 
-fn says(path: &str, text: &str, part: &str) {
-    let said = tidy(path, text);
+fn assert_finding(path: &str, text: &str, part: &str) {
+    let reported = tidy(path, text);
     assert!(
-        said.iter().any(|line| line.contains(part)),
-        "{path} {text:?} must say {part:?}: {said:?}"
+        reported.iter().any(|line| line.contains(part)),
+        "{path} {text:?} must say {part:?}: {reported:?}"
     );
 }
 
-fn silent(path: &str, text: &str) {
+fn assert_no_finding(path: &str, text: &str) {
     assert_eq!(tidy(path, text), Vec::<String>::new(), "{path} {text:?}");
 }
 
@@ -29,16 +29,16 @@ const LOG: &str = "crates/chronik-log/src/log/a.rs";
 
 #[test]
 fn a_rust_file_opens_with_its_doc() {
-    says(LOG, "use a::b;\n", "opens without");
-    silent(LOG, "//! A.\n");
-    silent("tests/a.py", "import a\n");
+    assert_finding(LOG, "use a::b;\n", "opens without");
+    assert_no_finding(LOG, "//! A.\n");
+    assert_no_finding("tests/a.py", "import a\n");
 }
 
 #[test]
 fn a_page_is_not_compiled_into_a_test() {
     let include = |path| format!("//! A.\nconst A: &str = include_str!({path:?});\n");
-    says(LOG, &include("../docs/a.md"), "at run time");
-    silent(LOG, &include("a.tsv"));
+    assert_finding(LOG, &include("../docs/a.md"), "at run time");
+    assert_no_finding(LOG, &include("a.tsv"));
 }
 
 #[test]
@@ -50,31 +50,35 @@ fn unfinished_words_fail_in_crates() {
             "{word}"
         );
     }
-    silent(LOG, "//! TODOS and a Phase of the moon -> \u{2192}\n");
-    silent("xtask/src/a.rs", "//! TODO is a word.\n");
+    assert_no_finding(LOG, "//! TODOS and a Phase of the moon -> \u{2192}\n");
+    assert_no_finding("xtask/src/a.rs", "//! TODO is a word.\n");
 }
 
 #[test]
-fn openraft_and_turmoil_stay_behind_their_doors() {
-    says(LOG, "//! A.\nuse openraft::Raft;\n", "only door");
-    silent(
+fn only_the_allowed_crates_may_use_openraft_and_turmoil() {
+    assert_finding(
+        LOG,
+        "//! A.\nuse openraft::Raft;\n",
+        "only chronik-raft may use openraft",
+    );
+    assert_no_finding(
         "crates/chronik-raft/src/a.rs",
         "//! A.\nuse openraft::Raft;\n",
     );
-    silent(
+    assert_no_finding(
         LOG,
         "//! Not openraft.\n// openraft does this differently\n",
     );
-    says(
+    assert_finding(
         "crates/chronik-server/src/a.rs",
         "//! A.\nfn f() { turmoil::x() }\n",
         "seam",
     );
-    silent("crates/chronik-io/src/a.rs", "//! A.\nuse turmoil::net;\n");
+    assert_no_finding("crates/chronik-io/src/a.rs", "//! A.\nuse turmoil::net;\n");
 }
 
 #[test]
-fn the_outside_world_belongs_to_the_seam() {
+fn files_sockets_and_clocks_are_used_only_through_chronik_io() {
     for call in [
         "std::fs::read(p)",
         "tokio::net::x()",
@@ -82,17 +86,17 @@ fn the_outside_world_belongs_to_the_seam() {
         "std::time::SystemTime::now()",
     ] {
         let text = format!("//! A.\nfn f() {{ {call} }}\n");
-        says(LOG, &text, "outside the seam");
-        silent("crates/chronik-io/src/a.rs", &text);
-        silent("crates/chronik/src/cli/a.rs", &text);
-        silent("crates/chronik-log/tests/it/a.rs", &text);
-        silent("crates/chronik-log/src/a/tests.rs", &text);
+        assert_finding(LOG, &text, "outside the seam");
+        assert_no_finding("crates/chronik-io/src/a.rs", &text);
+        assert_no_finding("crates/chronik/src/cli/a.rs", &text);
+        assert_no_finding("crates/chronik-log/tests/it/a.rs", &text);
+        assert_no_finding("crates/chronik-log/src/a/tests.rs", &text);
     }
-    silent(
+    assert_no_finding(
         LOG,
         "//! A.\n#[cfg(test)]\nmod tests {\n fn f() { std::fs::read(p) }\n}\n",
     );
-    silent(
+    assert_no_finding(
         LOG,
         "//! A.\nfn f() { chronik_std::fs::x(); \"std::fs\" }\n",
     );
@@ -101,18 +105,18 @@ fn the_outside_world_belongs_to_the_seam() {
 #[test]
 fn maps_with_random_order_fail_where_they_are_simulated() {
     let import = "//! A.\nuse std::collections::{BTreeMap, HashMap};\n";
-    says(LOG, import, "default hasher");
-    says(
+    assert_finding(LOG, import, "default hasher");
+    assert_finding(
         LOG,
         "//! A.\nfn f() -> std::collections::HashSet<u8> {}\n",
         "default hasher",
     );
-    silent("crates/chronik/src/a.rs", import);
-    silent(
+    assert_no_finding("crates/chronik/src/a.rs", import);
+    assert_no_finding(
         LOG,
         "//! A.\nuse std::collections::BTreeMap;\nuse hashbrown::HashMap;\n",
     );
-    silent(
+    assert_no_finding(
         LOG,
         "//! A.\n#[cfg(test)]\nmod tests { use std::collections::HashSet; }\n",
     );
@@ -122,8 +126,8 @@ fn maps_with_random_order_fail_where_they_are_simulated() {
 fn only_the_binary_reads_the_environment() {
     let text = "//! A.\nfn f() { std::env::var(\"HOME\") }\n";
     assert_eq!(tidy(LOG, text).len(), 1);
-    silent("crates/chronik/src/config.rs", text);
-    silent(
+    assert_no_finding("crates/chronik/src/config.rs", text);
+    assert_no_finding(
         LOG,
         "//! A.\nconst V: &str = env!(\"CARGO_PKG_VERSION\");\n",
     );
@@ -132,9 +136,9 @@ fn only_the_binary_reads_the_environment() {
 #[test]
 fn long_files_are_listed_and_longer_ones_fail() {
     let lines = |n: usize| format!("//! A.\n{}", "a\n".repeat(n - 1));
-    silent(LOG, &lines(1000));
-    says(LOG, &lines(1001), "1001 lines");
-    silent("crates/chronik-protocol/src/generated/a.rs", &lines(5000));
+    assert_no_finding(LOG, &lines(1000));
+    assert_finding(LOG, &lines(1001), "1001 lines");
+    assert_no_finding("crates/chronik-protocol/src/generated/a.rs", &lines(5000));
     let file = |n| SourceFile {
         path: LOG.to_owned(),
         text: lines(n),
@@ -145,38 +149,38 @@ fn long_files_are_listed_and_longer_ones_fail() {
 
 #[test]
 fn a_page_has_one_title() {
-    silent("docs/a.md", "# A\n\n## B\n\n```sh\n# no title\n```\n");
-    says("docs/a.md", "# A\n# B\n", "2 titles");
-    says("docs/a.md", "text\n", "0 titles");
+    assert_no_finding("docs/a.md", "# A\n\n## B\n\n```sh\n# no title\n```\n");
+    assert_finding("docs/a.md", "# A\n# B\n", "2 titles");
+    assert_finding("docs/a.md", "text\n", "0 titles");
 }
 
 #[test]
 fn a_link_leads_to_a_page_and_a_heading_that_exist() {
     let page = |link| format!("# A\n## The `_b`, or c\n[text]({link})\n```sh\n# d\n```\n");
     for link in ["#the-_b-or-c", "../docs/a.md#a", "https://a.example/b.md"] {
-        silent("docs/a.md", &page(link));
+        assert_no_finding("docs/a.md", &page(link));
     }
     for link in ["#d", "a.md#b", "b.md", "../a.md"] {
-        says("docs/a.md", &page(link), "3: the link to");
+        assert_finding("docs/a.md", &page(link), "3: the link to");
     }
 }
 
 #[test]
-fn nothing_names_a_place_outside() {
+fn no_file_names_a_path_outside_the_repository() {
     let place = concat!("/wo", "rk/somewhere");
-    says(
+    assert_finding(
         "docs/a.md",
         &format!("# A\nsee {place}\n"),
         "outside the repository",
     );
-    silent(
+    assert_no_finding(
         "docs/a.md",
         concat!("# A\nnetwo", "rk/x and target/clients/wo", "rk/x\n"),
     );
 }
 
 #[test]
-fn crates_depend_only_along_the_arrows() {
+fn crates_have_only_the_allowed_dependencies() {
     let manifest = |name: &str, dependency: &str| {
         tidy(
             &format!("crates/{name}/Cargo.toml"),
@@ -226,23 +230,23 @@ fn only_the_simulation_compiles_the_broken_variants_in() {
             r#"default = ["sim"]"#,
         ),
     ] {
-        says(path, &format!("[{section}]\n{line}\n"), "only chronik-sim");
+        assert_finding(path, &format!("[{section}]\n{line}\n"), "only chronik-sim");
     }
-    silent(log, "[dependencies]\nchronik-variants.workspace = true\n");
-    silent(
+    assert_no_finding(log, "[dependencies]\nchronik-variants.workspace = true\n");
+    assert_no_finding(
         "crates/chronik-sim/Cargo.toml",
         &format!("[dependencies]\n{enabled}\n"),
     );
 }
 
 #[test]
-fn test_dependencies_may_point_back() {
+fn dev_dependencies_may_point_to_higher_layers() {
     let text = "[dev-dependencies]\nchronik-server.workspace = true\n";
-    silent("crates/chronik-log/Cargo.toml", text);
+    assert_no_finding("crates/chronik-log/Cargo.toml", text);
 }
 
 #[test]
-fn pages_of_promises_name_tests_that_exist() {
+fn the_invariants_page_names_only_tests_that_exist() {
     let page = |text: &str| SourceFile {
         path: "docs/invariants.md".to_owned(),
         text: format!("# A\n{text}\n"),
@@ -275,7 +279,7 @@ fn a_module_of_the_server_imports_only_from_lower_layers() {
         "use super::manager;",
         "#[cfg(test)]\nmod tests { use crate::node::Node; }",
     ] {
-        silent(partition, &code(allowed));
+        assert_no_finding(partition, &code(allowed));
     }
     for (upward, module) in [
         ("use crate::broker::Broker;", "broker"),
@@ -285,14 +289,14 @@ fn a_module_of_the_server_imports_only_from_lower_layers() {
         ("use crate::metadata::quorum;", "metadata"),
         ("use crate::net::Frame;", "net"),
     ] {
-        says(
+        assert_finding(
             partition,
             &code(upward),
             &format!("2: replica must not import {module}"),
         );
     }
-    says(partition, &code("use crate::Node;"), "not the crate's root");
-    says(
+    assert_finding(partition, &code("use crate::Node;"), "not the crate's root");
+    assert_finding(
         "crates/chronik-server/src/misc.rs",
         "//! A.\n",
         "in no layer",
@@ -313,9 +317,9 @@ fn a_cycle_in_a_layered_crate_is_a_finding() {
         ("import", "requests", "endpoint"),
     ] {
         let path = |file: &str| format!("crates/chronik-{name}/src/{file}");
-        silent(&path(&format!("{higher}/a.rs")), &import(lower));
+        assert_no_finding(&path(&format!("{higher}/a.rs")), &import(lower));
         let finding = format!("2: {lower} must not import {higher}");
-        says(&path(&format!("{lower}.rs")), &import(higher), &finding);
+        assert_finding(&path(&format!("{lower}.rs")), &import(higher), &finding);
     }
 }
 
@@ -323,8 +327,8 @@ fn a_cycle_in_a_layered_crate_is_a_finding() {
 fn a_cycle_in_the_log_crate_is_a_finding_also_through_the_crate_root() {
     let code = |line: &str| format!("//! A.\n{line}\n");
     let path = |file: &str| format!("crates/chronik-log/src/{file}");
-    silent(&path("log.rs"), &code("use crate::{journal, shared};"));
-    silent(&path("shared.rs"), &code("/// See [`crate::LogManager`]."));
+    assert_no_finding(&path("log.rs"), &code("use crate::{journal, shared};"));
+    assert_no_finding(&path("shared.rs"), &code("/// See [`crate::LogManager`]."));
     for (file, line, part) in [
         (
             "shared.rs",
@@ -359,19 +363,19 @@ fn a_cycle_in_the_log_crate_is_a_finding_also_through_the_crate_root() {
         ("shared.rs", "use super::*;", "not the crate's root"),
         ("tier.rs", "", "in no layer"),
     ] {
-        says(&path(file), &code(line), part);
+        assert_finding(&path(file), &code(line), part);
     }
 }
 
 #[test]
-fn a_node_takes_its_locks_from_the_seam() {
+fn a_node_takes_its_locks_from_chronik_io() {
     for lock in [
         "use std::sync::{\n    Arc, Mutex,\n};",
         "struct A(std::sync::RwLock<u8>);",
     ] {
-        says(LOG, &format!("//! A.\n{lock}\n"), "chronik_io::sync");
+        assert_finding(LOG, &format!("//! A.\n{lock}\n"), "chronik_io::sync");
     }
-    silent(
+    assert_no_finding(
         LOG,
         "//! A.\nuse std::sync::Arc;\nuse chronik_io::sync::Mutex;\n",
     );

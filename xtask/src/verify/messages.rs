@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Runs a cargo command, and returns its JSON messages.
-fn of(mut cargo: Command) -> Result<Vec<Value>, String> {
+fn messages_of(mut cargo: Command) -> Result<Vec<Value>, String> {
     let text = output(cargo.arg("--message-format=json"))?;
     let messages = text.lines().map(serde_json::from_str);
     Ok(messages.filter_map(Result::ok).collect())
@@ -23,7 +23,7 @@ pub(super) fn forbid_warnings(
 ) -> Result<(), String> {
     // This first run builds with a deadline and writes errors to the log. The second run only reads the messages.
     run.cargo(build()?)?;
-    let messages = of(build()?)?;
+    let messages = messages_of(build()?)?;
     // The set removes duplicates, because a library and its unit tests report the same warning.
     let warnings: BTreeSet<_> = messages.iter().filter_map(warning).collect();
     for text in &warnings {
@@ -42,10 +42,10 @@ pub(super) fn build_shared(
     others: &[&dyn Fn() -> Command],
 ) -> Result<(), String> {
     run.cargo(build())?;
-    let built = of(build())?;
+    let built = messages_of(build())?;
     for other in others {
         run.cargo(other())?;
-        let (shown, needed) = (show(&other()), of(other())?);
+        let (shown, needed) = (show(&other()), messages_of(other())?);
         let extra = extra_units(&built, &needed);
         if !extra.is_empty() {
             return Err(format!(
@@ -70,7 +70,7 @@ fn extra_units<'a>(built: &[Value], needed: &'a [Value]) -> BTreeSet<&'a str> {
     let built: BTreeSet<_> = built.iter().flat_map(files).collect();
     let units = needed
         .iter()
-        .filter(|it| it["reason"] == "compiler-artifact");
+        .filter(|message| message["reason"] == "compiler-artifact");
     let extra = units.filter(|unit| files(unit).all(|file| !built.contains(file)));
     extra
         .filter_map(|unit| unit["target"]["name"].as_str())

@@ -37,7 +37,7 @@ const FMT: Stage = Stage {
 
 const TIDY: Stage = Stage {
     name: "tidy",
-    about: "the house rules that a machine can check",
+    about: "the project rules that can be checked automatically",
     after: &[],
     is_long: false,
     minutes_max: 2,
@@ -344,7 +344,7 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "outages",
-        about: "real clients beside one node with a sick network or disk, with and without TLS",
+        about: "real clients while one node has a faulty network or disk, with and without TLS",
         after: &["setup", "build", "matrix", "macos", "arm64"],
         is_long: true,
         minutes_max: 70,

@@ -80,34 +80,34 @@ fn accept(args: &Args) -> Result<bool, String> {
     setup.clean().and_then(|()| setup.raise_loopback())?;
     if args.short || setup.against_kafka {
         println!("short form: times and sizes may be up to {SLACK} times their targets");
-        Ok(like_tests(args, run, Size::Short))
+        Ok(run_as_tests(args, run, Size::Short))
     } else if setup.is_trial() {
-        Ok(like_tests(args, run, Size::Long))
+        Ok(run_as_tests(args, run, Size::Long))
     } else {
-        long(args, run)
+        run_and_write_page(args, run)
     }
 }
 
 /// The parts that the command line selects.
-fn chosen(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
-    let asked = |part: &&Part| match args.only.is_empty() {
+fn selected_parts(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
+    let is_selected = |part: &&Part| match args.only.is_empty() {
         true => !args.setup.quick || run.quick.contains(&part.name),
         false => args.only.iter().any(|name| name == part.name),
     };
-    run.parts.iter().filter(asked)
+    run.parts.iter().filter(is_selected)
 }
 
 /// Runs the parts and reports them like tests. Returns `true` if all passed.
-fn like_tests(args: &Args, run: &Run, size: Size) -> bool {
+fn run_as_tests(args: &Args, run: &Run, size: Size) -> bool {
     let begun = Instant::now();
     let (mut passed, mut failed) = (0, 0);
-    for part in chosen(args, run) {
-        let result = carry_out(part, &args.setup, size);
+    for part in selected_parts(args, run) {
+        let result = run_part(part, &args.setup, size);
         let met = result.as_ref().is_ok_and(Outcome::is_met);
         let word = if met { "ok" } else { "FAILED" };
         println!("test accept::{} ... {word}", part.name);
         match &result {
-            Ok(outcome) => tell_short(part, outcome),
+            Ok(outcome) => print_outcome(part, outcome),
             Err(reason) => println!("    {reason}"),
         }
         passed += u32::from(met);
@@ -121,7 +121,7 @@ fn like_tests(args: &Args, run: &Run, size: Size) -> bool {
     failed == 0
 }
 
-fn tell_short(part: &Part, outcome: &Outcome) {
+fn print_outcome(part: &Part, outcome: &Outcome) {
     for row in &outcome.rows {
         let target = match row.verdict {
             Verdict::Met => format!(" [met: {}]", row.target),
@@ -135,14 +135,14 @@ fn tell_short(part: &Part, outcome: &Outcome) {
     }
 }
 
-fn carry_out(part: &Part, setup: &Setup, size: Size) -> Result<Outcome, String> {
+fn run_part(part: &Part, setup: &Setup, size: Size) -> Result<Outcome, String> {
     eprintln!("{}: {}", part.name, part.about);
     (part.run)(setup, size).map_err(|failure| failure.to_string())
 }
 
 /// Runs the parts that have no result for this commit, and writes the results page. Returns `true` if no target is
 /// missed.
-fn long(args: &Args, run: &Run) -> Result<bool, String> {
+fn run_and_write_page(args: &Args, run: &Run) -> Result<bool, String> {
     let (setup, results) = (&args.setup, &args.output.join("parts").join(run.name));
     let page_path = &args.output.join(format!("{}.md", run.name));
     let written = |path: &Path, text: String| {
@@ -151,17 +151,17 @@ fn long(args: &Args, run: &Run) -> Result<bool, String> {
     std::fs::create_dir_all(results).map_err(|e| format!("{}: {e}", results.display()))?;
     let machine = Machine::describe(&setup.work).map_err(|failure| failure.to_string())?;
     let mut failures = 0;
-    for part in chosen(args, run) {
-        let path = stored_at(results, part);
+    for part in selected_parts(args, run) {
+        let path = result_path(results, part);
         if !args.again
-            && stored(&path)
+            && read_result(&path)
                 .is_some_and(|old| old.commit == args.commit && !old.outcome.has_skips())
         {
             eprintln!("{}: already measured for this commit", part.name);
             continue;
         }
         let begun = Instant::now();
-        let outcome = match carry_out(part, setup, Size::Long) {
+        let outcome = match run_part(part, setup, Size::Long) {
             Ok(outcome) => outcome,
             Err(reason) => {
                 eprintln!("{}: {reason}", part.name);
@@ -186,10 +186,13 @@ fn long(args: &Args, run: &Run) -> Result<bool, String> {
     let known = run
         .parts
         .iter()
-        .filter_map(|part| stored(&stored_at(results, part)));
+        .filter_map(|part| read_result(&result_path(results, part)));
     let known: Vec<Finished> = known.collect();
     written(page_path, page(run, &known))?;
-    let missed = known.iter().filter(|one| !one.outcome.is_met()).count();
+    let missed = known
+        .iter()
+        .filter(|finished| !finished.outcome.is_met())
+        .count();
     eprintln!(
         "{} parts, {missed} with a missed target, {failures} failed to run: {}",
         known.len(),
@@ -198,11 +201,11 @@ fn long(args: &Args, run: &Run) -> Result<bool, String> {
     Ok(missed == 0 && failures == 0)
 }
 
-fn stored_at(results: &Path, part: &Part) -> PathBuf {
+fn result_path(results: &Path, part: &Part) -> PathBuf {
     results.join(format!("{}.json", part.name))
 }
 
 /// Reads a stored result. Returns `None` if it is missing or unreadable.
-fn stored(path: &Path) -> Option<Finished> {
+fn read_result(path: &Path) -> Option<Finished> {
     serde_json::from_str(&std::fs::read_to_string(path).ok()?).ok()
 }

@@ -314,7 +314,7 @@ async fn delete_records(
         return Err(Failure::new("DeleteRecords had no record to delete"));
     }
     system.kill(killed)?;
-    system.ledger.lock().hold(TRIMMED, false);
+    system.ledger.lock().set_paused(TRIMMED, false);
     system.start_nodes(killed)
 }
 

@@ -111,7 +111,7 @@ pub(super) struct Ledger {
 struct Topic {
     workload: Workload,
     /// Whether sending to the topic is paused.
-    is_held: bool,
+    is_paused: bool,
     /// The partitions in which each library has an acknowledged record.
     written: BTreeSet<(Library, i32)>,
     /// For each partition, the offset of the last DeleteRecords.
@@ -169,7 +169,7 @@ impl Ledger {
         partition: i32,
         bytes: usize,
     ) -> Option<(Value, Vec<u8>)> {
-        let state = self.topics.get(topic).filter(|topic| !topic.is_held)?;
+        let state = self.topics.get(topic).filter(|topic| !topic.is_paused)?;
         let sent = Sent {
             library,
             topic,
@@ -296,9 +296,9 @@ impl Ledger {
     }
 
     /// Stops or resumes the sending of records to a topic.
-    pub(super) fn hold(&mut self, topic: &str, is_held: bool) {
+    pub(super) fn set_paused(&mut self, topic: &str, is_paused: bool) {
         if let Some(topic) = self.topics.get_mut(topic) {
-            topic.is_held = is_held;
+            topic.is_paused = is_paused;
         }
     }
 
@@ -311,7 +311,7 @@ impl Ledger {
     pub(super) fn producers_expired(&mut self, topic: &str) {
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.written.clear();
-            topic.is_held = false;
+            topic.is_paused = false;
         }
     }
 
@@ -433,7 +433,7 @@ impl Topic {
         workload.recorder = Recorder::with_clock(move || started.elapsed());
         Self {
             workload,
-            is_held: false,
+            is_paused: false,
             written: BTreeSet::new(),
             log_starts: BTreeMap::new(),
             positions: BTreeMap::new(),

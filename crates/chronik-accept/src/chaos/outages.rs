@@ -102,7 +102,7 @@ impl Outage {
     }
 
     /// The text that `chronik cluster status` must report for this outage.
-    const fn finding(self) -> &'static str {
+    const fn expected_finding(self) -> &'static str {
         match self {
             Self::ControllerPortClosed
             | Self::PortClosed
@@ -146,11 +146,11 @@ pub(super) fn run(mut options: Options) -> Result<String, Failure> {
         let _ = std::fs::remove_dir_all(&options.work);
         std::fs::create_dir_all(&options.work).map_err(Failure::io(options.work.display()))?;
         let combined = outage.combined();
-        let exercise = |mut site: Site<'_>| match combined {
-            Some(combined) => combined.run(&mut site),
-            None => site.exercise(*outage),
+        let exercise = |mut testbed: Testbed<'_>| match combined {
+            Some(combined) => combined.run(&mut testbed),
+            None => testbed.exercise(*outage),
         };
-        match Site::start(&options, combined.map_or(3, Combined::nodes)).and_then(exercise) {
+        match Testbed::start(&options, combined.map_or(3, Combined::nodes)).and_then(exercise) {
             Ok(summary) => {
                 println!("{name}: {summary}");
                 let _ = std::fs::remove_dir_all(options.work.join("data"));
@@ -181,13 +181,13 @@ fn require(holds: bool, otherwise: String) -> Result<(), Failure> {
 }
 
 /// A cluster whose nodes find each other by host name, together with its name servers.
-struct Site<'a> {
+struct Testbed<'a> {
     options: &'a Options,
     cluster: Cluster,
     name_servers: NameServers,
 }
 
-impl<'a> Site<'a> {
+impl<'a> Testbed<'a> {
     fn start(options: &'a Options, nodes: usize) -> Result<Self, Failure> {
         let work = &options.work;
         let network = Network::with_nodes(1, nodes)?;
@@ -224,15 +224,15 @@ impl<'a> Site<'a> {
             }
             launcher
         });
-        let mut site = Self {
+        let mut testbed = Self {
             options,
             cluster,
             name_servers,
         };
         let hosts = list(|id| format!("--host node{id}.test"), " ");
-        site.command(1, &format!("tls init --dir pki {hosts}"))?;
-        site.cluster.start_all()?;
-        Ok(site)
+        testbed.command(1, &format!("tls init --dir pki {hosts}"))?;
+        testbed.cluster.start_all()?;
+        Ok(testbed)
     }
 
     fn network(&self) -> &Network {
@@ -274,63 +274,66 @@ impl<'a> Site<'a> {
 
     fn exercise(&mut self, outage: Outage) -> Result<String, Failure> {
         let controller = self.controller()?;
-        let strikes_controller = matches!(
+        let targets_controller = matches!(
             outage,
             Outage::ControllerPortClosed | Outage::ControllerLargePackets | Outage::SlowDns
         );
-        let sick = if strikes_controller {
+        let faulty = if targets_controller {
             controller
         } else {
             controller % 3 + 1
         };
         // A fault that affects a single link is injected between `faulty` and `peer`.
-        let [peer, third] = [sick % 3 + 1, (sick + 1) % 3 + 1];
+        let [peer, third] = [faulty % 3 + 1, (faulty + 1) % 3 + 1];
         let (partitions, written) = match outage {
             Outage::Isolated | Outage::LastSurvivor => (1, 1),
             Outage::IsolatedBesideIdle => (6, 1),
             _ => (6, 6),
         };
         self.command(
-            sick,
+            faulty,
             &format!("topic create {TOPIC} --partitions {partitions}"),
         )?;
         if written == 1 {
             self.command(
-                sick,
+                faulty,
                 &format!(
-                    "cluster reassign {TOPIC} --partition 0 --replicas {sick},{peer},{third} --wait"
+                    "cluster reassign {TOPIC} --partition 0 --replicas {faulty},{peer},{third} --wait"
                 ),
             )?;
-            self.command(sick, "cluster elect-leaders")?;
+            self.command(faulty, "cluster elect-leaders")?;
         }
-        let mut traffic =
-            Traffic::start(self.options, self.cluster.addresses.kafka_of(sick), written)?;
+        let mut traffic = Traffic::start(
+            self.options,
+            self.cluster.addresses.kafka_of(faulty),
+            written,
+        )?;
         traffic.warm_up(PATIENCE)?;
         let began = Instant::now();
-        self.inject(outage, [sick, peer, third])?;
+        self.inject(outage, [faulty, peer, third])?;
         if outage == Outage::LastSurvivor {
-            return self.read_from_survivor(sick, traffic.sent());
+            return self.read_from_survivor(faulty, traffic.sent());
         }
-        self.suffer(outage, sick, &mut traffic)?;
-        let status = self.status(sick)?;
+        self.run_under_outage(outage, faulty, &mut traffic)?;
+        let status = self.status(faulty)?;
         let findings = format!("{} {}", status["problems"], status["warnings"]);
         std::fs::write(self.options.work.join("status.json"), status.to_string())
             .map_err(Failure::io("status.json"))?;
         traffic.drain(OBSERVATION)?;
         if matches!(outage, Outage::LightLoss | Outage::Saturated) {
-            return self.check_nothing_moved();
+            return self.check_no_node_stepped_aside();
         }
         let delays = traffic
-            .held_up_until
+            .delayed_until
             .iter()
             .map(|(library, until)| format!("{library} {:.1?}", *until - began));
         let summary = format!(
-            "records were held up until [{}]",
+            "records were delayed until [{}]",
             delays.collect::<Vec<_>>().join(", ")
         );
         require(
             traffic
-                .held_up_until
+                .delayed_until
                 .values()
                 .all(|until| *until <= began + outage.bound()),
             summary.clone(),
@@ -338,19 +341,26 @@ impl<'a> Site<'a> {
         let is_one_link = matches!(outage, Outage::LinkCut | Outage::Loss | Outage::SlowLink);
         let blames = |node: usize| findings.contains(&format!("\"node {node} "));
         require(
-            findings.contains(outage.finding()) && !blames(third) && (is_one_link || !blames(peer)),
+            findings.contains(outage.expected_finding())
+                && !blames(third)
+                && (is_one_link || !blames(peer)),
             format!("the status is wrong: {findings}"),
         )?;
-        self.command(sick, "topic create later")?;
+        self.command(faulty, "topic create later")?;
         self.network().repair()?;
         self.controller()?;
         Ok(summary)
     }
 
-    fn inject(&mut self, outage: Outage, [sick, peer, third]: [usize; 3]) -> Result<(), Failure> {
-        let inbound = [(peer, sick), (third, sick)];
-        let link = [(peer, sick), (sick, peer)];
-        let all = [(peer, sick), (third, sick), (sick, peer), (sick, third)];
+    fn inject(&mut self, outage: Outage, [faulty, peer, third]: [usize; 3]) -> Result<(), Failure> {
+        let inbound = [(peer, faulty), (third, faulty)];
+        let link = [(peer, faulty), (faulty, peer)];
+        let all = [
+            (peer, faulty),
+            (third, faulty),
+            (faulty, peer),
+            (faulty, third),
+        ];
         let (links, rule): (&[_], _) = match outage {
             Outage::ControllerPortClosed | Outage::PortClosed => {
                 (&inbound, format!("tcp dport {INTERNAL_PORT} drop"))
@@ -366,7 +376,7 @@ impl<'a> Site<'a> {
             Outage::Isolated | Outage::IsolatedBesideIdle => (&all, "drop".to_owned()),
             Outage::Loss => (&link, "numgen random mod 100 lt 20 drop".to_owned()),
             Outage::LightLoss => (&link, "numgen random mod 100 lt 5 drop".to_owned()),
-            Outage::SlowLink => return Ok(self.network().throttle_link(sick, peer, "1mbit")?),
+            Outage::SlowLink => return Ok(self.network().throttle_link(faulty, peer, "1mbit")?),
             Outage::LastSurvivor => {
                 return Ok([peer, third]
                     .into_iter()
@@ -374,8 +384,8 @@ impl<'a> Site<'a> {
             }
             Outage::SlowDns => {
                 self.name_servers.silence_first();
-                self.cluster.take(sick)?.kill()?;
-                return Ok(self.cluster.spawn(sick)?);
+                self.cluster.take(faulty)?.kill()?;
+                return Ok(self.cluster.spawn(faulty)?);
             }
             // `run_under_outage` and the `combined` module inject the remaining faults.
             _ => return Ok(()),
@@ -386,7 +396,12 @@ impl<'a> Site<'a> {
     }
 
     /// Keeps the clients working during the outage, and runs the programs that cause CPU load or disk stalls.
-    fn suffer(&self, outage: Outage, sick: usize, traffic: &mut Traffic) -> Result<(), Failure> {
+    fn run_under_outage(
+        &self,
+        outage: Outage,
+        faulty: usize,
+        traffic: &mut Traffic,
+    ) -> Result<(), Failure> {
         let end = Instant::now() + outage.bound() + OBSERVATION;
         let start = |name: &str, args: &[&str]| {
             Program::start(
@@ -402,7 +417,7 @@ impl<'a> Site<'a> {
             .map(|_| start("sh", &["-c", "while :; do :; done"]));
         let _busy: Vec<_> = busy.collect::<Result<_, _>>()?;
         while outage == Outage::DiskStalls && Instant::now() < end {
-            let process = format!("-p{}", self.cluster.node(sick)?.pid());
+            let process = format!("-p{}", self.cluster.node(faulty)?.pid());
             let stall = start(
                 "strace",
                 &[
@@ -420,7 +435,7 @@ impl<'a> Site<'a> {
         traffic.run_for(end.saturating_duration_since(Instant::now()))
     }
 
-    fn check_nothing_moved(&self) -> Result<String, Failure> {
+    fn check_no_node_stepped_aside(&self) -> Result<String, Failure> {
         for (id, log) in &self.cluster.logs {
             let lines = log.lock().expect("the log's reader does not panic");
             let moved = lines.iter().find(|line| {
@@ -460,7 +475,7 @@ impl<'a> Site<'a> {
         }
         let problems = self.status(node)?["problems"].to_string();
         require(
-            problems.contains(Outage::LastSurvivor.finding()),
+            problems.contains(Outage::LastSurvivor.expected_finding()),
             format!("the status is wrong: {problems}"),
         )?;
         Ok(format!("librdkafka and Java read all {records} records"))

@@ -46,7 +46,7 @@ pub(super) async fn start_cluster(
         }
     }
     cluster.start_all()?;
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     Ok(cluster)
 }
 

@@ -196,7 +196,7 @@ impl System {
         let first = (name.to_owned(), 0);
         let all_agree = async |system: &Self| {
             for (id, _) in system.cluster.nodes.running() {
-                let view = View::ask(system.cluster.nodes.addresses.kafka_of(id)).await;
+                let view = View::request(system.cluster.nodes.addresses.kafka_of(id)).await;
                 if !view.is_ok_and(|view| view.partitions.contains_key(&first) == exists) {
                     return Ok(false);
                 }
@@ -275,7 +275,7 @@ impl System {
                 .await?;
         }
         for topic in topics {
-            self.ledger.lock().hold(topic, true);
+            self.ledger.lock().set_paused(topic, true);
         }
         let is_drained = |ledger: &Ledger| topics.iter().all(|topic| ledger.is_drained(topic));
         self.wait_for_ledger("the outstanding records", is_drained)

@@ -17,9 +17,9 @@ use crate::requests::metadata_request;
 const METADATA: i16 = 9;
 const DESCRIBE_QUORUM: i16 = 0;
 /// The timeout for a node's response. A node that times out is left out of a sample, and does not count as disagreeing.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between two samples of the watcher.
-const SAMPLE: Duration = Duration::from_millis(20);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// How long after a change the nodes may take to return the same metadata.
 const AGREE_MAX: Duration = Duration::from_secs(1);
 
@@ -28,12 +28,12 @@ const AGREE_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct View {
     pub(crate) brokers: BTreeMap<i32, String>,
     /// The partitions, by topic name and partition index.
-    pub(crate) partitions: BTreeMap<(String, i32), Led>,
+    pub(crate) partitions: BTreeMap<(String, i32), PartitionView>,
 }
 
 /// A partition's leader, and the sizes of its replica set and ISR.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Led {
+pub(crate) struct PartitionView {
     pub(crate) leader: Option<i32>,
     pub(crate) replicas: usize,
     pub(crate) in_sync: usize,
@@ -41,8 +41,8 @@ pub(crate) struct Led {
 
 impl View {
     /// Requests the metadata of all topics from a node, over a new connection.
-    pub(crate) async fn ask(address: &str) -> Result<Self, Failure> {
-        Self::over(&connect(address).await?).await
+    pub(crate) async fn request(address: &str) -> Result<Self, Failure> {
+        Self::request_over(&connect(address).await?).await
     }
 
     /// Requests the metadata of one topic from a node, over a new connection.
@@ -51,7 +51,7 @@ impl View {
         Ok(Self::of(&connection.call(&request, METADATA).await?))
     }
 
-    async fn over(connection: &Connection) -> Result<Self, Failure> {
+    async fn request_over(connection: &Connection) -> Result<Self, Failure> {
         let everything = MetadataRequest {
             topics: None,
             ..MetadataRequest::default()
@@ -59,23 +59,23 @@ impl View {
         Ok(Self::of(&connection.call(&everything, METADATA).await?))
     }
 
-    fn of(told: &MetadataResponse) -> Self {
+    fn of(response: &MetadataResponse) -> Self {
         let known = |id: i32| (id >= 0).then_some(id);
         let broker = |b: &MetadataResponseBroker| (b.node_id, format!("{}:{}", b.host, b.port));
         let mut partitions = BTreeMap::new();
-        for topic in &told.topics {
+        for topic in &response.topics {
             let name = topic.name.as_ref().map_or("", |name| name);
             for partition in &topic.partitions {
-                let led = Led {
+                let state = PartitionView {
                     leader: known(partition.leader_id),
                     replicas: partition.replica_nodes.len(),
                     in_sync: partition.isr_nodes.len(),
                 };
-                partitions.insert((name.to_owned(), partition.partition_index), led);
+                partitions.insert((name.to_owned(), partition.partition_index), state);
             }
         }
         Self {
-            brokers: told.brokers.iter().map(broker).collect(),
+            brokers: response.brokers.iter().map(broker).collect(),
             partitions,
         }
     }
@@ -87,8 +87,8 @@ impl View {
 
     /// Returns the part of the view that all nodes must agree on: brokers and leaders. The ISR is left out, because it
     /// may change at any moment.
-    fn agreed(&self) -> Agreed {
-        let leader = |(at, led): (&(String, i32), &Led)| (at.clone(), led.leader);
+    fn agreed(&self) -> BrokersAndLeaders {
+        let leader = |(at, state): (&(String, i32), &PartitionView)| (at.clone(), state.leader);
         (
             self.brokers.clone(),
             self.partitions.iter().map(leader).collect(),
@@ -96,7 +96,7 @@ impl View {
     }
 }
 
-type Agreed = (BTreeMap<i32, String>, BTreeMap<(String, i32), Option<i32>>);
+type BrokersAndLeaders = (BTreeMap<i32, String>, BTreeMap<(String, i32), Option<i32>>);
 
 /// Returns the leader of the metadata log, according to the node at `address`.
 pub(super) async fn controller(address: &str) -> Result<i32, Failure> {
@@ -109,20 +109,20 @@ pub(super) async fn controller(address: &str) -> Result<i32, Failure> {
         ..Default::default()
     };
     let connection = connect(address).await?;
-    let told = connection.call(&request, DESCRIBE_QUORUM).await?;
-    let partition = told
+    let response = connection.call(&request, DESCRIBE_QUORUM).await?;
+    let partition = response
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
     let leader = partition.map(|partition| partition.leader_id);
     let leader = leader.filter(|leader| *leader >= 0);
-    leader.ok_or_else(|| Failure::new(format!("nobody leads the metadata log: {told:?}")))
+    leader.ok_or_else(|| Failure::new(format!("the metadata log has no leader: {response:?}")))
 }
 
 async fn connect(address: &str) -> Result<Connection, Failure> {
     let options = ConnectionOptions {
-        connect_timeout: ANSWER_MAX,
-        request_timeout: ANSWER_MAX,
+        connect_timeout: RESPONSE_TIMEOUT,
+        request_timeout: RESPONSE_TIMEOUT,
         ..ConnectionOptions::default()
     };
     Ok(Connection::connect_with(address, options).await?)
@@ -154,7 +154,7 @@ impl Phase {
 
 /// What the watcher observed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Watched {
+pub(crate) struct WatchResult {
     /// The number of samples in which at least two nodes responded and were required to agree.
     pub(crate) samples: usize,
     /// `differing` counts the samples in which the nodes disagreed, and `first` describes the first of them.
@@ -165,33 +165,36 @@ pub(crate) struct Watched {
 }
 
 /// Polls the metadata of all nodes and compares it, until the phase is `Phase::Over`.
-pub(crate) async fn watch_over(addresses: Vec<String>, phase: watch::Receiver<Phase>) -> Watched {
-    let mut lanes: Vec<Lane> = addresses.into_iter().map(Lane::new).collect();
-    let (mut watched, mut changed) = (Watched::default(), Instant::now());
+pub(crate) async fn watch_metadata(
+    addresses: Vec<String>,
+    phase: watch::Receiver<Phase>,
+) -> WatchResult {
+    let mut pollers: Vec<NodePoller> = addresses.into_iter().map(NodePoller::new).collect();
+    let (mut watched, mut changed) = (WatchResult::default(), Instant::now());
     loop {
         let (during, begun) = (*phase.borrow(), Instant::now());
         if during == Phase::Over {
             return watched;
         }
-        let mut told = Vec::new();
-        for lane in &mut lanes {
-            let (is_new, agreed) = lane.ask().await;
+        let mut views = Vec::new();
+        for poller in &mut pollers {
+            let (is_new, agreed) = poller.poll().await;
             if is_new {
                 watched.changes += 1;
                 changed = Instant::now();
             }
-            told.extend(agreed.map(|agreed| (lane.address.clone(), agreed)));
+            views.extend(agreed.map(|agreed| (poller.address.clone(), agreed)));
         }
         // A sample is discarded if the phase changed meanwhile, because only the nodes polled last may have seen the
         // new operation.
         if *phase.borrow() == during && during.must_agree(changed, begun) {
-            watched.take(&told);
+            watched.add_sample(&views);
         }
-        tokio::time::sleep(SAMPLE.saturating_sub(begun.elapsed())).await;
+        tokio::time::sleep(SAMPLE_INTERVAL.saturating_sub(begun.elapsed())).await;
     }
 }
 
-impl Watched {
+impl WatchResult {
     /// Adds up the results of several watchers.
     pub(crate) fn total(watches: Vec<Self>) -> Self {
         let mut total = Self::default();
@@ -205,7 +208,7 @@ impl Watched {
     }
 
     /// Describes in how many samples the nodes disagreed.
-    pub(crate) fn told(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let Self {
             samples,
             differing,
@@ -215,27 +218,27 @@ impl Watched {
         format!("{differing} of {samples}, {changes} changes")
     }
 
-    fn take(&mut self, told: &[(String, Agreed)]) {
-        if told.len() < 2 {
+    fn add_sample(&mut self, views: &[(String, BrokersAndLeaders)]) {
+        if views.len() < 2 {
             return;
         }
         self.samples += 1;
-        let different: BTreeSet<_> = told.iter().map(|(_, agreed)| agreed).collect();
+        let different: BTreeSet<_> = views.iter().map(|(_, agreed)| agreed).collect();
         if different.len() > 1 {
             self.differing += 1;
-            self.first.get_or_insert_with(|| format!("{told:?}"));
+            self.first.get_or_insert_with(|| format!("{views:?}"));
         }
     }
 }
 
 /// Polls the metadata of one node for the watcher.
-struct Lane {
+struct NodePoller {
     address: String,
     connection: Option<Connection>,
-    last: Option<Agreed>,
+    last: Option<BrokersAndLeaders>,
 }
 
-impl Lane {
+impl NodePoller {
     fn new(address: String) -> Self {
         Self {
             address,
@@ -247,21 +250,21 @@ impl Lane {
     /// Returns whether the node's view has changed since the last poll, and the view itself if the node responds.
     /// Responding again counts as a change, because a returning node first serves the metadata that it had when it
     /// left.
-    async fn ask(&mut self) -> (bool, Option<Agreed>) {
+    async fn poll(&mut self) -> (bool, Option<BrokersAndLeaders>) {
         if self.connection.as_ref().is_none_or(Connection::is_closed) {
             self.connection = connect(&self.address).await.ok();
         }
-        let told = match &self.connection {
-            Some(connection) => View::over(connection).await.ok(),
+        let current = match &self.connection {
+            Some(connection) => View::request_over(connection).await.ok(),
             None => None,
         };
-        if told.is_none() {
+        if current.is_none() {
             self.connection = None;
         }
-        let told = told.map(|view| view.agreed());
-        let is_new = self.last != told;
-        self.last.clone_from(&told);
-        (is_new, told)
+        let current = current.map(|view| view.agreed());
+        let is_new = self.last != current;
+        self.last.clone_from(&current);
+        (is_new, current)
     }
 }
 
@@ -270,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_begins_with_what_was_done_and_not_with_what_is_told_late() {
+    fn a_late_metadata_change_extends_the_agreement_deadline_only_while_busy() {
         let done = Instant::now();
         let at = |millis| done + Duration::from_millis(millis);
         let quiet = Phase::Quiet { since: done };
@@ -287,20 +290,28 @@ mod tests {
 
     #[test]
     fn samples_in_which_nodes_differ_are_counted() {
-        let told = |brokers: &[i32]| {
+        let view_of = |brokers: &[i32]| {
             let brokers = brokers.iter().map(|id| (*id, format!("h:{id}"))).collect();
             (brokers, BTreeMap::new())
         };
-        let both = |a: &[i32], b: &[i32]| [("a".to_owned(), told(a)), ("b".to_owned(), told(b))];
-        let mut watched = Watched::default();
-        watched.take(&both(&[1, 2], &[1, 2]));
+        let both =
+            |a: &[i32], b: &[i32]| [("a".to_owned(), view_of(a)), ("b".to_owned(), view_of(b))];
+        let mut watched = WatchResult::default();
+        watched.add_sample(&both(&[1, 2], &[1, 2]));
         assert_eq!((watched.samples, watched.differing), (1, 0));
-        watched.take(&both(&[1, 2], &[1]));
+        watched.add_sample(&both(&[1, 2], &[1]));
         assert_eq!((watched.samples, watched.differing), (2, 1));
-        watched.take(&both(&[1], &[1])[..1]);
-        assert_eq!(watched.samples, 2, "one alone cannot differ");
-        let both = Watched::total(vec![Watched::default(), watched.clone(), watched.clone()]);
-        assert_eq!(both.told(), "2 of 4, 0 changes");
+        watched.add_sample(&both(&[1], &[1])[..1]);
+        assert_eq!(
+            watched.samples, 2,
+            "a sample of a single node does not count"
+        );
+        let both = WatchResult::total(vec![
+            WatchResult::default(),
+            watched.clone(),
+            watched.clone(),
+        ]);
+        assert_eq!(both.summary(), "2 of 4, 0 changes");
         assert_eq!(both.first, watched.first, "the first is shown");
     }
 }

@@ -111,8 +111,8 @@ async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failu
     let saturated = aged.restart_saturated().await?;
     let at_full = aged.measure_all().await?;
 
-    costs::judge(&mut outcome, size, [&at_tenth, &with_log, &at_full]);
-    outcome.judge(
+    costs::evaluate(&mut outcome, size, [&at_tenth, &with_log, &at_full]);
+    outcome.check_target(
         "start after `kill -9` with a cold page cache, beside a process that saturates disk and CPU",
         "at most 20 s",
         millis(saturated),
@@ -148,7 +148,7 @@ impl<'a> Aged<'a> {
             launcher.setting("auto.leader.rebalance.enable", "false");
         }
         cluster.start_all()?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         let aged = Self {
             setup,
             cluster,
@@ -184,12 +184,12 @@ impl<'a> Aged<'a> {
             let mut topics = [LARGE, PRODUCERS, LOCAL].into_iter();
             topics.all(|topic| view.leader(topic, 0) == Some(LEADER))
         };
-        self.cluster.whole().await?;
+        self.cluster.wait_until_in_sync().await?;
         let led = async {
             loop {
                 // The election is repeated, because it may fail, or a busy node may lose its leaderships again.
                 let elected = client.elect_leaders(false, None).await;
-                if self.cluster.whole().await?.iter().all(leads) && elected.is_ok() {
+                if self.cluster.wait_until_in_sync().await?.iter().all(leads) && elected.is_ok() {
                     return Ok(());
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;

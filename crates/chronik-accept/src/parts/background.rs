@@ -29,7 +29,7 @@ const SYNCS: &str = "chronik_journal_sync_seconds";
 
 /// The timeout for preallocating the journal, and for the first background work to occur.
 const PATIENCE: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(background(setup, size))
@@ -46,7 +46,7 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     quiet.pause()?;
     let busy = start_busy(setup, size, folders.1.path(), &at_busy).await?;
     busy.pause()?;
-    let (mut latencies, mut work) = ([Vec::new(), Vec::new()], [Work::default(); 2]);
+    let (mut latencies, mut work) = ([Vec::new(), Vec::new()], [BackgroundWork::default(); 2]);
     let mut windows = [Vec::new(), Vec::new()];
     for kind in interleaved(2, pairs) {
         let node = [&quiet, &busy][kind];
@@ -54,9 +54,9 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         node.resume()?;
         bench::run(connect(node, size, time / 10).await?).await?;
         let load = connect(node, size, time).await?;
-        let (before, metrics) = (Work::of(node).await?, node.metrics()?);
+        let (before, metrics) = (BackgroundWork::of(node).await?, node.metrics()?);
         let measured = bench::run(load).await?.produce;
-        let done = Work::of(node).await?.since(before);
+        let done = BackgroundWork::of(node).await?.since(before);
         let window = node.metrics()?.quantile_since(&metrics, SYNCS, 0.99)?;
         node.pause()?;
         latencies[kind].push(bench::percentile(&measured, size.percentile()));
@@ -68,13 +68,13 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             millis(bench::percentile(&measured, 50)),
             millis(bench::percentile(&measured, 99)),
             millis(window),
-            done.in_words(),
+            done.summary(),
         ));
     }
     let (quiet, busy) = (baseline(&latencies[0]), median(&mut latencies[1]));
     let ratio = times(busy, quiet);
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "produce latency p{} at {} MB/s beside background work, median of {pairs}",
             size.percentile(),
@@ -88,11 +88,11 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ),
         is_within(size, busy, TIMES_MAX, quiet),
     );
-    outcome.judge(
+    outcome.check_target(
         "background work during that",
         "all kinds; without: none",
-        format!("{}; without: {}", work[1].in_words(), work[0].in_words()),
-        work[1].is_everything() && work[0].is_nothing(),
+        format!("{}; without: {}", work[1].summary(), work[0].summary()),
+        work[1].has_every_kind() && work[0].is_empty(),
     );
     let [quiet_window, busy_window] = windows.map(|mut all| median(&mut all));
     outcome.figure(
@@ -130,7 +130,7 @@ async fn start_quiet(
     // Fills the first, small journal file. The node then has one full-size file in use and preallocates the next.
     bench::fill(&node.kafka, "first", 1, 20_000).await?;
     until("the journal is not filled", async || {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         Ok(node.metrics()?.sum("chronik_journal_files_bytes")? > 2 * journal)
     })
     .await?;
@@ -160,7 +160,7 @@ async fn start_busy(
     .await?;
     until("there is no background work", async || {
         bench::run(connect(&node, size, Duration::from_millis(500)).await?).await?;
-        Ok(Work::of(&node).await?.is_everything())
+        Ok(BackgroundWork::of(&node).await?.has_every_kind())
     })
     .await?;
     Ok(node)
@@ -199,14 +199,14 @@ async fn until(
 
 /// Counts of a node's background work since it started.
 #[derive(Clone, Copy, Debug, Default)]
-struct Work {
+struct BackgroundWork {
     checkpoints: u64,
     compactions: u64,
     /// The number of records in the segments that retention has deleted.
     deleted: u64,
 }
 
-impl Work {
+impl BackgroundWork {
     async fn of(node: &Node) -> Result<Self, Failure> {
         let (topic, partitions, _) = TOPICS[0];
         let earliest = (0..partitions).map(|p| (PartitionId::new(p), OffsetSpec::Earliest));
@@ -242,15 +242,15 @@ impl Work {
         }
     }
 
-    fn is_everything(self) -> bool {
+    fn has_every_kind(self) -> bool {
         self.checkpoints > 0 && self.compactions > 0 && self.deleted > 0
     }
 
-    fn is_nothing(self) -> bool {
+    fn is_empty(self) -> bool {
         self.checkpoints + self.compactions + self.deleted == 0
     }
 
-    fn in_words(self) -> String {
+    fn summary(self) -> String {
         let Self {
             checkpoints,
             compactions,

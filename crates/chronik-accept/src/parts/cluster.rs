@@ -5,13 +5,13 @@
 //! own client reads back every acknowledged record, and the history is checked. In the long form, every part except
 //! `resize` and `rebalance` also runs on three Apache Kafka nodes.
 
-mod beside;
 mod coordinator;
 mod cost;
 mod cut;
 mod failover;
 mod fault;
 mod form;
+mod kafka_comparison;
 mod rebalance;
 mod resize;
 mod rolling;
@@ -26,10 +26,10 @@ use chronik_verify::workload::value;
 
 use super::Part;
 use crate::cluster::NODES;
-use crate::judge::Judgement;
-use crate::librdkafka::{Heard, Librdkafka};
+use crate::final_check::HistoryCheck;
+use crate::librdkafka::{Deliveries, Librdkafka};
 use crate::{Failure, Outcome, Setup};
-use beside::Beside;
+use kafka_comparison::KafkaComparison;
 
 /// Notes that apply to all rows of the results page.
 pub(super) const NOTES: &str = "\
@@ -115,18 +115,18 @@ fn client_for_operations(
 }
 
 /// Returns a node other than `node`.
-fn another_than(node: i32) -> i32 {
+fn other_node(node: i32) -> i32 {
     let other = NODES.into_iter().find(|id| *id != node);
     other.expect("a cluster has three nodes")
 }
 
 /// Adds a sender's records to the history. All sends are recorded as starting before the first one completes, so that
 /// the checker does not assume an order that no client observed.
-fn note(workload: &Workload, process: u32, partition: i32, heard: &Heard) {
+fn record_sends(workload: &Workload, process: u32, partition: i32, deliveries: &Deliveries) {
     let recorder = &workload.recorder;
-    let acknowledged = heard.acknowledged.iter();
+    let acknowledged = deliveries.acknowledged.iter();
     let acknowledged = acknowledged.map(|a| (a.number, Ended::Ok, Some(a.offset)));
-    let failed = heard.failed.iter();
+    let failed = deliveries.failed.iter();
     let failed = failed.map(|(number, _)| (*number, Ended::Unknown, None));
     let mut sent: Vec<_> = acknowledged.chain(failed).collect();
     sent.sort_by_key(|(number, ..)| *number);
@@ -148,28 +148,28 @@ fn note(workload: &Workload, process: u32, partition: i32, heard: &Heard) {
 /// Adds rows with the results of reading the records back after each run with a failure.
 fn read_back(
     outcome: &mut Outcome,
-    beside: Beside<'_>,
-    [ours, kafka]: [Vec<Judgement>; 2],
+    comparison: KafkaComparison<'_>,
+    [ours, kafka]: [Vec<HistoryCheck>; 2],
 ) -> Result<(), Failure> {
     let runs = ours.len();
-    let judgement = total(ours);
-    outcome.judge(
+    let history_check = total(ours);
+    outcome.check_target(
         format!("read back after each of these {runs} runs"),
         "nothing acknowledged is lost, moved or duplicated",
-        judgement.summary(),
-        judgement.broken.is_empty(),
+        history_check.summary(),
+        history_check.violations.is_empty(),
     );
-    beside.figure(outcome, kafka.len(), || total(kafka).summary())
+    comparison.figure(outcome, kafka.len(), || total(kafka).summary())
 }
 
 /// Adds up the results of several history checks.
-fn total(judgements: Vec<Judgement>) -> Judgement {
-    let mut total = Judgement::default();
-    for one in judgements {
+fn total(history_checks: Vec<HistoryCheck>) -> HistoryCheck {
+    let mut total = HistoryCheck::default();
+    for one in history_checks {
         total.acknowledged += one.acknowledged;
         total.unacknowledged += one.unacknowledged;
         total.stored += one.stored;
-        total.broken.extend(one.broken);
+        total.violations.extend(one.violations);
     }
     total
 }

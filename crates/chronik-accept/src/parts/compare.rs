@@ -146,7 +146,7 @@ impl Plan {
             &steady::READERS.map(|row| row.name),
         ]
         .concat();
-        if let Some(unknown) = options.row.iter().find(|it| !rows.contains(&it.as_str())) {
+        if let Some(unknown) = options.row.iter().find(|row| !rows.contains(&row.as_str())) {
             return Err(format!(
                 "unknown row {unknown}; the rows are {}",
                 rows.join(", ")
@@ -219,14 +219,15 @@ impl Plan {
 
 fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
-    let has_tools = tools::is_there("taskset", "--version") && tools::is_there("kcat", "-V");
+    let has_tools =
+        tools::is_installed("taskset", "--version") && tools::is_installed("kcat", "-V");
     let (Some(client), Some(runner), true) = (&setup.librdkafka, &setup.kafka, has_tools) else {
         outcome.skip(setup, part, "librdkafka, kcat, taskset or Kafka is missing")?;
         return Ok(outcome);
     };
     let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
     if [REPLICATED, SECURED].contains(&part) {
-        return Ok(block_on(replicated::run(setup, &plan, part))?.unjudged_if_short(size));
+        return Ok(block_on(replicated::run(setup, &plan, part))?.without_verdicts_if_short(size));
     }
     let is_capped = [CAPPED, FOLLOWER, SPREAD].contains(&part);
     if is_capped && !CappedVolume::is_possible() {
@@ -251,7 +252,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         };
         let mut outcome = run(setup, &mut Session::new(&plan, client, dir), volume)?;
         outcome.disclaim(&plan.shortfalls);
-        return Ok(outcome.unjudged_if_short(size));
+        return Ok(outcome.without_verdicts_if_short(size));
     }
     if plan.fill && !PageCache::new(dir).stays_full()? {
         plan.shortfalls.push("the machine empties its page cache");
@@ -304,7 +305,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
             if part != STEADY {
                 session.settle(broker)?;
             }
-            disk::until_calm(dir)?;
+            disk::wait_for_idle_disk(dir)?;
             match (&tls, &volume, &mut clients) {
                 (.., Some(clients)) => _ = session.steady(broker, clients, loads, pair)?,
                 (Some(tls), ..) => session.tls(broker, tls, pair)?,
@@ -325,7 +326,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     outcome.figure("Chronik's settings", chronik.flags);
     outcome.figure(format!("Kafka {}", setup.kafka_version), kafka.flags);
     outcome.disclaim(&plan.shortfalls(is_kafka_warm));
-    Ok(outcome.unjudged_if_short(size))
+    Ok(outcome.without_verdicts_if_short(size))
 }
 
 #[cfg(test)]
@@ -333,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_full_form_claims() {
+    fn only_a_full_run_with_a_warm_kafka_has_no_shortfalls() {
         let mut setup = Setup::bare(false);
         let shortfalls = |setup: &Setup, part, is_warm| {
             let plan = Plan::of(setup, Size::Long, part).unwrap();

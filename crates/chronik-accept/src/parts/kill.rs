@@ -3,7 +3,7 @@
 
 use chronik_testkit::Reserved;
 
-use crate::judge::judge;
+use crate::final_check::check_history;
 use crate::load::Load;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
@@ -27,13 +27,13 @@ async fn kill(setup: &Setup, rounds: usize) -> Result<Outcome, Failure> {
     load.progress(100).await?;
     let workload = load.finish().await?;
     let keep = setup.work.join("kill-history.jsonl");
-    let judgement = judge(&node.kafka, &workload, &keep).await?;
+    let history_check = check_history(&node.kafka, &workload, &keep).await?;
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!("{rounds} times `kill -9` under idempotent load"),
         "nothing acknowledged is lost, moved or duplicated",
-        judgement.summary(),
-        judgement.broken.is_empty(),
+        history_check.summary(),
+        history_check.violations.is_empty(),
     );
     Ok(outcome)
 }

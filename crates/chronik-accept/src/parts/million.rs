@@ -28,7 +28,7 @@ async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
     let node = setup.node(folder.path(), &at, &[]).start()?;
     create_topic(&Connection::connect(&node.kafka).await?, TOPIC, PARTITIONS).await?;
     let to = [bench::destination(TOPIC, PARTITIONS, 2)];
-    let load = bench::connect(&node.kafka, &to, &bench::flat_out(records)).await?;
+    let load = bench::connect(&node.kafka, &to, &bench::unthrottled(records)).await?;
     let mut outcome = Outcome::default();
     let before = Cpu::of(node.pid())?;
     let written = bench::run(load).await?;
@@ -52,7 +52,7 @@ async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
         "the same, reading and checking every byte",
         format!("{per_second:.0} records/s"),
     );
-    match tools::is_there("kcat", "-V") {
+    match tools::is_installed("kcat", "-V") {
         true => judge(&mut outcome, "kcat", records, &kcat(&node.kafka, &written)?),
         false => outcome.skip(setup, "million with kcat", "kcat is not installed")?,
     }
@@ -61,7 +61,7 @@ async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
 }
 
 fn judge(outcome: &mut Outcome, client: &str, records: u64, checked: &Checked) {
-    outcome.judge(
+    outcome.check_target(
         format!("{records} records of 1 KiB read back with {client}"),
         "complete, in order, every byte",
         match checked.is_exact() {

@@ -15,7 +15,8 @@ use chronik_testkit::{Node, Reserved};
 
 use super::{is_within, mib, millis};
 use crate::committed::{
-    PARTITIONS, SHARDS, TOPIC, commit, commit_all, count_right, one_of_each_shard, until_right,
+    PARTITIONS, SHARDS, TOPIC, commit, commit_all, count_correct_offsets, one_of_each_shard,
+    wait_for_correct_offsets,
 };
 use crate::process::resident_bytes;
 use crate::requests::create_topic;
@@ -23,7 +24,7 @@ use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
 const LOAD_MAX: Duration = Duration::from_secs(1);
-const WINDOWS_MAX: u32 = 2;
+const GROUP_COMMITS_MAX: u32 = 2;
 
 const COMMITS_PER_SECOND: u32 = 500;
 
@@ -49,7 +50,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let asked: Vec<_> = asked.map(|group| (group, at.address.to_string())).collect();
     if asked.len() != SHARDS.unsigned_abs() as usize {
         return Err(Failure::new(
-            "too few groups for a right answer of every partition",
+            "too few groups to cover every partition of __consumer_offsets",
         ));
     }
     progress(format_args!("offsets: {} committed", groups * PARTITIONS));
@@ -58,7 +59,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         node.kill()?;
         let begun = Instant::now();
         node = setup.node(folder.path(), &at, &[]).spawn()?;
-        until_right(&asked, begun).await?;
+        wait_for_correct_offsets(&asked, begun).await?;
         taken.push(begun.elapsed());
         node.wait_ready()?;
         progress(format_args!(
@@ -68,9 +69,9 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let (middle, worst) = (median(&mut taken), taken[times - 1]);
     let memory = resident_bytes(node.pid())?;
-    let right = count_right(&node.kafka, &all).await?;
+    let right = count_correct_offsets(&node.kafka, &all).await?;
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "start after `kill -9` to the first right OffsetFetch of every partition of `__consumer_offsets`, {} offsets, median of {times}",
             groups * PARTITIONS
@@ -79,7 +80,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         format!("{}, worst {}", millis(middle), millis(worst)),
         middle <= size.bound(LOAD_MAX),
     );
-    outcome.judge(
+    outcome.check_target(
         "offsets that are what was committed, after that",
         "all",
         format!("{right} of {}", groups * PARTITIONS),
@@ -120,7 +121,7 @@ async fn commits(
     }
     measured.sort_by(|a, b| a.0.total_cmp(&b.0));
     let (windows, judged, window, p50) = measured[times / 2];
-    outcome.judge(
+    outcome.check_target(
         format!("OffsetCommit p{percent}, {COMMITS_PER_SECOND} a second, median of {times}"),
         "at most two journal windows",
         format!(
@@ -129,7 +130,7 @@ async fn commits(
             millis(window),
             millis(p50)
         ),
-        is_within(size, judged, WINDOWS_MAX, window),
+        is_within(size, judged, GROUP_COMMITS_MAX, window),
     );
     Ok(())
 }

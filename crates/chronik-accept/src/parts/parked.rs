@@ -76,7 +76,7 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let mut outcome = Outcome::default();
     let added = used.saturating_sub(alone);
-    outcome.judge(
+    outcome.check_target(
         format!(
             "CPU that {count} parked fetches add in {} idle seconds",
             idle.as_secs()
@@ -86,14 +86,14 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         added < CPU_MAX,
     );
     if size == Size::Long {
-        IDLE.judge(
+        IDLE.evaluate(
             &mut outcome,
             "CPU of the node with them, ms",
             millis(used),
             used.as_secs_f64() * 1e3,
         );
     }
-    outcome.judge(
+    outcome.check_target(
         "parked fetches answered with the first record that comes",
         "all",
         format!("{answered} of {count}"),

@@ -32,7 +32,7 @@ const SPREAD: i32 = 10;
 const BATCH_RECORDS: usize = 4;
 
 /// How long CPU time is still counted after a load, because the node's deferred work is part of the load's cost.
-const AFTERWARDS: Duration = Duration::from_millis(500);
+const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(partitions(setup, size))
@@ -79,7 +79,7 @@ async fn partitions(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let [few, many] = costs.map(|mut all| median(&mut all));
     let ratio = super::times(many, few);
-    outcome.judge(
+    outcome.check_target(
         format!(
             "CPU of the node per GB at {} MB/s in batches of 4 KiB over {} partitions, median of {pairs}",
             rate(size) / 1_000_000,
@@ -124,7 +124,7 @@ async fn create_many(
     }
     let middle = median(&mut taken);
     progress(format_args!("partitions: a thousand in {}", millis(middle)));
-    outcome.judge(
+    outcome.check_target(
         format!("{THOUSAND} partitions made by one request, median of {topics}"),
         "below 400 ms",
         format!(
@@ -144,7 +144,7 @@ async fn create_many(
     let again = resident_bytes(node.pid())?;
     let each = |bytes: u64| bytes.saturating_sub(empty) / topics.unsigned_abs() as u64;
     let most = each(made).max(each(again));
-    outcome.judge(
+    outcome.check_target(
         format!(
             "memory of {THOUSAND} idle partitions, with {}",
             topics * THOUSAND
@@ -181,10 +181,10 @@ async fn cost(node: &Node, size: Size, to: &[Destination]) -> Result<Duration, F
     bench::write(&node.kafka, to, &options(two_rounds)).await?;
     check_all_written(node, to).await?;
     let load = bench::connect(&node.kafka, to, &options(Limit::Duration(time))).await?;
-    tokio::time::sleep(AFTERWARDS).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let before = Cpu::of(node.pid())?;
     let written = bench::value_bytes(bench::run(load).await?.produce.records);
-    tokio::time::sleep(AFTERWARDS).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let used = Cpu::of(node.pid())?.since(&before);
     Ok(used.mul_f64(1e9 / written as f64))
 }

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use chronik_testkit::Reserved;
 
+use crate::final_check::{HistoryCheck, check_history};
 use crate::image::Image;
-use crate::judge::{Judgement, judge};
 use crate::load::Load;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size, tools};
@@ -26,7 +26,7 @@ const SMALL: [(&str, &str); 2] = [
 /// 2. Any load counts as a burst, during which no segment is synced.
 /// 3. All appends are synced in their segments, as only large ones normally are.
 /// 4. A few KiB count as a large append, so that the journal and the segment syncs alternate.
-const FORCED: [&[(&str, &str)]; 4] = [
+const WRITE_PATH_SETTINGS: [&[(&str, &str)]; 4] = [
     &[],
     &[
         ("CHRONIK_JOURNAL_BURST_BYTES", "67108864"),
@@ -39,26 +39,26 @@ const FORCED: [&[(&str, &str)]; 4] = [
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
-    if let Some(reason) = impossible(setup)? {
+    if let Some(reason) = reason_to_skip(setup)? {
         outcome.skip(setup, "power", &reason)?;
         return Ok(outcome);
     }
     let rounds = size.pick(20, 4);
     let keep = setup.work.join("power-history.jsonl");
-    let judgement = block_on(cut(setup, rounds, "quorum-fsync", &keep))?;
-    outcome.judge(
+    let history_check = block_on(cut(setup, rounds, "quorum-fsync", &keep))?;
+    outcome.check_target(
         format!("{rounds} power cuts in a row under idempotent load"),
         "nothing acknowledged is lost",
-        judgement.summary(),
-        judgement.broken.is_empty(),
+        history_check.summary(),
+        history_check.violations.is_empty(),
     );
     let keep = setup.work.join("power-control-history.jsonl");
     let mut control = block_on(cut(setup, 1, "quorum-memory", &keep))?;
-    let lost = !control.broken.is_empty();
+    let lost = !control.violations.is_empty();
     // The report needs only the number of violations, not their details.
-    control.broken.iter_mut().for_each(String::clear);
+    control.violations.iter_mut().for_each(String::clear);
     let _ = std::fs::remove_file(&keep);
-    outcome.judge(
+    outcome.check_target(
         "control: one power cut with `quorum-memory`",
         "the checker sees the loss",
         control.summary(),
@@ -68,7 +68,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 /// Returns the reason why this machine cannot simulate power cuts, or `None` if it can.
-fn impossible(setup: &Setup) -> Result<Option<String>, Failure> {
+fn reason_to_skip(setup: &Setup) -> Result<Option<String>, Failure> {
     if !tools::is_root() {
         return Ok(Some("needs root, to mount".to_owned()));
     }
@@ -82,7 +82,7 @@ async fn cut(
     rounds: usize,
     durability: &str,
     keep: &Path,
-) -> Result<Judgement, Failure> {
+) -> Result<HistoryCheck, Failure> {
     let work = setup.folder("power")?;
     // The image must be dropped after the node that runs on it, and before the folder that contains it.
     let image = Image::create(work.path())?;
@@ -97,15 +97,15 @@ async fn cut(
         node.pause()?;
         image.copy()?;
         node.kill()?;
-        image.go_on_from_the_copy()?;
-        let forced = FORCED[round % FORCED.len()];
+        image.restore_from_copy()?;
+        let forced = WRITE_PATH_SETTINGS[round % WRITE_PATH_SETTINGS.len()];
         let environment = [environment.as_slice(), forced].concat();
         node = setup.node(&data, &at, &environment).start()?;
         progress(format_args!("power ({durability}): {round} of {rounds}"));
     }
     load.progress(100).await?;
     let workload = load.finish().await?;
-    let judgement = judge(&node.kafka, &workload, keep).await?;
+    let history_check = check_history(&node.kafka, &workload, keep).await?;
     node.kill()?;
-    Ok(judgement)
+    Ok(history_check)
 }

@@ -34,7 +34,7 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     node.terminate()?;
     let node = setup.node(folder.path(), &at, &[]).start()?;
     let to = [bench::destination("old", PARTITIONS, 2)];
-    let load = bench::connect(&node.kafka, &to, &bench::flat_out(new)).await?;
+    let load = bench::connect(&node.kafka, &to, &bench::unthrottled(new)).await?;
     let written = bench::run(load.after(earlier)).await?;
     let lag = node.metrics()?.sum("chronik_checkpoint_lag_bytes")?;
     node.kill()?;
@@ -50,7 +50,7 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let checked = written.read_back().await.map_err(Failure::new)?;
     node.kill()?;
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "bytes read by a start after `kill -9`, log of {}, {} not checkpointed",
             mib(bench::value_bytes(old + new)),
@@ -65,7 +65,7 @@ async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ),
         most < READ_MAX,
     );
-    outcome.judge(
+    outcome.check_target(
         "records readable after that start",
         "all",
         format!("{} of {}", checked.counts.read, old + new),

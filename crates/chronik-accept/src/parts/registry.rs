@@ -73,9 +73,9 @@ impl Registry {
             listeners.push(port);
         }
         cluster.start_all()?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         cluster.create(TOPIC, 1).await?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         let registry = Self {
             cluster,
             listeners,

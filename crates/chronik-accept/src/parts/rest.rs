@@ -30,7 +30,7 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         progress(format_args!("rest: empty, {time} of {times}"));
     }
     let empty = median(&mut empty);
-    outcome.judge(
+    outcome.check_target(
         format!(
             "VmRSS {} s after start, empty, median of {times}",
             idle.as_secs()
@@ -51,7 +51,7 @@ async fn rest(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         progress(format_args!("rest: filled, {time} of {times}"));
     }
     let filled = median(&mut filled);
-    outcome.judge(
+    outcome.check_target(
         format!("the same with {records} records of 1 KiB, after a restart"),
         "below 32 MiB",
         mib(filled),

@@ -21,7 +21,7 @@ const LAG_MAX: u64 = 128 << 20;
 const PARTITIONS: i32 = 8;
 
 /// The time between two samples of the checkpoint lag. At 20 MB/s the lag grows by 1 MB in this time.
-const LOOK: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     block_on(restart(setup, size))
@@ -44,15 +44,15 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     // the measured load does.
     bench::write(&node.kafka, &to, &bench::steady(size, time / 2)).await?;
     let (mut taken, mut lags) = (Vec::new(), Vec::new());
-    for time_of in 1..=times {
+    for round in 1..=times {
         let load = bench::connect(&node.kafka, &to, &bench::steady(size, GIVE_UP)).await?;
         let kill = async {
             let begun = Instant::now();
             // The duration varies, so that the kill does not always hit the same point of the three-second checkpoint
             // cycle.
-            while begun.elapsed() < time + time_of * time / 13 {
+            while begun.elapsed() < time + round * time / 13 {
                 lags.push(node.metrics()?.sum("chronik_checkpoint_lag_bytes")?);
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
             }
             node.kill()?;
             Ok::<_, Failure>(())
@@ -70,7 +70,7 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         taken.push(begun.elapsed());
         node.wait_ready()?;
         progress(format_args!(
-            "restart: {time_of} of {times}, {}, {} not checkpointed",
+            "restart: {round} of {times}, {}, {} not checkpointed",
             millis(begun.elapsed()),
             mib(lags.last().copied().unwrap_or(0))
         ));
@@ -79,7 +79,7 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let middle = median(&mut taken);
     let worst = taken[taken.len() - 1];
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "start to first acknowledged produce after `kill -9` at {} MB/s with a log of {}, worst of {times}",
             bench::steady_rate(size) / 1_000_000,
@@ -89,10 +89,10 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         format!("{}, median {}", millis(worst), millis(middle)),
         worst < size.bound(START_MAX),
     );
-    outcome.judge(
+    outcome.check_target(
         "the most that was not checkpointed during that load",
         "at most 128 MiB",
-        format!("{}, {} looks", mib(most), lags.len()),
+        format!("{}, {} samples", mib(most), lags.len()),
         most <= LAG_MAX,
     );
     Ok(outcome)

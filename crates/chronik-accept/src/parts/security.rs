@@ -67,7 +67,7 @@ pub(super) fn acls(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     progress(format_args!("acls: ratios {ratios:.2?}"));
     let ratio = median(&mut ratios);
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!("produce throughput with {count} ACLs, median of {pairs} pairs"),
         format!("at least {THROUGHPUT_MIN} of that without an authorizer"),
         format!("{ratio:.2}"),
@@ -153,7 +153,7 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     progress(format_args!("logins: without and with {latencies:.1?}"));
     let (calm, flooded) = (baseline(&latencies[0]), median(&mut latencies[1]));
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "produce latency p{} beside {:.0} failing logins a second, median of {pairs}",
             size.percentile(),

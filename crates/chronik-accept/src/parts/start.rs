@@ -26,7 +26,7 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut taken = Vec::new();
     for time in 1..=times {
         let folder = setup.folder("start")?;
-        taken.push(once(setup, folder.path()).await?);
+        taken.push(time_start(setup, folder.path()).await?);
         progress(format_args!(
             "start: {time} of {times}, {}",
             millis(taken[time - 1])
@@ -37,7 +37,7 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     // The short form runs on a busy machine, where only the best of several times is meaningful.
     let judged = size.pick(middle, best);
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "start to first acknowledged produce, {} of {times}",
             size.pick("median", "best")
@@ -46,7 +46,7 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         millis(judged),
         judged < size.bound(MEDIAN_MAX),
     );
-    outcome.judge(
+    outcome.check_target(
         "the same, worst",
         "below 500 ms",
         millis(worst),
@@ -56,13 +56,13 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 /// Times one start on an empty directory.
-async fn once(setup: &Setup, folder: &Path) -> Result<Duration, Failure> {
+async fn time_start(setup: &Setup, folder: &Path) -> Result<Duration, Failure> {
     let at = Reserved::new()?;
     let address = at.address.to_string();
     let record = batch_of_one(0, 1024)?;
-    let class = [("CHRONIK_DURABILITY", "quorum-fsync")];
+    let durability = [("CHRONIK_DURABILITY", "quorum-fsync")];
     let begun = Instant::now();
-    let _node = setup.node(folder, &at, &class).spawn()?;
+    let _node = setup.node(folder, &at, &durability).spawn()?;
     let connection = connect_early(&address, begun).await?;
     create_topic(&connection, "first", 1).await?;
     let request = produce_request("first", 0, record);

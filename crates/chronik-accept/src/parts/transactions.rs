@@ -54,7 +54,7 @@ fn pick<T>(setup: &Setup, size: Size, [long, quick, short]: [T; 3]) -> T {
 async fn start(setup: &Setup, system: System, name: &str) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::of(setup, system, name)?;
     cluster.start_all()?;
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     Ok(cluster)
 }
 

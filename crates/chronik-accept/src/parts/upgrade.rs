@@ -26,7 +26,7 @@ use chronik_verify::group::{Consumer, Group, Member};
 
 use super::Part;
 use crate::cluster::{Cluster, NODES, System, View, index};
-use crate::judge::judge;
+use crate::final_check::check_history;
 use crate::load::{Load, connect, in_time};
 use crate::setup::{NODE_TIMEOUT, block_on, progress};
 use crate::{Failure, Outcome, Setup};
@@ -72,7 +72,7 @@ async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
         for n in 0..=NODES.len() {
             roll(setup, &mut cluster, &clients, n, &mut topics, &mut outcome).await?;
         }
-        finalise::go_back(setup, old, &mut cluster, &clients, &mut outcome).await?;
+        finalise::roll_back_one_node(setup, old, &mut cluster, &clients, &mut outcome).await?;
         finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome).await?;
         finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
         // The topics are checked before the drain, because the drain changes their replicas.
@@ -125,12 +125,12 @@ async fn read_back(
 ) -> Result<(), Failure> {
     let (workload, group) = clients.stop().await?;
     let keep = setup.work.join(format!("{}-history.jsonl", cluster.name()));
-    let judgement = judge(&cluster.bootstrap(), &workload, &keep).await?;
-    outcome.judge(
+    let history_check = check_history(&cluster.bootstrap(), &workload, &keep).await?;
+    outcome.check_target(
         "records read back after the upgrade",
         "all acknowledged; none lost, reordered or duplicated",
-        judgement.summary(),
-        judgement.broken.is_empty() && judgement.unacknowledged == 0,
+        history_check.summary(),
+        history_check.violations.is_empty() && history_check.unacknowledged == 0,
     );
     let client = connect(&cluster.bootstrap()).await?;
     let mut lost = Vec::from_iter(group.check_offsets(&client).await.err());
@@ -198,7 +198,7 @@ async fn kill_controller(
 
 /// Elects preferred leaders, and waits until every node leads a partition of the topic.
 async fn restore_leaders(cluster: &Cluster, client: &Client) -> Result<(), Failure> {
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     client.elect_leaders(false, None).await?;
     let leads = |view: &View, id| (0..PARTITIONS).any(|p| view.leader(TOPIC, p.into()) == Some(id));
     let all_lead = |view: &View| NODES.iter().all(|id| leads(view, *id));
@@ -256,7 +256,7 @@ impl Clients {
         in_time(&format!("offset commits with {phase}"), committed).await?;
         progress(format_args!("upgrade: {phase}"));
         let acknowledged = recorder.acknowledged() - before;
-        outcome.judge(
+        outcome.check_target(
             phase,
             "writes and commits succeed on every partition",
             format!("{acknowledged} records acknowledged"),
@@ -287,7 +287,7 @@ async fn create_configured(cluster: &Cluster, client: &Client, name: &str) -> Re
         configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
     };
     client.create_topic(&topic).await?;
-    cluster.known(name, 2).await?;
+    cluster.wait_for_topic(name, 2).await?;
     let retention = ConfigChange::Set("retention.ms".to_owned(), "86400001".to_owned());
     client.alter_topic_configs(name, &[retention]).await?;
     // The node that serves DescribeConfigs may apply the change a moment later.
@@ -336,5 +336,5 @@ fn judge_unchanged(outcome: &mut Outcome, what: &str, differences: &[String]) {
         [] => "preserved".to_owned(),
         _ => differences.join("; "),
     };
-    outcome.judge(what, "preserved", measured, differences.is_empty());
+    outcome.check_target(what, "preserved", measured, differences.is_empty());
 }

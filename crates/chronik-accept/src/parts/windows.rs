@@ -28,11 +28,11 @@ const CALLS_PER_REQUEST_MAX: f64 = 3.5;
 const CALLS_PER_COMMIT: u64 = 2;
 
 /// The tolerance for group commits that are in progress when counting begins or ends.
-const ROUNDING: u64 = 2;
+const COUNT_TOLERANCE: u64 = 2;
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
-    if !tools::is_there("strace", "-V") {
+    if !tools::is_installed("strace", "-V") {
         outcome.skip(setup, "windows", "strace is not installed")?;
         return Ok(outcome);
     }
@@ -62,7 +62,7 @@ struct Counted {
 impl Counted {
     fn judge(self, partitions: i32, outcome: &mut Outcome) {
         let per_thousand = |count: u64| count as f64 * 1e3 / self.requests as f64;
-        outcome.judge(
+        outcome.check_target(
             format!("`fdatasync` of the journal, load over {partitions} partitions"),
             "one per commit window",
             format!(
@@ -72,11 +72,11 @@ impl Counted {
                 per_thousand(self.journal_syncs),
                 per_thousand(self.other_syncs)
             ),
-            self.windows > 0 && self.journal_syncs.abs_diff(self.windows) <= ROUNDING,
+            self.windows > 0 && self.journal_syncs.abs_diff(self.windows) <= COUNT_TOLERANCE,
         );
         let own = self.calls.saturating_sub(self.windows * CALLS_PER_COMMIT);
         let per_request = per_thousand(own) / 1e3;
-        outcome.judge(
+        outcome.check_target(
             format!("socket and file system calls of a request, {partitions} partitions"),
             format!("at most {CALLS_PER_REQUEST_MAX}, beside the commits"),
             format!("{per_request:.2}"),
@@ -124,7 +124,7 @@ async fn connect(kafka: &str, partitions: i32, requests: u64) -> Result<Load, Fa
         batch_size: 1,
         request_size: 1,
         max_in_flight: PIPELINE,
-        ..bench::flat_out(requests)
+        ..bench::unthrottled(requests)
     };
     let to = [bench::destination("counted", partitions, CONNECTIONS)];
     bench::connect(kafka, &to, &options).await
@@ -155,12 +155,14 @@ impl Strace {
         let stderr = child.stderr.take().expect("standard error is piped");
         let strace = Self(child);
         let mut lines = BufReader::new(stderr).lines();
-        let said = lines.next().and_then(Result::ok).unwrap_or_default();
+        let first_line = lines.next().and_then(Result::ok).unwrap_or_default();
         // `strace` keeps writing to stderr. The output is drained and discarded, so that the pipe does not break.
         std::thread::spawn(move || lines.for_each(drop));
-        match said.contains("attached") {
+        match first_line.contains("attached") {
             true => Ok(strace),
-            false => Err(Failure::new(format!("strace does not attach: {said}"))),
+            false => Err(Failure::new(format!(
+                "strace does not attach: {first_line}"
+            ))),
         }
     }
 
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn more_syncs_than_windows_and_fewer_miss_the_target() {
+    fn the_target_is_missed_with_more_or_fewer_syncs_than_group_commits() {
         let counted = |journal_syncs| {
             let mut outcome = Outcome::default();
             let counted = Counted {
@@ -247,6 +249,6 @@ mod tests {
         };
         assert!(counted(100));
         assert!(!counted(103));
-        assert!(!counted(0), "a trace that saw nothing shows nothing");
+        assert!(!counted(0), "an empty trace must not meet the target");
     }
 }

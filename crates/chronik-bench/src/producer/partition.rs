@@ -36,7 +36,7 @@ impl Batch {
 
 /// The batch that still takes records.
 #[derive(Debug)]
-struct Open {
+struct OpenBatch {
     builder: BatchBuilder,
     due: DueTimes,
     first_due_ns: u64,
@@ -47,7 +47,7 @@ pub(super) struct Partition {
     index: usize,
     codec: Codec,
     identity: Option<ProducerIdentity>,
-    open: Option<Open>,
+    open: Option<OpenBatch>,
     queued: VecDeque<Batch>,
     in_flight: usize,
     failed: Vec<Batch>,
@@ -87,7 +87,7 @@ impl Partition {
         key: Option<&[u8]>,
         value: &[u8],
     ) -> Result<usize, BatchError> {
-        let open = self.open.get_or_insert_with(|| Open {
+        let open = self.open.get_or_insert_with(|| OpenBatch {
             builder: BatchBuilder::new(self.codec),
             due: DueTimes::default(),
             first_due_ns: due_ns,
@@ -105,7 +105,7 @@ impl Partition {
 
     /// Encodes and queues the open batch.
     pub(super) fn seal(&mut self) -> Result<(), BatchError> {
-        let Some(Open {
+        let Some(OpenBatch {
             mut builder, due, ..
         }) = self.open.take()
         else {

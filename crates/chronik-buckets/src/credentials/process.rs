@@ -110,19 +110,19 @@ impl Process {
     }
 
     async fn run(&self) -> Result<Issued, String> {
-        let unstarted = |error: io::Error| format!("cannot be run: {error}");
+        let cannot_run = |error: io::Error| format!("cannot be run: {error}");
         let mut command = Command::new(&self.program);
         command
             .args(&self.args)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        let mut child = Running(command.spawn().map_err(unstarted)?);
-        let output = read_all(child.0.stdout.take()).map_err(unstarted)?;
-        let messages = read_all(child.0.stderr.take()).map_err(unstarted)?;
+        let mut child = Running(command.spawn().map_err(cannot_run)?);
+        let output = read_all(child.0.stdout.take()).map_err(cannot_run)?;
+        let messages = read_all(child.0.stderr.take()).map_err(cannot_run)?;
         let output = output.await.unwrap_or_default();
         let status = loop {
-            match child.0.try_wait().map_err(unstarted)? {
+            match child.0.try_wait().map_err(cannot_run)? {
                 Some(status) => break status,
                 None => tokio::time::sleep(Duration::from_millis(5)).await,
             }

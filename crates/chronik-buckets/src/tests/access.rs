@@ -294,7 +294,7 @@ async fn the_web_identity_token_goes_to_the_custom_endpoint_or_nowhere() {
 }
 
 #[tokio::test]
-async fn a_key_for_encryption_is_sent_or_refused() {
+async fn an_encryption_key_is_sent_or_rejected_but_never_ignored() {
     let server = Server::start(|_| (200, String::new())).await;
     let kind = "AWS_SERVER_SIDE_ENCRYPTION";
     let key = BASE64_STANDARD.encode([7; 32]);

@@ -1,4 +1,4 @@
-//! `chronik start --apply`: a client inside the node applies the changes in the files (decision 0061).
+//! `chronik start --apply`: a client inside the node applies the changes in the files (decision 0056).
 //!
 //! A node cannot prompt an operator, so it refuses the whole plan if any change needs a confirmation.
 

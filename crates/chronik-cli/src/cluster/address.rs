@@ -11,7 +11,7 @@ use chronik_settings::{Endpoint, NodeConfig};
 use clap::{Arg, ArgMatches};
 
 use super::super::connection::settings::without_listener_name;
-use super::super::{Failure, given};
+use super::super::{Failure, config_sources};
 
 /// Where a node listens by default.
 pub(super) const DEFAULT: &str = "127.0.0.1:9092";
@@ -35,7 +35,10 @@ pub(super) fn options() -> [Arg; 2] {
     const FILE: &str =
         "A node's configuration file; without --bootstrap, connect to its advertised listeners";
     let help = format!("Bootstrap servers; one reachable broker is enough [default: {DEFAULT}]");
-    [bootstrap().help(help), given::file_option().help(FILE)]
+    [
+        bootstrap().help(help),
+        config_sources::file_option().help(FILE),
+    ]
 }
 
 /// The addresses of `--bootstrap`.
@@ -52,7 +55,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
     if !named.is_empty() {
         return Ok(named);
     }
-    let file: Option<&String> = args.get_one(given::FILE);
+    let file: Option<&String> = args.get_one(config_sources::FILE);
     if file.is_none() && !args.contains_id("bootstrap") {
         return Ok(vec![DEFAULT.to_owned()]);
     }
@@ -61,7 +64,7 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
         let text = format!("{why}; or pass --bootstrap HOST:PORT");
         Failure::new(ExitCode::Usage, text)
     };
-    let config = given::read_without_secret(file);
+    let config = config_sources::read_without_secret(file);
     let advertised_addresses =
         advertised_addresses(&config.map_err(|failure| or_else(&failure.message))?);
     match advertised_addresses.is_empty() {

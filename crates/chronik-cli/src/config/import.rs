@@ -13,8 +13,8 @@ use chronik_settings::{
 use chronik_types::words::shell_word;
 use clap::{Arg, ArgMatches, Command};
 
-use super::super::given::kafka::{self, Purpose, Translation};
-use super::super::given::{self, RawSettings, properties};
+use super::super::config_sources::kafka::{self, Purpose, Translation};
+use super::super::config_sources::{self, RawSettings, properties};
 use super::super::output::{Output, json_flag, note};
 use super::super::{Failure, Outcome};
 
@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
              Example: chronik config import server.properties > chronik.toml")
         .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"))
         .arg(json_flag());
-    given::with_flags(command, FLAGS.into_iter().filter_map(Setting::by_name))
+    config_sources::with_flags(command, FLAGS.into_iter().filter_map(Setting::by_name))
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
@@ -43,8 +43,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     let text = crate::text_file::read(path, chronik_io::text::decode_config).map_err(usage)?;
     let imported = import(
         &text,
-        given::from_flags(args),
-        given::secret_from_environment(),
+        config_sources::from_flags(args),
+        config_sources::secret_from_environment(),
     );
     let Imported { toml, mut remarks } =
         imported.map_err(|why| usage(format!("cannot import {path}: {why}")))?;
@@ -115,9 +115,9 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
     {
         kept.extend(secret);
     }
-    let config = given::resolve(kept)?;
+    let config = config_sources::resolve(kept)?;
     crate::log_filter::directives(config.text("chronik.log.level"))?;
-    remarks.extend(given::temporary::check(&config).unwrap_or_else(|why| vec![why]));
+    remarks.extend(config_sources::temporary::check(&config).unwrap_or_else(|why| vec![why]));
     let toml = lines.into_values().collect();
     Ok(Imported { toml, remarks })
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use chronik_io::text::decode_config;
 
-use super::super::given::properties;
+use super::super::config_sources::properties;
 use super::super::output::note;
 use super::super::{Failure, text_file};
 use super::secret;

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::super::output::{Output, note, table};
 use super::super::time::{parse_time, rfc3339};
-use super::super::{Failure, Outcome, cluster, epoch};
+use super::super::{Failure, Outcome, cluster, timestamps};
 use super::{json_flag, name, parse_scope};
 use crate::usage;
 use cluster::explain;
@@ -116,7 +116,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         ));
     }
     if let ResetTarget::Offset(number) = target
-        && epoch::is_plausible(number)
+        && timestamps::is_plausible(number)
         && (plan.offsets.values()).any(|planned| planned.offset.get() < number)
     {
         note(&format!(

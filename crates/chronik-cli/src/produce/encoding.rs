@@ -1,7 +1,7 @@
 //! The options of `chronik produce` that encode JSON with a subject's schema.
 
 use bytes::Bytes;
-use chronik_records::json_line::{Encode, Encoders, Given};
+use chronik_records::json_line::{Encode, Encoders, InputRecord};
 use chronik_registry_client::Encoder;
 use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
@@ -122,7 +122,7 @@ impl Encoding {
     }
 
     /// Encodes a record that was read from a line of text or a file.
-    pub(super) fn apply(&self, mut given: Given) -> Result<Given, String> {
+    pub(super) fn apply(&self, mut given: InputRecord) -> Result<InputRecord, String> {
         given.key = given.key.map(|key| self.encode_key(key)).transpose()?;
         if let (Some(encode), Some(value)) = (&self.value, &given.value) {
             let encoded = as_text(value).and_then(|json| encode(&json));

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::super::record_json::{self, Given};
+use super::super::record_json::{self, InputRecord};
 use super::encoding::Encoding;
 use super::json_objects::without_position;
 
@@ -58,7 +58,7 @@ impl Input {
         piece: &[u8],
         now: i64,
         encoding: &Encoding,
-    ) -> Result<Option<Given>, String> {
+    ) -> Result<Option<InputRecord>, String> {
         let encoders = encoding.encoders();
         match self {
             _ if encoders.key.or(encoders.value).is_none() => self.record(piece, now),
@@ -71,10 +71,10 @@ impl Input {
     }
 
     /// Converts a piece to a record. Returns `None` for a blank line if a key is expected.
-    pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<Given>, String> {
-        let value = |bytes: &[u8]| Given {
+    pub(super) fn record(&self, piece: &[u8], now: i64) -> Result<Option<InputRecord>, String> {
+        let value = |bytes: &[u8]| InputRecord {
             value: Some(Bytes::copy_from_slice(bytes)),
-            ..Given::default()
+            ..InputRecord::default()
         };
         match self {
             Self::Files(_) => Ok(Some(value(piece))),

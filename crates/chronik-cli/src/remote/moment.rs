@@ -10,8 +10,8 @@ use chronik_types::words::span;
 use clap::{Arg, ArgMatches};
 
 use crate::args::option;
-use crate::epoch::parse_time_option;
 use crate::output::note;
+use crate::timestamps::parse_time_option;
 use crate::{Failure, usage};
 
 pub(super) fn time_option(name: &'static str, help: &'static str) -> Arg {

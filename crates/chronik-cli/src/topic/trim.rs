@@ -9,8 +9,8 @@ use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::super::cluster::{self, explain};
-use super::super::epoch::parse_time_option;
 use super::super::output::{self, table};
+use super::super::timestamps::parse_time_option;
 use super::super::{Failure, Outcome, partitions};
 use crate::args::{flag, option};
 use crate::confirm::yes_flag;
@@ -80,7 +80,8 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     }
     if !warnings.is_empty() {
         // An error of this check is ignored, because the user may lack DescribeConfigs.
-        if let Ok(Some(obstacle)) = chronik_deletions::trim_obstacle(&client, &topic).await {
+        if let Ok(Some(obstacle)) = chronik_deletions::trim_rejection_reason(&client, &topic).await
+        {
             return Err(failure(format!(
                 "cannot trim {topic}: {obstacle} (POLICY_VIOLATION)"
             )));

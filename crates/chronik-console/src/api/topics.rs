@@ -218,7 +218,7 @@ pub(super) async fn preview_deletion(call: &Call) -> Outcome {
 }
 
 pub(super) async fn delete(call: &Call) -> Outcome {
-    if let Some(lost) = chronik_deletions::lost_with(&call.topic)
+    if let Some(lost) = chronik_deletions::internal_topic_contents(&call.topic)
         && !call.flag("force")?
     {
         return Err(ApiError::invalid(format!(

@@ -52,7 +52,7 @@ async fn a_body_is_complete_only_with_its_last_byte() {
 }
 
 #[tokio::test]
-async fn another_protocol_a_large_body_and_silence_are_errors() {
+async fn another_protocol_an_oversized_body_and_a_timeout_are_errors() {
     for other in ["", "SSH-2.0-server\r\n"] {
         assert!(matches!(get(other).await, Err(HttpError::NotHttp)));
     }

@@ -166,7 +166,7 @@ impl PartitionLog {
         let (mut end, mut bytes) = (state.log_end, 0);
         for (at, header) in headers(&batches) {
             let batch = &batches[at..at + header.size];
-            if !header.checksum_fits(batch) {
+            if !header.checksum_matches(batch) {
                 return Err(AppendError::Malformed);
             }
             if header.base_offset < end {

@@ -45,7 +45,7 @@ impl LogRead {
     #[must_use]
     pub fn checksums_fit(&self) -> bool {
         let batches = &self.batches;
-        headers(batches).all(|(at, header)| header.checksum_fits(&batches[at..at + header.size]))
+        headers(batches).all(|(at, header)| header.checksum_matches(&batches[at..at + header.size]))
     }
 
     /// Removes the empty batches after the first batch.

@@ -544,7 +544,7 @@ impl PartitionLog {
             let stopped = segment.scan(shared)?.batches(good, |_, header, bytes| {
                 let fits = notes.len() < NOTES_MAX
                     && header.base_offset >= end
-                    && (Some(header.next_offset()) <= synced_end || header.checksum_fits(bytes));
+                    && (Some(header.next_offset()) <= synced_end || header.checksum_matches(bytes));
                 if fits {
                     end = header.next_offset();
                     notes.push(*header);

@@ -224,7 +224,7 @@ impl Verifier {
                 let is_ambiguous = offset != unshifted
                     && offset < header.next_offset()
                     && header.base_offset > self.next
-                    && self.checksum_fits(damaged, &header)?;
+                    && self.checksum_matches(damaged, &header)?;
                 if !is_ambiguous {
                     return Ok(Some((after, offset)));
                 }
@@ -250,7 +250,7 @@ impl Verifier {
             return Ok(None);
         };
         let is_in_range = header.base_offset >= self.next && header.last_offset() < self.end;
-        if !is_in_range || !self.checksum_fits(position, &header)? {
+        if !is_in_range || !self.checksum_matches(position, &header)? {
             return Ok(None);
         }
         let follows_gap = header.base_offset > self.next;
@@ -278,7 +278,7 @@ impl Verifier {
     }
 
     /// Computes the checksum piece by piece, because a corrupt length may span the rest of the segment.
-    fn checksum_fits(&mut self, position: u64, header: &Header) -> Result<bool, FileError> {
+    fn checksum_matches(&mut self, position: u64, header: &Header) -> Result<bool, FileError> {
         let (mut digest, mut done) = (Digest::new(CrcAlgorithm::Crc32Iscsi), ATTRIBUTES_AT);
         while done < header.size {
             let bytes = self.bytes_from(position + done as u64, 1)?;

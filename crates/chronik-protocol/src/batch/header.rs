@@ -118,7 +118,7 @@ impl BatchHeader {
     }
 
     /// Whether the CRC matches the batch at the start of `bytes`.
-    pub fn checksum_fits(&self, bytes: &[u8]) -> bool {
+    pub fn checksum_matches(&self, bytes: &[u8]) -> bool {
         let covered = bytes.get(ATTRIBUTES_AT..self.size());
         covered.is_some_and(|covered| crc32c(covered) == self.crc)
     }

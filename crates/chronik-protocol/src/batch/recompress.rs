@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_level_packs_more() {
+    fn a_higher_level_compresses_better() {
         let size = |codec, level| {
             let how = Compression {
                 codec,

@@ -170,17 +170,17 @@ mod tests {
             .unwrap()
     }
 
-    fn crc_fits(batch: &Bytes) -> bool {
-        BatchHeader::parse(batch).unwrap().checksum_fits(batch)
+    fn crc_matches(batch: &Bytes) -> bool {
+        BatchHeader::parse(batch).unwrap().checksum_matches(batch)
     }
 
     #[test]
-    fn records_that_stay_are_what_they_were_with_every_codec_and_with_a_horizon() {
+    fn retained_records_are_unchanged_with_every_codec_and_with_a_delete_horizon() {
         for codec in Codec::ALL {
             let before = batch(codec);
             for horizon in [None, Some(1_700_000_000_000)] {
                 let after = retained(&before, &[41, 42], horizon).unwrap();
-                assert!(crc_fits(&after), "{codec:?}");
+                assert!(crc_matches(&after), "{codec:?}");
                 assert_eq!(records(&after), records(&before)[1..3], "{codec:?}");
                 let (old, new) = (
                     BatchHeader::parse(&before).unwrap(),
@@ -231,7 +231,7 @@ mod tests {
         let before = batch(Codec::Zstd);
         let after = without_records(&before).unwrap();
         assert_eq!(after.len(), BatchHeader::SIZE);
-        assert!(crc_fits(&after));
+        assert!(crc_matches(&after));
         let (old, new) = (
             BatchHeader::parse(&before).unwrap(),
             BatchHeader::parse(&after).unwrap(),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_are_not_what_the_header_says_are_refused() {
+    fn records_that_do_not_match_the_header_count_are_rejected() {
         let whole = batch(Codec::None);
         let mut more = BytesMut::from(&whole[..]);
         more[COUNT_AT + 3] = 5;

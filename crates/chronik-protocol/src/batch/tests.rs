@@ -52,14 +52,14 @@ fn sample(codec: Codec) -> Vec<u8> {
 }
 
 /// Recomputes the length and the CRC after a change.
-fn mend(batch: &mut [u8]) {
+fn fix_length_and_crc(batch: &mut [u8]) {
     let length = u32::try_from(batch.len() - 12).expect("small");
     batch[8..12].copy_from_slice(&length.to_be_bytes());
     let crc = crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-fn refusal(change: impl FnOnce(&mut Vec<u8>)) -> BatchError {
+fn error_after(change: impl FnOnce(&mut Vec<u8>)) -> BatchError {
     let mut batch = sample(Codec::None);
     change(&mut batch);
     let checked = validate(&batch).and_then(|_| inspect(&batch));
@@ -72,7 +72,7 @@ fn the_crc_is_castagnolis() {
 }
 
 #[test]
-fn a_batch_is_these_bytes() {
+fn a_batch_encodes_to_the_expected_bytes() {
     let producer = ProducerStamp {
         producer_id: 9,
         producer_epoch: 2,
@@ -90,7 +90,7 @@ fn a_batch_is_these_bytes() {
 }
 
 #[test]
-fn a_good_batch_passes_and_its_records_are_seen_with_every_codec() {
+fn a_valid_batch_passes_and_its_records_are_visited_with_every_codec() {
     for codec in Codec::ALL {
         let batch = sample(codec);
         let header = validate(&batch).expect("good");
@@ -118,43 +118,49 @@ fn wrong_offset_deltas_are_found_and_renumbered() {
     let mut batch = sample(Codec::None);
     // The offset delta of the first record.
     batch[64] = 2;
-    mend(&mut batch);
+    fix_length_and_crc(&mut batch);
     assert!(!inspect(&batch).expect("good").has_sequential_offsets);
     let repaired = recompress(&batch, Codec::None.into(), 1000, CodecLimits::NONE);
     assert_eq!(repaired.expect("fits"), sample(Codec::None));
 }
 
 #[test]
-fn what_is_not_exactly_one_batch_is_told_apart() {
+fn a_buffer_without_exactly_one_batch_gets_a_specific_error() {
     let size = sample(Codec::None).len();
     assert_eq!(
-        refusal(|batch| batch.extend_from_within(..)),
+        error_after(|batch| batch.extend_from_within(..)),
         BatchError::MoreThanOneBatch {
             size,
             buffer: 2 * size
         }
     );
     assert_eq!(
-        refusal(|batch| batch.truncate(size - 1)),
+        error_after(|batch| batch.truncate(size - 1)),
         BatchError::Truncated {
             needed: size,
             left: size - 1
         }
     );
     assert_eq!(
-        refusal(Vec::clear),
+        error_after(Vec::clear),
         BatchError::Truncated {
             needed: 61,
             left: 0
         }
     );
-    assert_eq!(refusal(|batch| batch[16] = 1), BatchError::OldMagic(1));
-    assert_eq!(refusal(|batch| batch[16] = 3), BatchError::UnknownMagic(3));
+    assert_eq!(error_after(|batch| batch[16] = 1), BatchError::OldMagic(1));
     assert_eq!(
-        refusal(|batch| batch[8..12].fill(0xff)),
+        error_after(|batch| batch[16] = 3),
+        BatchError::UnknownMagic(3)
+    );
+    assert_eq!(
+        error_after(|batch| batch[8..12].fill(0xff)),
         BatchError::Length(-1)
     );
-    assert_eq!(refusal(|batch| batch[8..12].fill(0)), BatchError::Length(0));
+    assert_eq!(
+        error_after(|batch| batch[8..12].fill(0)),
+        BatchError::Length(0)
+    );
     let good = sample(Codec::None);
     for cut in [1, 12, 61, size - 1] {
         let header = validate(&[&good[..], &good[..cut]].concat());
@@ -163,7 +169,7 @@ fn what_is_not_exactly_one_batch_is_told_apart() {
 }
 
 #[test]
-fn every_byte_that_the_crc_covers_is_covered() {
+fn a_change_to_any_byte_that_the_crc_covers_is_detected() {
     let good = sample(Codec::None);
     for at in 17..good.len() {
         let mut batch = good.clone();
@@ -173,47 +179,47 @@ fn every_byte_that_the_crc_covers_is_covered() {
             "byte {at}"
         );
         let header = BatchHeader::parse(&batch).expect("the length is good");
-        assert!(!header.checksum_fits(&batch), "byte {at}");
+        assert!(!header.checksum_matches(&batch), "byte {at}");
     }
     let header = BatchHeader::parse(&good).expect("good");
-    assert!(header.checksum_fits(&[&good[..], b"what follows"].concat()));
-    assert!(!header.checksum_fits(&good[..good.len() - 1]), "cut off");
+    assert!(header.checksum_matches(&[&good[..], b"what follows"].concat()));
+    assert!(!header.checksum_matches(&good[..good.len() - 1]), "cut off");
 }
 
 #[test]
 fn attributes_counts_and_sequences_are_checked() {
-    let mended = |at: usize, value: u8| {
-        refusal(|batch| {
+    let error_with_byte = |at: usize, value: u8| {
+        error_after(|batch| {
             batch[at] = value;
-            mend(batch);
+            fix_length_and_crc(batch);
         })
     };
-    assert_eq!(mended(22, 5), BatchError::Codec(5));
+    assert_eq!(error_with_byte(22, 5), BatchError::Codec(5));
     assert_eq!(
-        mended(60, 2),
+        error_with_byte(60, 2),
         BatchError::Count {
             count: 2,
             last_offset_delta: 2
         }
     );
     assert_eq!(
-        mended(26, 9),
+        error_with_byte(26, 9),
         BatchError::Count {
             count: 3,
             last_offset_delta: 9
         }
     );
     assert_eq!(
-        mended(57, 0x80),
+        error_with_byte(57, 0x80),
         BatchError::Count {
             count: i32::MIN + 3,
             last_offset_delta: 2
         }
     );
     assert_eq!(
-        refusal(|batch| {
+        error_after(|batch| {
             batch[43..51].fill(0);
-            mend(batch);
+            fix_length_and_crc(batch);
         }),
         BatchError::BaseSequence {
             producer_id: 0,
@@ -241,13 +247,13 @@ fn an_lz4_frame_that_java_cannot_read_is_refused() {
 }
 
 #[test]
-fn a_malformed_record_is_named() {
+fn the_error_identifies_the_malformed_record() {
     // The first record starts at byte 61 with its length, attributes, timestamp delta and offset delta. The length of
     // its one-byte key is at 65, and the value follows the key.
     let changed = |at: usize, value: u8| {
-        refusal(|batch| {
+        error_after(|batch| {
             batch[at] = value;
-            mend(batch);
+            fix_length_and_crc(batch);
         })
     };
     let record = |index, problem| BatchError::Record { index, problem };
@@ -257,26 +263,26 @@ fn a_malformed_record_is_named() {
     assert_eq!(changed(69, 1), record(0, RecordProblem::Length(-1)));
     assert_eq!(changed(67, 0), record(0, RecordProblem::Length(-25)));
     assert_eq!(
-        refusal(|batch| {
+        error_after(|batch| {
             batch.truncate(batch.len() - 1);
-            mend(batch);
+            fix_length_and_crc(batch);
         }),
         record(2, RecordProblem::Truncated)
     );
     assert_eq!(
-        refusal(|batch| {
+        error_after(|batch| {
             batch.push(0);
-            mend(batch);
+            fix_length_and_crc(batch);
         }),
         BatchError::TrailingBytes(1)
     );
 }
 
 #[test]
-fn a_leader_rewrites_the_position_without_and_the_time_with_the_crc() {
+fn the_crc_stays_valid_when_the_leader_rewrites_offset_epoch_and_timestamp() {
     let mut batch = sample(Codec::Lz4);
     rewrite_base_offset_and_epoch(&mut batch, 1 << 40, 77);
-    let header = validate(&batch).expect("the crc still fits");
+    let header = validate(&batch).expect("the crc still matches");
     assert_eq!(
         (header.base_offset, header.partition_leader_epoch),
         (1 << 40, 77)
@@ -284,7 +290,7 @@ fn a_leader_rewrites_the_position_without_and_the_time_with_the_crc() {
     assert_eq!(header.next_offset(), (1 << 40) + 3);
 
     set_log_append_time(&mut batch, 5555);
-    let header = validate(&batch).expect("the crc fits again");
+    let header = validate(&batch).expect("the crc was recomputed");
     assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
     let records = RecordIter::new(&Bytes::from(batch.clone()), 1000).expect("opens");
     assert!(
@@ -318,7 +324,7 @@ fn markers_and_transactions_are_flagged() {
 }
 
 #[test]
-fn batches_in_a_row_are_found_up_to_the_one_that_is_cut_off() {
+fn consecutive_batches_are_iterated_up_to_a_truncated_one() {
     let one = sample(Codec::None);
     let two = sample(Codec::Zstd);
     let mut log = [one.as_slice(), &two, &one].concat();
@@ -340,7 +346,7 @@ fn batches_in_a_row_are_found_up_to_the_one_that_is_cut_off() {
 }
 
 #[test]
-fn a_bomb_is_validated_in_little_memory_and_ends_at_a_limit_on_its_size() {
+fn a_decompression_bomb_is_validated_in_little_memory_and_stops_at_the_size_limit() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let batch = build(
             BatchBuilder::new(codec),
@@ -408,7 +414,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_byte_behind_a_mended_crc_panics_no_reader(
+    fn a_changed_byte_with_a_valid_crc_makes_no_reader_panic(
         codec in prop::sample::select(Codec::ALL.to_vec()),
         at in 21usize..400,
         value: u8,
@@ -416,7 +422,7 @@ proptest! {
         let mut batch = sample(codec);
         let at = 21 + at % (batch.len() - 21);
         batch[at] = value;
-        mend(&mut batch);
+        fix_length_and_crc(&mut batch);
         let _ = validate(&batch);
         let _ = inspect(&batch);
         if let Ok(records) = RecordIter::new(&Bytes::from(batch), 10_000) {

@@ -49,7 +49,7 @@ fn known_tagged_fields_are_read_and_unknown_ones_skipped() {
 }
 
 #[test]
-fn a_tagged_field_fills_its_size_and_does_not_leave_it() {
+fn a_tagged_field_must_have_exactly_its_declared_size() {
     let cluster = |size: u8| fetch(&[1, 0, size, 3, b'm', b'e', 0, 0]);
     assert_eq!(
         cluster(4),
@@ -143,7 +143,7 @@ fn text_is_utf8_and_at_most_32767_bytes() {
 }
 
 #[test]
-fn versions_and_trailing_bytes_are_for_the_caller_to_refuse() {
+fn unknown_versions_are_rejected_and_trailing_bytes_only_on_request() {
     assert_eq!(
         decode::<HeartbeatRequest>(b"", 5),
         Err(DecodeError::UnsupportedVersion {

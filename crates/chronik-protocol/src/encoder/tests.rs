@@ -78,7 +78,7 @@ fn null_is_written_only_where_it_is_legal() {
 }
 
 #[test]
-fn what_does_not_fit_its_length_is_refused() {
+fn a_string_too_long_for_its_length_field_is_rejected() {
     let request = |length: usize| HeartbeatRequest {
         group_id: "a".repeat(length).into(),
         ..Default::default()
@@ -128,7 +128,7 @@ fn large_records_are_chunks_of_their_own_and_small_ones_are_not() {
 }
 
 #[test]
-fn a_tagged_field_of_many_bytes_has_a_size_of_many_bytes() {
+fn a_large_tagged_field_gets_a_multi_byte_size_prefix() {
     for length in [0, 1, 125, 126, 127, 128, 300, 20_000] {
         let cluster_id = Some(Str::from("x".repeat(length)));
         let replica_state = ReplicaState {

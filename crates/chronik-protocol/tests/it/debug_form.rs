@@ -138,7 +138,7 @@ pub(crate) fn compare(form: &Form, json: &Value, default: &Form) -> Result<(), S
                 let named = object.keys().any(|key| snake(key) == *name);
                 let default = default_of(default, name);
                 if !named && *default != UNKNOWN && field != default {
-                    return Err(format!("{name} is {field:?}, which the json does not say"));
+                    return Err(format!("{name} is {field:?}, but the json omits it"));
                 }
             }
             Ok(())
@@ -191,7 +191,7 @@ fn snake(camel: &str) -> String {
 }
 
 #[test]
-fn a_message_with_two_fields_swapped_is_seen() {
+fn two_swapped_fields_are_detected() {
     let default = parse("M { a: 0, b: 0, c: [] }");
     let json = serde_json::json!({"a": 1, "b": 2, "c": ["x\u{7}\"", null]});
     let good = parse(r#"M { a: 1, b: 2, c: ["x\u{7}\"", None] }"#);

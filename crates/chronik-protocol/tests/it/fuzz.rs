@@ -110,7 +110,7 @@ fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn mutated_messages_panic_no_decoder_and_cost_no_more_than_their_limits() {
+fn mutated_messages_cause_no_panic_and_stay_within_the_limits() {
     // The limit is low enough for the larger messages to reach it.
     let limits = Limits {
         memory_max: 1 << 10,
@@ -142,7 +142,7 @@ fn mutated_messages_panic_no_decoder_and_cost_no_more_than_their_limits() {
 }
 
 #[test]
-fn mutated_batches_panic_no_reader_and_open_to_no_more_than_their_budget() {
+fn mutated_batches_cause_no_panic_and_decompress_within_their_budget() {
     // The first budget is too small for the unmodified batch, and the second is large enough.
     const BUDGETS: [usize; 2] = [1 << 10, 3 << 10];
     let mut random = Random(0x6368_726f_6e69_6b22);
@@ -186,5 +186,5 @@ fn mutated_batches_panic_no_reader_and_open_to_no_more_than_their_budget() {
             }
         }
     }
-    assert!(opened > 1_000, "{opened} batches could be opened");
+    assert!(opened > 1_000, "{opened} batches could be read");
 }

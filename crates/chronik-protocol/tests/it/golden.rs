@@ -39,9 +39,9 @@ fn check(file: &str) -> BTreeSet<String> {
         if vector["kind"] == "default" {
             assert_eq!(decoded.default_encoded, Ok(bytes), "{what}");
         }
-        let meant = debug_form::parse(&decoded.debug);
+        let actual = debug_form::parse(&decoded.debug);
         let default = debug_form::parse(&decoded.default);
-        debug_form::compare(&meant, &vector["json"], &default)
+        debug_form::compare(&actual, &vector["json"], &default)
             .unwrap_or_else(|e| panic!("{what}: {e}"));
         names.insert(name.to_owned());
     }

@@ -18,7 +18,7 @@ fn class(label: &str) -> &str {
 }
 
 #[test]
-fn what_kafka_refuses_is_refused_and_what_it_accepts_is_in_the_table() {
+fn requests_that_kafka_rejects_are_rejected_and_the_rest_match_the_table() {
     let mut accepted: BTreeMap<String, [usize; 2]> = BTreeMap::new();
     let vectors = load("hostile");
     assert_eq!(vectors.len(), 3875);
@@ -74,7 +74,7 @@ fn what_kafka_refuses_is_refused_and_what_it_accepts_is_in_the_table() {
 /// A rejected vector must not cause a large allocation either, so decoding with a tight memory limit must give the same
 /// result as with the default limit.
 #[test]
-fn a_lie_about_a_count_is_found_before_memory_is_charged() {
+fn a_false_count_is_detected_before_memory_is_charged() {
     for vector in load("hostile") {
         let (name, version, bytes) = parts(&vector);
         let limits = Limits {

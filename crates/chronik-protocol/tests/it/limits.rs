@@ -30,7 +30,7 @@ fn metadata(count: i32) -> BytesMut {
 }
 
 #[test]
-fn a_true_count_is_decoded_up_to_the_limit_of_elements_and_not_beyond() {
+fn an_array_is_decoded_up_to_the_element_limit_and_not_beyond() {
     let (request, charged) = decode::<MetadataRequest>(metadata(1_000_000), 4, Limits::default());
     let topics = request.expect("at the limit").topics.expect("not null");
     assert_eq!((topics.len(), topics.capacity()), (1_000_000, 1_000_000));
@@ -48,7 +48,7 @@ fn a_true_count_is_decoded_up_to_the_limit_of_elements_and_not_beyond() {
 }
 
 #[test]
-fn a_true_count_whose_elements_do_not_fit_the_memory_is_refused_before_it_is_allocated() {
+fn an_array_above_the_memory_limit_is_rejected_before_it_is_allocated() {
     let limits = Limits {
         memory_max: 40 << 20,
         ..LIMITS

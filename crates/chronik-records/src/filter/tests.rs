@@ -96,7 +96,7 @@ fn any_value_can_be_filtered_without_deep_recursion() {
 }
 
 #[test]
-fn fields_that_no_record_has_are_named() {
+fn fields_that_no_record_has_are_reported_as_missing() {
     let mut filter = Filter::parse("stauts = 1 or stauts = 2 and total = 0", 0).unwrap();
     assert!(!filter.matches(&Record::with_value(ORDER)));
     assert_eq!(filter.missing_fields(), ["stauts"]);
@@ -140,7 +140,7 @@ fn a_mistake_is_reported_with_its_position_and_remedy() {
 }
 
 #[test]
-fn no_part_of_a_filter_makes_the_parser_panic() {
+fn no_substring_of_a_filter_makes_the_parser_panic() {
     let text = r#"not (é."ü\"" [0] >= -1.5e3 or $headers['x'][*] in ('a', null)) && .[] contains "\u00fc""#;
     let bounds: Vec<_> = text.char_indices().map(|(at, _)| at).collect();
     for (index, start) in bounds.iter().enumerate() {

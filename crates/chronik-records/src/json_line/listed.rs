@@ -4,10 +4,10 @@ use bytes::Bytes;
 use chronik_protocol::RecordHeader;
 use serde::Deserialize;
 
-use super::{Given, Text, bytes};
+use super::{InputRecord, Text, bytes};
 
 #[derive(Deserialize)]
-struct Listed {
+struct ApiRecord {
     partition: i32,
     timestamp_ms: i64,
     key: Option<Part>,
@@ -31,17 +31,20 @@ struct Part {
     base64: Option<String>,
 }
 
-const CUT: &str = "the record is not whole; export it in the console, or scan with `full`";
+const TRUNCATED_ERROR: &str =
+    "the record is truncated; export it in the console, or scan with `full`";
 
 /// Parses one line. Returns `None` if the line is not in this format.
-pub(super) fn read(line: &[u8]) -> Option<Result<Given, String>> {
-    serde_json::from_slice(line).ok().map(Listed::into_given)
+pub(super) fn read(line: &[u8]) -> Option<Result<InputRecord, String>> {
+    serde_json::from_slice(line)
+        .ok()
+        .map(ApiRecord::into_input_record)
 }
 
-impl Listed {
-    fn into_given(self) -> Result<Given, String> {
+impl ApiRecord {
+    fn into_input_record(self) -> Result<InputRecord, String> {
         if self.truncated {
-            return Err(CUT.to_owned());
+            return Err(TRUNCATED_ERROR.to_owned());
         }
         let mut headers = Vec::new();
         for header in self.headers {
@@ -50,7 +53,7 @@ impl Listed {
                 value: header.value.map(Part::into_bytes).transpose()?,
             });
         }
-        Ok(Given {
+        Ok(InputRecord {
             partition: Some(self.partition),
             is_consumed: true,
             is_uncommitted: self.transaction.is_some_and(|state| state != "committed"),
@@ -66,18 +69,21 @@ impl Part {
     fn into_bytes(self) -> Result<Bytes, String> {
         let bytes = bytes("text", self.text.map(Text), self.base64)?;
         let whole = bytes.filter(|bytes| bytes.len() >= self.size);
-        whole.ok_or_else(|| CUT.to_owned())
+        whole.ok_or_else(|| TRUNCATED_ERROR.to_owned())
     }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn an_export_of_release_0_1_0_is_read_unless_it_is_cut() {
+    fn an_export_of_release_0_1_0_is_read_unless_it_is_truncated() {
         let line = r#"{"topic":"t","headers":[{"key":{"size":1,"text":"h"},"value":null}],"key":{"base64":"/wA=","size":2},"offset":7,"partition":3,"timestamp_ms":1000,"value":{"size":1,"text":"v"}}"#;
         let plain = r#"{"offset":7,"partition":3,"timestamp":1000,"key_base64":"/wA=","value":"v","headers":{"h":null}}"#;
         let read = |line: &str| super::super::read(line.as_bytes(), 0);
         assert_eq!(read(line).unwrap(), read(plain).unwrap());
-        assert_eq!(read(&line.replace(":2}", ":3}")).unwrap_err(), super::CUT);
+        assert_eq!(
+            read(&line.replace(":2}", ":3}")).unwrap_err(),
+            super::TRUNCATED_ERROR
+        );
     }
 }

@@ -326,7 +326,7 @@ impl<S: ServedShard> Loaded<S> {
         for batch in BatchIter::new(&read.batches) {
             let whole = batch.ok().and_then(|(start, header)| {
                 let bytes = read.batches.slice(start..start + header.size());
-                header.checksum_fits(&bytes).then_some((header, bytes))
+                header.checksum_matches(&bytes).then_some((header, bytes))
             });
             // After a follower stops here, the next leader loads the whole log and reports the loss.
             let Some((header, bytes)) = whole else {

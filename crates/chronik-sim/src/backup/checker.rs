@@ -35,7 +35,7 @@ const RESTORE_INTERVAL: Duration = Duration::from_millis(300);
 const BEFORE_HORIZON_MAX: usize = 3;
 
 /// Returns the result of a future without waiting. The futures of the checker's view of the store are always ready.
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+fn expect_ready<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
         Poll::Pending => unreachable!("the view responds at once"),
@@ -43,19 +43,19 @@ fn at_once<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// A manifest that has been written to the store.
-struct Landed {
+struct StoredManifest {
     manifest: Manifest,
     /// The manifest's chunks, including those that its pages list.
     chunks: Vec<Entry>,
     was_in_force: bool,
     /// The suffixes of all objects that a restore of this manifest reads.
-    reach: BTreeSet<u64>,
+    needed_objects: BTreeSet<u64>,
 }
 
 #[derive(Default)]
 struct Partition {
     committed: Committed,
-    manifests: BTreeMap<Version, Landed>,
+    manifests: BTreeMap<Version, StoredManifest>,
     /// The suffixes of the partition's objects in the store.
     stored: BTreeSet<u64>,
     /// The highest log start offset of a replica that was not allowed to evict. The records below it were deleted
@@ -103,15 +103,15 @@ impl Checker {
     }
 
     /// Checks the replicas and the store. The simulation calls this after each step.
-    pub(crate) fn look(&mut self, machines: &[Machine], now: Duration) {
+    pub(crate) fn check_step(&mut self, machines: &[Machine], now: Duration) {
         let nodes = machines.iter().filter_map(Machine::inspector);
         for replica in nodes.flat_map(|node| node.replicas()) {
             let key = replica.log.key();
             if !key.topic.is_internal() {
                 let partition = self.partitions.entry((key.topic_id, key.partition));
                 let partition = partition.or_default();
-                partition.committed.look(&replica);
-                if let Some(text) = partition.lacks_evicted(&replica)
+                partition.committed.update(&replica);
+                if let Some(text) = partition.find_premature_eviction(&replica)
                     && !std::mem::replace(&mut self.has_failed, true)
                 {
                     (self.recorder)
@@ -145,7 +145,7 @@ impl Checker {
                 Some(self.horizon),
                 Some(Timestamp::from_millis(later)),
             ] {
-                let planned = at_once(self.plan_restore(at));
+                let planned = expect_ready(self.plan_restore(at));
                 self.report(planned.map_err(|error| format!("a restore at {at:?} fails: {error}")));
             }
         }
@@ -165,7 +165,7 @@ impl Checker {
         match (&parts[1..], version) {
             (["horizon", _], Ok(mark)) if is_stored => self.horizon = mark.time.max(self.horizon),
             (["catalog", _], Ok(version)) if is_stored => {
-                let catalog = at_once(all.get::<Catalog>(Folder::Catalog, version));
+                let catalog = expect_ready(all.get::<Catalog>(Folder::Catalog, version));
                 for topic in catalog.map_err(|error| error.to_string())?.topics {
                     if let Some(deleted) = topic.deleted {
                         let earliest = self.deleted.entry(topic.id).or_insert(deleted);
@@ -180,7 +180,7 @@ impl Checker {
                     PartitionId::new(number.parse().map_err(|_| "it names no partition")?),
                 );
                 let suffix = u64::from_str_radix(&name[name.len() - 16..], 16)
-                    .map_err(|it| it.to_string())?;
+                    .map_err(|error| error.to_string())?;
                 let is_expired = self
                     .deleted
                     .get(&topic)
@@ -191,11 +191,11 @@ impl Checker {
                     false => partition.stored.remove(&suffix),
                 };
                 if let (true, Ok(version)) = (is_stored, version) {
-                    at_once(partition.add(&all, partition_key, version))
-                        .map_err(|it| it.to_string())?;
+                    expect_ready(partition.add(&all, partition_key, version))
+                        .map_err(|error| error.to_string())?;
                 }
                 if !is_expired && (version.is_ok() || !is_stored) {
-                    partition.check_reach(self.horizon, (!is_stored).then_some(suffix))?;
+                    partition.check_needed_objects(self.horizon, (!is_stored).then_some(suffix))?;
                 }
             }
             _ => {}
@@ -245,7 +245,8 @@ impl Checker {
         let partition = self.partitions.get(&partition_key)?;
         let (newest, _) = partition.manifests.last_key_value()?;
         let is_named = |suffix: &&u64| {
-            (partition.manifests.values().rev()).any(|landed| landed.reach.contains(suffix))
+            (partition.manifests.values().rev())
+                .any(|landed| landed.needed_objects.contains(suffix))
         };
         Some((
             *newest,
@@ -264,19 +265,26 @@ impl Checker {
         leaders: &BTreeMap<PartitionKey, Replica>,
     ) -> Option<String> {
         for (partition_key, partition) in &self.partitions {
-            let newest = partition.manifests.last_key_value().map(|(_, it)| it);
-            let mut reach = &BTreeSet::new();
+            let newest = partition
+                .manifests
+                .last_key_value()
+                .map(|(_, landed)| landed);
+            let mut needed_objects = &BTreeSet::new();
             if image.topic_by_id(partition_key.0).is_some() {
-                let Some(log) = leaders.get(partition_key).map(|it| it.log.offsets()) else {
+                let Some(log) = leaders
+                    .get(partition_key)
+                    .map(|leader| leader.log.offsets())
+                else {
                     return Some(format!("{partition_key:?} has no leader"));
                 };
-                let stored = newest.map(|it| (it.manifest.log_start, it.manifest.end()));
+                let stored =
+                    newest.map(|landed| (landed.manifest.log_start, landed.manifest.end()));
                 let (start, end) = stored.unwrap_or_default();
                 if end > log.log_end {
                     // The log has lost records, and nothing is deleted until it has new ones.
                     continue;
                 }
-                let is_tiered = newest.is_some_and(|it| it.manifest.may_have_evicted);
+                let is_tiered = newest.is_some_and(|landed| landed.manifest.may_have_evicted);
                 if (start < log.log_start && !is_tiered)
                     || start > log.log_start
                     || end < log.log_end
@@ -285,19 +293,19 @@ impl Checker {
                         "{partition_key:?} has {log:?}, and its backup {start} to {end}"
                     ));
                 }
-                reach = newest.map_or(reach, |it| &it.reach);
+                needed_objects = newest.map_or(needed_objects, |landed| &landed.needed_objects);
             } else if self.deleted.get(&partition_key.0) == Some(&CatalogTopic::LOST) {
                 continue;
             }
-            if let Some(orphan) = partition.stored.difference(reach).next() {
+            if let Some(orphan) = partition.stored.difference(needed_objects).next() {
                 return Some(format!("{partition_key:?} has an orphan, {orphan:016x}"));
             }
         }
         let mut expired = BTreeMap::<String, usize>::new();
         for key in self.store.keys() {
             if let Some((folder, name)) = key.rsplit_once('/').filter(|_| !key.contains("/topics/"))
-                && name.parse().is_ok_and(|it: Version| {
-                    it.time.as_millis() + 10_000 < self.horizon.as_millis()
+                && name.parse().is_ok_and(|version: Version| {
+                    version.time.as_millis() + 10_000 < self.horizon.as_millis()
                 })
             {
                 *expired.entry(folder.to_owned()).or_default() += 1;
@@ -325,7 +333,8 @@ impl Checker {
                     "a catalog records {partition_key:?} as deleted"
                 )));
             }
-            let checked = at_once(partition.check_contents(&all, partition_key, is_clean, leader));
+            let checked =
+                expect_ready(partition.check_contents(&all, partition_key, is_clean, leader));
             self.report(checked.map_err(|text| format!("{partition_key:?}: {text}")));
         }
     }
@@ -343,19 +352,19 @@ impl Checker {
         let earlier = newest
             .earlier
             .iter()
-            .filter_map(|it| partition.manifests.get(&it.manifest));
+            .filter_map(|generation| partition.manifests.get(&generation.manifest));
         let mut entries = earlier
-            .map(|it| &it.manifest)
+            .map(|landed| &landed.manifest)
             .chain([newest])
             .flat_map(Manifest::entries);
-        entries.any(|it| it.end >= last.end && it.last_epoch == last.last_epoch)
+        entries.any(|entry| entry.end >= last.end && entry.last_epoch == last.last_epoch)
     }
 }
 
 impl Partition {
     /// Returns a violation if the replica has evicted records that the newest manifest lacks. A manifest with earlier
     /// generations is exempt, because after a loss of records a replica with the earlier history may have evicted more.
-    fn lacks_evicted(&mut self, replica: &Replica) -> Option<String> {
+    fn find_premature_eviction(&mut self, replica: &Replica) -> Option<String> {
         let start = replica.log.offsets().log_start;
         if !replica.may_evict {
             self.deleted = self.deleted.max(start);
@@ -374,21 +383,29 @@ impl Partition {
     ) -> Result<(), ArchiveError> {
         let manifest: Manifest = all.get(Folder::Manifests(partition_key), version).await?;
         let chunks = all.chunks(partition_key, &manifest, Offset::ZERO).await?;
-        let entries = manifest.pages.iter().chain(&chunks).map(|it| it.suffix);
-        let mut reach: BTreeSet<_> = entries.chain([version.suffix]).collect_btree();
-        for generation in manifest.earlier.iter().map(|it| it.manifest) {
+        let entries = manifest
+            .pages
+            .iter()
+            .chain(&chunks)
+            .map(|entry| entry.suffix);
+        let mut needed_objects: BTreeSet<_> = entries.chain([version.suffix]).collect_btree();
+        for generation in manifest
+            .earlier
+            .iter()
+            .map(|generation| generation.manifest)
+        {
             let earlier = &self.manifests[&generation];
             let entries = earlier.manifest.pages.iter().chain(&earlier.chunks);
-            reach.extend(entries.map(|it| it.suffix).chain([generation.suffix]));
+            needed_objects.extend(entries.map(|entry| entry.suffix).chain([generation.suffix]));
         }
         let was_in_force = self.manifests.keys().next_back() < Some(&version);
         self.manifests.insert(
             version,
-            Landed {
+            StoredManifest {
                 manifest,
                 chunks,
                 was_in_force,
-                reach,
+                needed_objects,
             },
         );
         Ok(())
@@ -396,11 +413,11 @@ impl Partition {
 
     /// Checks that the manifests in force still have all their objects. `deleted` is the object that was just deleted,
     /// or `None` if a manifest has just landed.
-    fn check_reach(&self, horizon: Timestamp, deleted: Option<u64>) -> Result<(), String> {
+    fn check_needed_objects(&self, horizon: Timestamp, deleted: Option<u64>) -> Result<(), String> {
         for (version, landed) in self.manifests.iter().rev() {
             let missing = match deleted {
-                Some(suffix) => landed.reach.get(&suffix),
-                None => landed.reach.difference(&self.stored).next(),
+                Some(suffix) => landed.needed_objects.get(&suffix),
+                None => landed.needed_objects.difference(&self.stored).next(),
             };
             if let Some(missing) = missing.filter(|_| landed.was_in_force) {
                 return Err(format!(
@@ -423,20 +440,20 @@ impl Partition {
     ) -> Result<(), String> {
         let (committed, mut chunks) = (&self.committed, BTreeMap::<u64, Chunk>::new());
         let visible = is_clean.then(|| committed.visible());
-        for entry in self.manifests.values().flat_map(|it| &it.chunks) {
+        for entry in self.manifests.values().flat_map(|landed| &landed.chunks) {
             if let btree_map::Entry::Vacant(vacant) = chunks.entry(entry.suffix) {
                 let chunk = read_chunk(all, partition_key, entry)
                     .await
-                    .map_err(|it| it.to_string())?;
+                    .map_err(|error| error.to_string())?;
                 let checked = committed.check(&chunk, visible.as_deref());
                 checked.map_err(|text| format!("chunk {:016x}: {text}", entry.suffix))?;
                 vacant.insert(chunk);
             }
         }
-        let compare = |version: &Version, landed: &Landed, log: &[&Row], from: Offset| {
+        let compare = |version: &Version, landed: &StoredManifest, log: &[&Row], from: Offset| {
             let (manifest, parts) = (
                 &landed.manifest,
-                landed.chunks.iter().map(|it| &chunks[&it.suffix]),
+                landed.chunks.iter().map(|entry| &chunks[&entry.suffix]),
             );
             // A new generation may have cut a chunk short.
             let parts = parts.zip(&landed.chunks);

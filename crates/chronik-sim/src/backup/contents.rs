@@ -35,7 +35,7 @@ pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
         let batch = batches.slice(at..at + header.size());
         let records =
             RecordIter::new(&batch, usize::MAX).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let Some(records) = records.ok().filter(|_| header.checksum_fits(&batch)) else {
+        let Some(records) = records.ok().filter(|_| header.checksum_matches(&batch)) else {
             break;
         };
         rows.extend(records.into_iter().map(|record| Row {
@@ -133,9 +133,10 @@ pub(super) struct Chunk {
 impl Chunk {
     /// Whether the chunk's footer lists the row's transaction as aborted.
     pub(super) fn is_aborted(&self, row: &Row) -> bool {
-        self.aborted.iter().any(|it| {
-            Some(it.producer_id.get()) == row.producer
-                && (it.first_offset.get()..it.last_offset.get()).contains(&row.offset)
+        self.aborted.iter().any(|transaction| {
+            Some(transaction.producer_id.get()) == row.producer
+                && (transaction.first_offset.get()..transaction.last_offset.get())
+                    .contains(&row.offset)
         })
     }
 }
@@ -151,8 +152,8 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    pub(super) fn look(&mut self, replica: &Replica) {
-        let Some(status) = replica.status.filter(|it| it.leads) else {
+    pub(super) fn update(&mut self, replica: &Replica) {
+        let Some(status) = replica.status.filter(|status| status.leads) else {
             return;
         };
         self.was_compacted |= replica.log.config().cleanup_compact;
@@ -180,8 +181,10 @@ impl Committed {
                 return Err(format!("no leader has committed its record at {offset}"));
             }
             let is_aborted = chunk.is_aborted(row);
-            let is_visible =
-                visible.map(|all| all.binary_search_by_key(&offset, |it| it.offset).is_ok());
+            let is_visible = visible.map(|all| {
+                all.binary_search_by_key(&offset, |visible_row| visible_row.offset)
+                    .is_ok()
+            });
             if !row.is_marker && is_visible == Some(is_aborted) {
                 return Err(format!("its footer has the wrong outcome for {offset}"));
             }

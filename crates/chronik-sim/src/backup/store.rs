@@ -18,8 +18,8 @@ use chronik_remote::Version;
 use chronik_settings::NodeConfig;
 use tokio::time::sleep;
 
+use crate::machine_fault::{coin, millis, pick};
 use crate::recorder::Recorder;
-use crate::trouble::{coin, millis, pick};
 
 /// The machine index that represents the clients.
 const CLIENTS: usize = usize::MAX;
@@ -40,7 +40,7 @@ pub(crate) enum Period {
 }
 
 /// The outcome and timing of one request.
-struct Fate {
+struct RequestOutcome {
     /// The delay until the request takes effect, or `None` if it never does.
     lands: Option<Duration>,
     responds: Duration,
@@ -57,7 +57,7 @@ struct State {
     ever: BTreeMap<String, Bytes>,
     requested: BTreeSet<String>,
     /// The writes in flight, by landing time and sequence number.
-    on_the_way: BTreeMap<(Duration, u64), Write>,
+    in_flight: BTreeMap<(Duration, u64), Write>,
     writes: u64,
     /// The writes that have landed and that the checker has not yet taken.
     landed: Vec<Write>,
@@ -73,7 +73,7 @@ struct State {
 
 impl State {
     fn land(&mut self, id: (Duration, u64)) {
-        let Some((key, object)) = self.on_the_way.remove(&id) else {
+        let Some((key, object)) = self.in_flight.remove(&id) else {
             return;
         };
         match &object {
@@ -193,7 +193,7 @@ impl SimStore {
     pub(super) fn settle(&self, now: Duration) -> Vec<Write> {
         let mut state = self.lock();
         while let Some(id) = state
-            .on_the_way
+            .in_flight
             .keys()
             .next()
             .copied()
@@ -209,7 +209,7 @@ impl SimStore {
     }
 
     pub(crate) fn has_late_writes(&self, now: Duration) -> bool {
-        let last = self.lock().on_the_way.keys().next_back().copied();
+        let last = self.lock().in_flight.keys().next_back().copied();
         last.is_some_and(|(lands, _)| lands > now + Duration::from_millis(50))
     }
 
@@ -286,7 +286,7 @@ fn failure() -> io::Error {
 }
 
 impl Remote {
-    fn fate(&self, now: Duration, is_put: bool) -> Fate {
+    fn fate(&self, now: Duration, is_put: bool) -> RequestOutcome {
         let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
         // The clients get no minimum latency during the faults. The restore window is so short that a slow restore
         // would hardly ever finish before the nodes delete its objects.
@@ -305,7 +305,7 @@ impl Remote {
             }
             _ => (Some(there), true),
         };
-        Fate {
+        RequestOutcome {
             lands,
             responds: there + back,
             succeeds,
@@ -330,7 +330,7 @@ impl Remote {
             let mut state = store.lock();
             state.writes += 1;
             let id = (now + lands, state.writes);
-            state.on_the_way.insert(id, write);
+            state.in_flight.insert(id, write);
             id
         });
         Box::pin(async move {
@@ -341,7 +341,7 @@ impl Remote {
         })
     }
 
-    fn ask<T: Send + 'static>(
+    fn send_read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&SimStore) -> io::Result<T> + Send + 'static,
     ) -> IoFuture<T> {
@@ -384,12 +384,12 @@ impl ObjectStore for Remote {
 
     fn get(&self, key: &str, range: Range<u64>) -> IoFuture<Bytes> {
         let key = key.to_owned();
-        self.ask(move |store| store.read(&key, range, false))
+        self.send_read(move |store| store.read(&key, range, false))
     }
 
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>> {
         let prefix = prefix.to_owned();
-        self.ask(move |store| Ok(store.names(&prefix)))
+        self.send_read(move |store| Ok(store.names(&prefix)))
     }
 
     fn delete(&self, key: &str) -> IoFuture<()> {

@@ -29,7 +29,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
   damage        one damaged file only; each seed is a cell of the matrix
   matrix        all cells of that matrix
   mistakes      one mistake of an operator only; each seed is a cell of a second matrix
-  all-mistakes  all cells of that one
+  all-mistakes  all cells of that second matrix
   lost-tail     a disk that loses its last writes in a power cut of all nodes only
   liveness      three or five nodes, of which a minority has faults that never end, only
   comparison    the same faults with stepping aside on and off only
@@ -48,7 +48,7 @@ const USAGE: &str = "usage: sim [node | cluster | transactions | absences | grou
 
 const SIGABRT: i32 = 6;
 
-struct Asked {
+struct Options {
     scenarios: Vec<Scenario>,
     seeds: RangeInclusive<u64>,
     time: Option<Duration>,
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     let ended = match args.next_if(|arg| ["variants", "probe"].contains(&arg.as_str())) {
         Some(command) if command == "probe" => probe(args),
         Some(_) => search_variants(args),
-        None => parse(args).map(|asked| run_all(&asked)),
+        None => parse(args).map(|options| run_all(&options)),
     };
     match ended {
         Ok(code) => code,
@@ -137,9 +137,9 @@ fn probe_in_child(case: &Case, seed: u64) -> Result<Option<String>, String> {
     Ok(Some(violation).filter(|text| !text.is_empty()))
 }
 
-fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
+fn parse(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
     let mut seeds = None;
-    let mut asked = Asked {
+    let mut options = Options {
         scenarios: vec![
             Scenario::Node,
             Scenario::Cluster,
@@ -167,30 +167,30 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
     while let Some(arg) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{arg} needs a value"));
         match arg.as_str() {
-            "node" => asked.scenarios = vec![Scenario::Node],
-            "cluster" => asked.scenarios = vec![Scenario::Cluster],
-            "transactions" => asked.scenarios = vec![Scenario::Transactions],
-            "absences" => asked.scenarios = vec![Scenario::Absences],
-            "groups" => asked.scenarios = vec![Scenario::Groups],
-            "registry" => asked.scenarios = vec![Scenario::Registry],
-            "backup" => asked.scenarios = vec![Scenario::Backup],
-            "migration" => asked.scenarios = vec![Scenario::Migration],
-            "flipped-bits" => asked.scenarios = vec![Scenario::FlippedBits],
-            "damage" => asked.scenarios = vec![Scenario::Damage],
+            "node" => options.scenarios = vec![Scenario::Node],
+            "cluster" => options.scenarios = vec![Scenario::Cluster],
+            "transactions" => options.scenarios = vec![Scenario::Transactions],
+            "absences" => options.scenarios = vec![Scenario::Absences],
+            "groups" => options.scenarios = vec![Scenario::Groups],
+            "registry" => options.scenarios = vec![Scenario::Registry],
+            "backup" => options.scenarios = vec![Scenario::Backup],
+            "migration" => options.scenarios = vec![Scenario::Migration],
+            "flipped-bits" => options.scenarios = vec![Scenario::FlippedBits],
+            "damage" => options.scenarios = vec![Scenario::Damage],
             "matrix" => {
-                asked.scenarios = vec![Scenario::Damage];
+                options.scenarios = vec![Scenario::Damage];
                 seeds = Some(1..=chronik_sim::damage::CELLS);
             }
-            "mistakes" => asked.scenarios = vec![Scenario::Mistakes],
+            "mistakes" => options.scenarios = vec![Scenario::Mistakes],
             "all-mistakes" => {
-                asked.scenarios = vec![Scenario::Mistakes];
+                options.scenarios = vec![Scenario::Mistakes];
                 seeds = Some(1..=chronik_sim::damage::mistakes::CELLS);
             }
-            "lost-tail" => asked.scenarios = vec![Scenario::LostTail],
-            "liveness" => asked.scenarios = vec![Scenario::Liveness],
-            "flapping" => asked.scenarios = vec![Scenario::Flapping],
-            "comparison" => asked.scenarios = vec![Scenario::Comparison],
-            "intermittent-loss" => asked.scenarios = vec![Scenario::IntermittentLoss],
+            "lost-tail" => options.scenarios = vec![Scenario::LostTail],
+            "liveness" => options.scenarios = vec![Scenario::Liveness],
+            "flapping" => options.scenarios = vec![Scenario::Flapping],
+            "comparison" => options.scenarios = vec![Scenario::Comparison],
+            "intermittent-loss" => options.scenarios = vec![Scenario::IntermittentLoss],
             "--seed" => {
                 let seed = number(&value()?)?;
                 seeds = Some(seed..=seed);
@@ -199,48 +199,49 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
                 let text = value()?;
                 let (from, to) = text
                     .split_once("..")
-                    .ok_or_else(|| format!("{text:?} is no range A..B"))?;
+                    .ok_or_else(|| format!("{text:?} is not a range A..B"))?;
                 seeds = Some(number(from)?..=number(to)?);
             }
-            "--minutes" => asked.time = Some(Duration::from_secs(60 * number(&value()?)?)),
-            "--jobs" => asked.jobs = usize::try_from(number(&value()?)?.max(1)).unwrap_or(1),
-            "--log" => asked.log = true,
-            "--debug" => asked.level = Level::DEBUG,
-            "--only" => asked.only = Some(value()?.parse()?),
-            "--variant" => asked.variant = Some(Case::named(&value()?)?),
+            "--minutes" => options.time = Some(Duration::from_secs(60 * number(&value()?)?)),
+            "--jobs" => options.jobs = usize::try_from(number(&value()?)?.max(1)).unwrap_or(1),
+            "--log" => options.log = true,
+            "--debug" => options.level = Level::DEBUG,
+            "--only" => options.only = Some(value()?.parse()?),
+            "--variant" => options.variant = Some(Case::named(&value()?)?),
             _ => return Err(format!("{arg:?} is not known")),
         }
     }
-    let last = if asked.time.is_some() { u64::MAX } else { 20 };
-    asked.seeds = seeds.unwrap_or(1..=last);
-    if asked.seeds.is_empty() {
-        return Err(format!("there is no seed in {:?}", asked.seeds));
+    let last = if options.time.is_some() { u64::MAX } else { 20 };
+    options.seeds = seeds.unwrap_or(1..=last);
+    if options.seeds.is_empty() {
+        return Err(format!("there is no seed in {:?}", options.seeds));
     }
-    Ok(asked)
+    Ok(options)
 }
 
 fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{text:?} is no number"))
+    text.parse()
+        .map_err(|_| format!("{text:?} is not a number"))
 }
 
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn run_all(asked: &Asked) -> ExitCode {
+fn run_all(options: &Options) -> ExitCode {
     let begun = Instant::now();
-    let runs = asked.seeds.clone().flat_map(|seed| {
-        let scenarios = asked.scenarios.iter();
+    let runs = options.seeds.clone().flat_map(|seed| {
+        let scenarios = options.scenarios.iter();
         scenarios.map(move |scenario| (*scenario, seed))
     });
-    let runs = runs.take_while(|_| asked.time.is_none_or(|time| begun.elapsed() < time));
+    let runs = runs.take_while(|_| options.time.is_none_or(|time| begun.elapsed() < time));
     let mut failed = Vec::new();
     parallel::map_in_order(
-        asked.jobs,
+        options.jobs,
         runs,
-        |(scenario, seed)| (scenario.name(), seed, run_one(asked, scenario, seed)),
+        |(scenario, seed)| (scenario.name(), seed, run_one(options, scenario, seed)),
         |(name, seed, report)| {
-            print(name, seed, &report, asked);
+            print(name, seed, &report, options);
             if !report.violations.is_empty() {
                 failed.push(format!("{name} {seed}"));
             }
@@ -260,16 +261,18 @@ fn run_all(asked: &Asked) -> ExitCode {
     }
 }
 
-fn run_one(asked: &Asked, scenario: Scenario, seed: u64) -> Report {
+fn run_one(options: &Options, scenario: Scenario, seed: u64) -> Report {
     let begun = Instant::now();
-    let run = || scenario.run(seed, asked.only, asked.level);
-    let report = asked.variant.map_or_else(run, |case| case.variant.run(run));
+    let run = || scenario.run(seed, options.only, options.level);
+    let report = options
+        .variant
+        .map_or_else(run, |case| case.variant.run(run));
     eprintln!("{} {seed}: {:.1?}", scenario.name(), begun.elapsed());
     report
 }
 
-fn print(name: &str, seed: u64, report: &Report, asked: &Asked) {
-    if asked.log {
+fn print(name: &str, seed: u64, report: &Report, options: &Options) {
+    if options.log {
         print!("{}", report.log.text());
     }
     println!("{name} {seed}: {}", report.summary());
@@ -278,7 +281,7 @@ fn print(name: &str, seed: u64, report: &Report, asked: &Asked) {
     }
     if !report.violations.is_empty() {
         println!("  settings: {}", report.settings);
-        let variant = asked
+        let variant = options
             .variant
             .map(|case| format!(" --variant {}", case.name));
         let variant = variant.unwrap_or_default();

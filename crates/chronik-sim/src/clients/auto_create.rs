@@ -27,44 +27,44 @@ const VERSION: i16 = 12;
 
 /// A topic's metadata as one node reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Told {
+struct ReportedTopic {
     id: TopicId,
     partitions: usize,
 }
 
 /// A topic's metadata as it was first reported, and the values that were acknowledged in the topic.
 #[derive(Debug)]
-struct MadeTopic {
-    told: Told,
+struct AutoCreatedTopic {
+    reported: ReportedTopic,
     written: BTreeSet<Value>,
 }
 
 /// The auto-created topics, by name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Made(Arc<Mutex<BTreeMap<String, MadeTopic>>>);
+pub(crate) struct AutoCreatedTopics(Arc<Mutex<BTreeMap<String, AutoCreatedTopic>>>);
 
-impl Made {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, MadeTopic>> {
+impl AutoCreatedTopics {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, AutoCreatedTopic>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Clients {
     /// Auto-creates one topic after the other, until all exist or the scenario stops the clients.
-    pub(crate) async fn ask_for_missing_topics(self) -> turmoil::Result {
+    pub(crate) async fn auto_create_topics(self) -> turmoil::Result {
         let rng = self.rng(71);
         for number in 0..TOPICS {
             sleep(Duration::from_millis(rng.below(2_500))).await;
             if self.is_stopping() {
                 break;
             }
-            let mut askers = JoinSet::new();
+            let mut writers = JoinSet::new();
             for (process, at) in (72..).zip(self.roster.machines()) {
                 let name = format!("made-{number}");
-                let asker = self.clone();
-                askers.spawn(asker.write_first(process, at, name));
+                let writer = self.clone();
+                writers.spawn(writer.write_first(process, at, name));
             }
-            askers.join_all().await;
+            writers.join_all().await;
         }
         Ok(())
     }
@@ -86,10 +86,10 @@ impl Clients {
     }
 
     async fn try_first(&self, address: &str, name: &str, value: Value) -> Result<(), ClientError> {
-        let Some(told) = self.ask_for(address, name, true).await? else {
+        let Some(reported) = self.request_metadata(address, name, true).await? else {
             return Err(ClientError::UnknownTopic(name.to_owned()));
         };
-        self.compare_told(address, name, told);
+        self.compare_reported(address, name, reported);
         let options = ProducerOptions {
             delivery_timeout: Duration::from_secs(10),
             missing: IfMissing::Create,
@@ -110,12 +110,12 @@ impl Clients {
     }
 
     /// Returns a topic's metadata from one node, or `None` if the node does not know the topic.
-    async fn ask_for(
+    async fn request_metadata(
         &self,
         address: &str,
         name: &str,
         may_create: bool,
-    ) -> Result<Option<Told>, ClientError> {
+    ) -> Result<Option<ReportedTopic>, ClientError> {
         let options = ConnectionOptions {
             connect_timeout: Duration::from_millis(500),
             // A node waits up to 5 s for the controller to create the topic.
@@ -131,33 +131,39 @@ impl Clients {
             allow_auto_topic_creation: may_create,
             ..Default::default()
         };
-        let answer = connection.call(&request, VERSION).await?;
-        let topic = answer.topics.first().filter(|topic| topic.error_code == 0);
-        Ok(topic.map(|topic| Told {
+        let response = connection.call(&request, VERSION).await?;
+        let topic = response
+            .topics
+            .first()
+            .filter(|topic| topic.error_code == 0);
+        Ok(topic.map(|topic| ReportedTopic {
             id: TopicId::new(topic.topic_id),
             partitions: topic.partitions.len(),
         }))
     }
 
-    fn compare_told(&self, address: &str, name: &str, told: Told) {
+    fn compare_reported(&self, address: &str, name: &str, reported: ReportedTopic) {
         let before = {
             let mut made = self.made.lock();
-            let topic = made.entry(name.to_owned()).or_insert_with(|| MadeTopic {
-                told,
-                written: BTreeSet::new(),
-            });
-            topic.told
+            let topic = made
+                .entry(name.to_owned())
+                .or_insert_with(|| AutoCreatedTopic {
+                    reported,
+                    written: BTreeSet::new(),
+                });
+            topic.reported
         };
-        if before != told {
-            let text =
-                format!("I4: {address} tells of {name} {told:?}, and another node {before:?}");
+        if before != reported {
+            let text = format!(
+                "I4: {address} reports {name} as {reported:?}, and another node {before:?}"
+            );
             self.recorder.violation(text);
         }
     }
 
     /// Checks after all faults that every node reports the same metadata for each topic, and that the acknowledged
     /// records exist.
-    pub(super) async fn look_for_made_topics(&self, client: &Client) {
+    pub(super) async fn check_auto_created_topics(&self, client: &Client) {
         let names: Vec<String> = self.made.lock().keys().cloned().collect();
         if names.is_empty() {
             return;
@@ -167,14 +173,15 @@ impl Clients {
         for name in &names {
             for at in self.roster.machines() {
                 let address = &self.addresses[at];
-                match self.ask_for(address, name, false).await {
-                    Ok(Some(told)) => self.compare_told(address, name, told),
+                match self.request_metadata(address, name, false).await {
+                    Ok(Some(reported)) => self.compare_reported(address, name, reported),
                     Ok(None) => {
                         let text = format!("I4: {address} does not know {name}");
                         self.recorder.violation(text);
                     }
                     Err(error) => {
-                        let text = format!("{address} tells nothing after the faults: {error}");
+                        let text =
+                            format!("{address} returns no metadata after the faults: {error}");
                         self.recorder.violation(text);
                     }
                 }
@@ -205,7 +212,7 @@ impl Clients {
             None => Vec::new(),
         };
         if !lost.is_empty() {
-            let text = format!("lost write: {name} has not {lost:?}, which was acknowledged");
+            let text = format!("lost write: {name} lacks {lost:?}, which was acknowledged");
             self.recorder.violation(text);
         }
         Ok(())

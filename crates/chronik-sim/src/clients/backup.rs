@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::{Clients, TOPIC, partitions, read_all, tiering};
 use crate::backup::SimStore;
 use crate::machine::wall_millis;
-use crate::trouble::{coin, millis};
+use crate::machine_fault::{coin, millis};
 
 /// The topic that loses records. It has one partition with two replicas.
 pub(crate) const LOSSY: &str = "lossy";
@@ -132,7 +132,7 @@ impl BackupClients {
             let read = async |topic| {
                 read_all(&client, topic, partition, IsolationLevel::ReadCommitted)
                     .await
-                    .map_err(|it| it.to_string())
+                    .map_err(|error| error.to_string())
             };
             let (restored, original) = (read(RESTORED).await?, read(TOPIC).await?);
             // Only the common prefix is compared, because a new leader of the original topic may not yet expose all

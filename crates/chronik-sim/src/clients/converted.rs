@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::{Clients, read_all, tiering};
 use crate::machine::wall_millis;
-use crate::trouble::{coin, millis};
+use crate::machine_fault::{coin, millis};
 
 pub(crate) const CONVERTED: &str = "converted";
 const PARTITION: PartitionId = PartitionId::new(0);

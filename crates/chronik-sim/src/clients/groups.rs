@@ -140,7 +140,9 @@ impl GroupClients {
             validate_only: false,
         };
         let responses = wire.call(&request, 1).await?.responses;
-        responses.iter().try_for_each(|it| refused(it.error_code))
+        responses
+            .iter()
+            .try_for_each(|response| refused(response.error_code))
     }
 
     /// Runs all clients, and checks the groups once the scenario stops the clients.

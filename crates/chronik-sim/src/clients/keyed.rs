@@ -49,7 +49,7 @@ impl Keys {
         self.lock().clone()
     }
 
-    fn learn(&self, key: Bytes, record: KeyedRecord) {
+    fn record_acknowledged(&self, key: Bytes, record: KeyedRecord) {
         let mut all = self.lock();
         let last = all.entry(key).or_insert(record);
         if record.offset > last.offset {
@@ -123,7 +123,9 @@ impl Clients {
                 Ok(Delivered {
                     offset: Some(offset),
                     ..
-                }) => self.keys.learn(key, KeyedRecord { offset, version }),
+                }) => self
+                    .keys
+                    .record_acknowledged(key, KeyedRecord { offset, version }),
                 // The record was a duplicate from a retry, and the leader no longer knows its offset.
                 Ok(_) => {}
                 Err(error) => self.recorder.note(format_args!("{KEYED}: {error}")),

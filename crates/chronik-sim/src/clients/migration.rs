@@ -24,8 +24,8 @@ use tokio::time::{sleep, timeout};
 
 use super::transactions::{GROUP, OUTPUT, OUTPUT_PARTITIONS, WRITERS};
 use super::{Clients, KEYED, PARTITIONS, RESTLESS, TOPIC, read_all};
+use crate::machine_fault::{coin, millis};
 use crate::target_cluster::TargetCluster;
-use crate::trouble::{coin, millis};
 
 const TOPICS: [(&str, i32); 4] = [
     (TOPIC, PARTITIONS),
@@ -83,7 +83,12 @@ fn skipped_offsets(warning: &str) -> Option<u32> {
 
 fn selection() -> Selection {
     Selection {
-        names: Some(TOPICS.iter().map(|it| it.0.to_owned()).collect_btree()),
+        names: Some(
+            TOPICS
+                .iter()
+                .map(|topic| topic.0.to_owned())
+                .collect_btree(),
+        ),
         ..Selection::default()
     }
 }
@@ -103,7 +108,10 @@ async fn crash_after<T>(mut steps: u64, command: impl Future<Output = T>) -> Opt
 }
 
 /// Repeats a request until it succeeds.
-async fn ask<T>(side: &Clients, request: impl AsyncFn(&Client) -> Result<T, ClientError>) -> T {
+async fn retry_request<T>(
+    side: &Clients,
+    request: impl AsyncFn(&Client) -> Result<T, ClientError>,
+) -> T {
     loop {
         match request(&side.connect().await).await {
             Ok(response) => return response,
@@ -116,7 +124,7 @@ async fn ask<T>(side: &Clients, request: impl AsyncFn(&Client) -> Result<T, Clie
 async fn end_of(side: &Clients, (topic, id): (&str, PartitionId), level: IsolationLevel) -> Offset {
     let latest = [(id, OffsetSpec::Latest)];
     let listed = async |client: &Client| client.list_offsets_with(topic, &latest, level).await;
-    let listed = ask(side, listed).await.remove(&id).flatten();
+    let listed = retry_request(side, listed).await.remove(&id).flatten();
     listed.expect("every partition has an end").offset
 }
 
@@ -128,10 +136,10 @@ async fn group_offsets(side: &Clients) -> Commits {
             metadata: String::new(),
         };
         Ok(offsets
-            .map(|(place, it)| (place, commit(it)))
+            .map(|(place, offset)| (place, commit(offset)))
             .collect_btree())
     };
-    ask(side, read).await
+    retry_request(side, read).await
 }
 
 /// The last record of each key that has a value.
@@ -292,7 +300,8 @@ impl MigrationClients {
             ));
             steps += 1 + rng.below(stride_max);
             let status = standby.status(&selection(), None).await.unwrap_or_default();
-            let is_promoted = (status.topics.iter()).any(|it| it.state == TopicState::Promoted);
+            let is_promoted =
+                (status.topics.iter()).any(|topic| topic.state == TopicState::Promoted);
             if is_promoted && moved.is_none() {
                 steps = 0;
                 moved = Some(match is_forced {
@@ -345,7 +354,7 @@ impl MigrationClients {
             commit.offset = Offset::new(commit.offset.get() + 1);
         }
         let commit = async |client: &Client| client.commit_offsets(GROUP, &commits).await;
-        ask(&self.target, commit).await;
+        retry_request(&self.target, commit).await;
         commits
     }
 
@@ -356,7 +365,9 @@ impl MigrationClients {
                 let end = end_of(&self.target, (topic, id), ReadUncommitted).await;
                 let stable = end_of(&self.target, (topic, id), ReadCommitted).await;
                 let original = end_of(&self.source, (topic, id), ReadUncommitted).await;
-                let offset = offsets.get(&(topic.to_owned(), id)).map(|it| it.offset);
+                let offset = offsets
+                    .get(&(topic.to_owned(), id))
+                    .map(|commit| commit.offset);
                 if stable < end || (!is_forced && end != original) {
                     self.violation(&format!(
                         "{topic}-{id} ends at {end} and is stable at {stable}; the source ends at {original}"
@@ -374,15 +385,20 @@ impl MigrationClients {
     async fn has_same_records(&self, topic: &str, id: PartitionId, is_forced: bool) -> bool {
         let read = async |level| {
             let read = async |client: &Client| read_all(client, topic, id, level).await;
-            (ask(&self.target, read).await, ask(&self.source, read).await)
+            (
+                retry_request(&self.target, read).await,
+                retry_request(&self.source, read).await,
+            )
         };
         let (copied, original) = read(ReadCommitted).await;
         match (topic, is_forced) {
             (KEYED, false) => table(&copied) == table(&original),
             // Each cluster compacts and deletes on its own schedule, so only the offsets that both have are compared.
             (KEYED | RESTLESS, _) => copied.iter().all(|record| {
-                let same_offset = original.iter().find(|it| it.offset == record.offset);
-                same_offset.is_none_or(|it| it == record)
+                let same_offset = original
+                    .iter()
+                    .find(|candidate| candidate.offset == record.offset);
+                same_offset.is_none_or(|source_record| source_record == record)
             }),
             (_, false) => {
                 let (all_copied, all_original) = read(ReadUncommitted).await;

@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Clients;
+use crate::machine_fault::pick;
 use crate::operation::{Job, Operation, Response};
-use crate::trouble::pick;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -212,8 +212,10 @@ async fn configure(connection: &Connection, name: &str, value: &str) -> Result<R
     let response = connection.call(&request, 1).await?.responses.pop();
     let unknown = ErrorCode::UnknownServerError.code();
     Ok(Reply {
-        code: response.as_ref().map_or(unknown, |one| one.error_code),
-        message: response.and_then(|one| one.error_message),
+        code: response
+            .as_ref()
+            .map_or(unknown, |resource| resource.error_code),
+        message: response.and_then(|resource| resource.error_message),
         has_unplaced: false,
     })
 }

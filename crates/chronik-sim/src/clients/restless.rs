@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Clients, PARTITIONS, content, partitions};
 use crate::machine::{node_at, wall_millis};
-use crate::trouble::{coin, millis};
+use crate::machine_fault::{coin, millis};
 
 pub(crate) const RESTLESS: &str = "restless";
 /// There are so few keys that compaction leaves gaps, within batches and between them.
@@ -31,7 +31,7 @@ const KEYS: u64 = 12;
 /// The partition that is hardly ever written to.
 const IDLE: PartitionId = PartitionId::new(2);
 /// The time after which a step is abandoned for the next one.
-const PATIENCE: Duration = Duration::from_secs(3);
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The records that were acknowledged with `acks=all`.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +52,7 @@ impl Restless {
 impl Clients {
     /// Creates the topic, and keeps writing to it, reconfiguring it and reassigning it until the scenario stops the
     /// clients.
-    pub(crate) async fn unsettle(self) -> turmoil::Result {
+    pub(crate) async fn churn_topic(self) -> turmoil::Result {
         let configs = [
             ("cleanup.policy", "compact,delete"),
             ("segment.ms", "500"),
@@ -80,7 +80,7 @@ impl Clients {
                     _ => self.write_some(&rng, partition).await,
                 }
             };
-            if let Ok(Err(error)) = timeout(PATIENCE, Box::pin(step)).await {
+            if let Ok(Err(error)) = timeout(STEP_TIMEOUT, Box::pin(step)).await {
                 self.recorder
                     .note(format_args!("{RESTLESS}-{partition}: {error}"));
             }
@@ -139,7 +139,7 @@ impl Clients {
             // Only some producers are idempotent, because compaction keeps an idempotent producer's last batch and so
             // leaves no gap there.
             idempotent: is_safe && coin(rng),
-            delivery_timeout: PATIENCE,
+            delivery_timeout: STEP_TIMEOUT,
             ..ProducerOptions::default()
         };
         let producer = Producer::new(client.clone(), options).await?;

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::{Clients, KEYED};
 use crate::machine::wall_millis;
-use crate::trouble::millis;
+use crate::machine_fault::millis;
 
 const FIRST: PartitionId = PartitionId::new(0);
 const WRITERS: u32 = 3;

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::{Clients, RESTLESS, TOPIC, partitions, read_all};
 use crate::backup::SimStore;
-use crate::trouble::{coin, millis, pick};
+use crate::machine_fault::{coin, millis, pick};
 
 /// With these settings, closed segments are evicted from the local disks immediately.
 pub(super) const EAGER: [(&str, &str); 3] = [
@@ -83,7 +83,7 @@ impl TieringClients {
         let mut listed = client
             .list_offsets(TOPIC, &[(id, OffsetSpec::Earliest)])
             .await?;
-        let start = listed.remove(&id).flatten().map(|it| it.offset);
+        let start = listed.remove(&id).flatten().map(|earliest| earliest.offset);
         if start != Some(Offset::ZERO) {
             self.violation(id, &format!("it starts at {start:?}"));
         }

@@ -28,7 +28,7 @@ use tokio::time::sleep;
 use self::writer::TransactionWriter;
 use super::{Clients, KEYED, PARTITIONS, RESTLESS, TOPIC};
 use crate::machine::wall_millis;
-use crate::trouble::millis;
+use crate::machine_fault::millis;
 
 pub(crate) const TRANSACTIONAL_ID_PREFIX: &str = "txn-";
 pub(super) const GROUP: &str = "processors";

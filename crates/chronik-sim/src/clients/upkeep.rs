@@ -24,9 +24,9 @@ const RECORD_BYTES: usize = 12 << 10;
 
 /// Whether each topic exists, or `None` if that is unknown.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Upkeep(Arc<Mutex<BTreeMap<String, Option<bool>>>>);
+pub(crate) struct ShortLivedTopics(Arc<Mutex<BTreeMap<String, Option<bool>>>>);
 
-impl Upkeep {
+impl ShortLivedTopics {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Option<bool>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -34,7 +34,7 @@ impl Upkeep {
 
 impl Clients {
     /// Creates, writes to and deletes topics until the scenario stops the clients.
-    pub(crate) async fn keep_up(self) -> turmoil::Result {
+    pub(crate) async fn cycle_short_lived_topics(self) -> turmoil::Result {
         let rng = self.rng(51);
         while !self.is_stopping() {
             let name = format!("more-{}", rng.below(NAMES));
@@ -44,7 +44,7 @@ impl Clients {
                 (Some(true), _) => {
                     if let Err(error) = self.write_and_trim(&name, &rng).await {
                         self.recorder
-                            .note(format_args!("{name} is not kept up: {error}"));
+                            .note(format_args!("cannot write to or trim {name}: {error}"));
                     }
                 }
                 (_, kind) => {
@@ -74,17 +74,23 @@ impl Clients {
             configs: settings.map(|(k, v)| (k.to_owned(), v.to_owned())).into(),
         };
         let created = self.connect().await.create_topic(&topic).await.map(drop);
-        self.learn(name, true, ErrorCode::TopicAlreadyExists, created);
+        self.record_result(name, true, ErrorCode::TopicAlreadyExists, created);
     }
 
     async fn delete(&self, name: &str) {
         let deleted = self.connect().await.delete_topic(name).await;
-        self.learn(name, false, ErrorCode::UnknownTopicOrPartition, deleted);
+        self.record_result(name, false, ErrorCode::UnknownTopicOrPartition, deleted);
     }
 
     /// Records the result of creating or deleting a topic. `already` is the error code which means that an earlier
     /// attempt succeeded.
-    fn learn(&self, name: &str, exists: bool, already: ErrorCode, result: Result<(), ClientError>) {
+    fn record_result(
+        &self,
+        name: &str,
+        exists: bool,
+        already: ErrorCode,
+        result: Result<(), ClientError>,
+    ) {
         let what = if exists { "created" } else { "deleted" };
         let known = match result {
             Ok(()) => Some(exists),
@@ -139,7 +145,7 @@ impl Clients {
     }
 
     /// Checks that the created topics exist and that the deleted topics do not.
-    pub(super) async fn look_for_topics(&self, client: &Client) {
+    pub(super) async fn check_short_lived_topics(&self, client: &Client) {
         let there = match client.all_topics().await {
             Ok(there) => there,
             Err(error) => {
@@ -149,7 +155,9 @@ impl Clients {
         };
         for (name, known) in &*self.upkeep.lock() {
             if known.is_some_and(|exists| exists != there.contains_key(name)) {
-                let text = format!("I4: {name} is there or not ({known:?}), and the nodes differ");
+                let text = format!(
+                    "I4: the nodes disagree with the client on whether {name} exists (expected {known:?})"
+                );
                 self.recorder.violation(text);
             }
         }

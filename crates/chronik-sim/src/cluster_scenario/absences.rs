@@ -19,15 +19,17 @@ use chronik_protocol::{BatchIter, RecordIter};
 use chronik_server::Replica;
 use tracing::Level;
 
-use super::blows::{Fault, any, links_of};
+use super::cluster_faults::{Fault, any, links_of};
 use super::schedule::Shape;
 use super::transactions::until_transactions_end;
-use super::{FOUNDERS, Kind, contents, ends_are_equal, is_whole, name, replicas, tell_ends};
+use super::{
+    FOUNDERS, Kind, contents, ends_are_equal, is_whole, log_replica_offsets, name, replicas,
+};
 use crate::clients::{Clients, KEYED, Outcomes, Table};
-use crate::machine::{Plan, Variant, skew_of};
+use crate::machine::{Plan, Variant, draw_skew};
+use crate::machine_fault::{MachineFault, coin, millis};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{Trouble, coin, millis};
 use crate::world::{Stuck, World};
 
 /// The size of a clock jump. It exceeds the defaults of all retention times and of `chronik.replica.absence.max.ms`.
@@ -69,7 +71,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
                 world.until("power cuts do not end", World::is_powered)?;
             }
             if let Some(fault) = draw_fault(world, only) {
-                fault.strike(world)?;
+                fault.inject(world)?;
             }
             world.until("power cuts do not end", World::is_powered)?;
             world.until_ready()?;
@@ -101,7 +103,7 @@ pub fn run_small_transactions(seed: u64, level: Level) -> Report {
                 .set("transaction.state.log.num.partitions", "1");
             machine.host.set("log.cleaner.backoff.ms", "100");
         }
-        world.hold_back();
+        world.defer_node_starts();
         for founder in 0..FOUNDERS {
             world.start_node_after(founder, Duration::ZERO);
         }
@@ -111,7 +113,10 @@ pub fn run_small_transactions(seed: u64, level: Level) -> Report {
         for peak in &mut peaks {
             for _ in 0..QUARTER_STEPS {
                 world.run_for(Duration::from_millis(200))?;
-                let logs = replicas(world).into_iter().flatten().map(|it| it.log);
+                let logs = replicas(world)
+                    .into_iter()
+                    .flatten()
+                    .map(|replica| replica.log);
                 let keyed = logs.filter(|log| log.key().topic.as_str() == KEYED);
                 *peak = keyed.map(|log| log.size_bytes()).fold(*peak, u64::max);
             }
@@ -133,7 +138,7 @@ pub fn run_small_transactions(seed: u64, level: Level) -> Report {
 fn draw_fault(world: &World<'_>, only: Option<Kind>) -> Option<Fault> {
     let mut fault = Fault::draw(world, only)?;
     if let Fault::Machine {
-        trouble: Trouble::Unreachable { host, .. },
+        trouble: MachineFault::Unreachable { host, .. },
         ..
     } = &mut fault
     {
@@ -171,7 +176,7 @@ fn start(world: &mut World<'_>, clients: &Clients) -> Result<Table, Stuck> {
             machine.host.set(rate, "20000");
         }
     }
-    world.hold_back();
+    world.defer_node_starts();
     for founder in 0..FOUNDERS {
         world.start_node_after(founder, Duration::ZERO);
     }
@@ -195,7 +200,7 @@ fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck>
         "{name} is away for {lasts:?}, cut off: {is_cut_off}, clocks jump: {jumps}"
     ));
     if !is_cut_off {
-        world.kill_for_good(at);
+        world.kill_without_restart(at);
     }
     let links = match is_cut_off {
         true => links_of(world, at),
@@ -205,7 +210,7 @@ fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck>
     if jumps {
         *jumped_ms += JUMP_MS;
         for machine in &world.machines {
-            machine.host.set_skew(*jumped_ms + skew_of(&world.rng));
+            machine.host.set_skew(*jumped_ms + draw_skew(&world.rng));
         }
         world.cut_for(&links, CLOCK_CHECK_INTERVAL)?;
     }
@@ -223,7 +228,7 @@ fn finish(world: &mut World<'_>, clients: &Clients, table: &Table) -> Result<(),
     world.until_clients_end("the clients do not end")?;
     until_transactions_end(world)?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
-    equal.inspect_err(|_| tell_ends(world))?;
+    equal.inspect_err(|_| log_replica_offsets(world))?;
     for replicas in replicas(world) {
         if let Err(violation) = check(&replicas, &table.model()) {
             world.recorder.violation(violation);

@@ -22,11 +22,11 @@ use super::schedule::{Schedule, Shape};
 use super::{FOUNDERS, Kind, is_whole, replicas, transactions};
 use crate::backup::{Checker, Period, SimStore};
 use crate::clients::{BackupClients, DEPOSED, LOSSY, TieringClients};
-use crate::machine::{Plan, Variant, place};
+use crate::machine::{Plan, Variant, machine_index};
+use crate::machine_fault::{coin, millis};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{coin, millis};
-use crate::world::{PATIENCE, Stuck, World};
+use crate::world::{Stuck, WAIT_MAX, World};
 
 /// The final clock skew of all nodes, which exceeds every earlier skew.
 const FINAL_SKEW_MS: i64 = 80_000;
@@ -113,7 +113,7 @@ fn depose_leader(
         let (topic, id) = (world.watch.newest()?.topic(DEPOSED)?, PartitionId::new(0));
         Some(((topic.id, id), topic.partition(id)?.clone()))
     };
-    let leader = |world: &World<'_>| state(world)?.1.leader.map(place);
+    let leader = |world: &World<'_>| state(world)?.1.leader.map(machine_index);
     world.until("the deposed topic is not tiered", |world| {
         let newest = state(world).and_then(|(key, _)| world.backup.as_ref()?.newest(key));
         newest.is_some_and(|manifest| manifest.may_have_evicted) && is_whole(world)
@@ -178,53 +178,60 @@ fn lose_records(
     })?;
     world.until("the lossy topic is not evicted", |world| {
         let mut own = replicas(world).into_iter().flatten();
-        let has_all = |it: Replica| {
-            it.log.key().topic.as_str() == LOSSY && it.log.offsets().log_start == Offset::ZERO
+        let has_all = |replica: Replica| {
+            replica.log.key().topic.as_str() == LOSSY
+                && replica.log.offsets().log_start == Offset::ZERO
         };
         !is_tiered || (!own.any(has_all) && is_whole(world))
     })?;
     let (lossy, before) = state(world).expect("it is backed up");
-    let leader = before.leader.map(place).expect("the cluster is whole");
+    let leader = before
+        .leader
+        .map(machine_index)
+        .expect("the cluster is whole");
     let follower = before
         .replicas
         .iter()
-        .map(|node| place(*node))
+        .map(|node| machine_index(*node))
         .find(|at| *at != leader);
     let follower = follower.expect("it has two replicas");
     let kept = leaders(world)
         .get(&lossy)
-        .map(|it| it.log.offsets().log_end);
-    world.kill_for_good(follower);
+        .map(|replica| replica.log.offsets().log_end);
+    world.kill_without_restart(follower);
     world.until("the backup does not pass the follower", |world| {
-        last_chunk(world).map(|it| it.end) > kept
+        last_chunk(world).map(|chunk| chunk.end) > kept
     })?;
     world.run_for(millis(&world.rng, 0, 1_000))?;
     let lost = last_chunk(world).expect("it is backed up");
-    world.kill_for_good(leader);
+    world.kill_without_restart(leader);
     clients.set_writing(coin(&world.rng));
     world.start_node_after(follower, Duration::ZERO);
     world.until("there is no unclean election", |world| {
-        state(world).is_some_and(|(_, now)| now.leader.map(place) == Some(follower))
+        state(world).is_some_and(|(_, now)| now.leader.map(machine_index) == Some(follower))
     })?;
     world.start_node_after(leader, millis(&world.rng, 0, 1_000));
     world.run_for(millis(&world.rng, 0, 1_500))?;
     clients.set_writing(true);
     world.until("the new records are not backed up", |world| {
-        last_chunk(world).is_some_and(|it| it.last_epoch > lost.last_epoch)
+        last_chunk(world).is_some_and(|chunk| chunk.last_epoch > lost.last_epoch)
     })?;
     clients.set_writing(false);
     if !world
         .backup
         .as_ref()
-        .is_some_and(|it| it.has_history_of(lossy, &lost))
+        .is_some_and(|checker| checker.has_history_of(lossy, &lost))
     {
         let text = format!("I18: no generation has the lost records below {}", lost.end);
         world.recorder.violation(text);
     }
-    let newest = world.backup.as_ref().and_then(|it| it.newest(lossy));
+    let newest = world
+        .backup
+        .as_ref()
+        .and_then(|checker| checker.newest(lossy));
     if let Some(start) = newest
-        .map(|it| it.log_start)
-        .filter(|it| *it > Offset::ZERO)
+        .map(|manifest| manifest.log_start)
+        .filter(|log_start| *log_start > Offset::ZERO)
     {
         let text = format!("I20: the new generation has dropped the records below {start}");
         world.recorder.violation(text);
@@ -234,9 +241,14 @@ fn lose_records(
 
 fn leaders(world: &World<'_>) -> BTreeMap<PartitionKey, Replica> {
     let all = replicas(world).into_iter().flatten();
-    let led = all.filter(|it| it.status.is_some_and(|status| status.leads));
-    led.map(|it| ((it.log.key().topic_id, it.log.key().partition), it))
-        .collect_btree()
+    let led = all.filter(|replica| replica.status.is_some_and(|status| status.leads));
+    led.map(|replica| {
+        (
+            (replica.log.key().topic_id, replica.log.key().partition),
+            replica,
+        )
+    })
+    .collect_btree()
 }
 
 fn finish(world: &mut World<'_>, store: &SimStore, clients: BackupClients) -> Result<(), Stuck> {
@@ -248,7 +260,7 @@ fn finish(world: &mut World<'_>, store: &SimStore, clients: BackupClients) -> Re
     for machine in world.nodes() {
         machine.host.set_skew(FINAL_SKEW_MS);
     }
-    let deadline = world.sim.elapsed() + PATIENCE;
+    let deadline = world.sim.elapsed() + WAIT_MAX;
     let unfinished = |world: &World<'_>| {
         world
             .backup

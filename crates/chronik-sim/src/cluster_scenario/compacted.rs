@@ -74,11 +74,11 @@ mod tests {
             headers: Vec::new(),
         };
         let there = (0..).zip(keys.bytes()).filter(|(_, key)| *key != b' ');
-        there.map(|one| (one.0, record(one))).collect()
+        there.map(|entry| (entry.0, record(entry))).collect()
     }
 
     #[test]
-    fn a_gap_needs_a_later_record_or_an_unclean_election_and_nothing_excuses_a_difference() {
+    fn a_gap_needs_a_later_record_or_an_unclean_election_and_differing_records_always_fail() {
         for (replicas, acknowledged, is_right, is_right_if_unclean) in [
             (["aba", " ba"], "aba", true, true),
             (["aba", "a a"], "", false, true),

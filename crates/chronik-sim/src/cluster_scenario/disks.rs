@@ -10,10 +10,10 @@ use std::time::Duration;
 use chronik_io::Rng;
 use chronik_io::fs::{Disk as _, SimDisk};
 
-use super::blows::any;
+use super::cluster_faults::any;
 use super::{corruption, is_whole};
 use crate::machine::DATA_DIR;
-use crate::trouble::millis;
+use crate::machine_fault::millis;
 use crate::world::{Stuck, World};
 
 /// The advice that a node logs when it refuses to start on its disk.
@@ -44,12 +44,12 @@ pub(super) enum Damage {
 
 /// Damages one disk, and waits until the cluster is healthy again.
 pub(super) fn damage(world: &mut World<'_>, at: usize, damage: Damage) -> Result<(), Stuck> {
-    until_whole(world, "the cluster is not whole before a disk is damaged")?;
+    until_healthy(world, "the cluster is not whole before a disk is damaged")?;
     let mut copy = None;
     if let Damage::OldCopy { age } | Damage::DerivedFiles { age } = damage {
         copy = Some(world.machines[at].copy_disk());
         world.run_for(age)?;
-        until_whole(world, "the cluster is not whole before an old disk comes")?;
+        until_healthy(world, "the cluster is not whole before an old disk comes")?;
     }
     let must_heal = matches!(damage, Damage::DerivedFiles { .. } | Damage::FlippedBytes);
     world.machines[at].may_refuse = (!must_heal).then_some(REFUSAL);
@@ -74,17 +74,17 @@ pub(super) fn damage(world: &mut World<'_>, at: usize, damage: Damage) -> Result
         "the disk of {} has changed: {what}",
         world.machines[at].name
     ));
-    let healed = until_whole(world, "the cluster does not heal a damaged disk");
+    let healed = until_healthy(world, "the cluster does not heal a damaged disk");
     world.machines[at].may_refuse = None;
     healed?;
     if damage == Damage::FlippedBytes {
         corruption::until_repaired(world, at)?;
-        until_whole(world, "the cluster is not whole after a repair")?;
+        until_healthy(world, "the cluster is not whole after a repair")?;
     }
     Ok(())
 }
 
-fn until_whole(world: &mut World<'_>, otherwise: &str) -> Result<(), Stuck> {
+fn until_healthy(world: &mut World<'_>, otherwise: &str) -> Result<(), Stuck> {
     world.until("power cuts do not end", World::is_powered)?;
     world.until_ready()?;
     world.until(otherwise, is_whole)
@@ -93,7 +93,7 @@ fn until_whole(world: &mut World<'_>, otherwise: &str) -> Result<(), Stuck> {
 /// Removes two of three disks, and so a majority of the voters. The nodes with empty disks must not serve. Once the
 /// disks are put back, the cluster must recover completely.
 pub(super) fn lose_majority(world: &mut World<'_>) -> Result<(), Stuck> {
-    until_whole(world, "the cluster is not whole before two disks are lost")?;
+    until_healthy(world, "the cluster is not whole before two disks are lost")?;
     let survivor = any(world);
     let lost = world
         .roster
@@ -114,14 +114,14 @@ pub(super) fn lose_majority(world: &mut World<'_>) -> Result<(), Stuck> {
         }
     }
     if !world.recorder.has_noted(begun, NO_MAJORITY) {
-        let text = "nobody says that two of three disks are lost";
+        let text = "no node reports that two of three disks are lost";
         world.recorder.violation(text);
     }
     for (at, disk) in lost {
         world.kill(at);
         world.machines[at].put_disk(disk);
     }
-    until_whole(world, "the cluster is not whole though all disks are back")
+    until_healthy(world, "the cluster is not whole though all disks are back")
 }
 
 pub(super) fn paths(disk: &SimDisk, dir: &str, suffix: &str) -> Vec<PathBuf> {

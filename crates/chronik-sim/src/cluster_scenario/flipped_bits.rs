@@ -7,11 +7,11 @@ use chronik_io::net::faults::{self, Faults, LinkFault};
 use chronik_types::ChronikVersion;
 use tracing::Level;
 
-use super::{FOUNDERS, all, strike_all};
+use super::{FOUNDERS, all, inject_random_faults};
 use crate::machine::{INTERNAL_PORT, Plan, Variant};
+use crate::machine_fault::{coin, millis};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{coin, millis};
 use crate::world::{Stuck, World};
 
 /// Runs a seed to its end.
@@ -62,7 +62,7 @@ fn flip_bits(world: &mut World<'_>) -> Result<(), Stuck> {
     };
     faults::set(INTERNAL_PORT, &world.rng, flipping);
     if has_other_faults {
-        strike_all(world, None)?;
+        inject_random_faults(world, None)?;
     } else {
         world.run_for(millis(&world.rng, 5_000, 15_000))?;
     }

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use tracing::Level;
 
-use super::blows::{Fault, any, controller, links_of};
+use super::cluster_faults::{Fault, any, controller, links_of};
 use super::schedule::Shape;
-use super::{FOUNDERS, Kind, compare_replicas, ends_are_equal, is_whole, tell_ends};
+use super::{FOUNDERS, Kind, compare_replicas, ends_are_equal, is_whole, log_replica_offsets};
 use crate::clients::{Clients, GroupClients, TOPIC};
-use crate::machine::{Plan, Variant, place};
+use crate::machine::{Plan, Variant, machine_index};
+use crate::machine_fault::{MachineFault, coin, millis, pick};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{Trouble, coin, millis, pick};
 use crate::world::{Link, Stuck, World};
 
 /// The host of all members. A single host makes each simulation step cheaper.
@@ -62,7 +62,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         let groups = start(world, clients)?;
         for _ in 0..2 + world.rng.below(2) {
             until_records_flow(world, &groups)?;
-            strike(world, &groups, only)?;
+            inject(world, &groups, only)?;
         }
         finish(world, clients, &groups)
     })
@@ -79,7 +79,7 @@ fn start(world: &mut World<'_>, clients: &Clients) -> Result<GroupClients, Stuck
         }
     }
     world.outage_max = BROKER_SESSION_MS * 3 / 2;
-    world.hold_back();
+    world.defer_node_starts();
     for founder in 0..FOUNDERS {
         world.start_node_after(founder, Duration::ZERO);
     }
@@ -108,7 +108,7 @@ fn until_records_flow(world: &mut World<'_>, groups: &GroupClients) -> Result<()
     Ok(())
 }
 
-fn strike(world: &mut World<'_>, groups: &GroupClients, only: Option<Kind>) -> Result<(), Stuck> {
+fn inject(world: &mut World<'_>, groups: &GroupClients, only: Option<Kind>) -> Result<(), Stuck> {
     let coordinator = groups.observed().share_coordinator;
     let coordinator = coordinator.unwrap_or_else(|| any(world));
     if only.is_none()
@@ -133,20 +133,20 @@ fn strike(world: &mut World<'_>, groups: &GroupClients, only: Option<Kind>) -> R
     };
     match &mut fault {
         Fault::Machine {
-            trouble: Trouble::Unreachable { host, .. },
+            trouble: MachineFault::Unreachable { host, .. },
             ..
         } => *host = MEMBERS,
         Fault::Down { .. } => {}
         _ => groups.observed().may_be_partitioned = true,
     }
-    fault.strike(world)
+    fault.inject(world)
 }
 
 /// Returns a machine that leads a partition and hosts neither the controller nor the coordinator.
 fn third_leader(world: &World<'_>, coordinator: usize) -> Option<usize> {
     let others = [coordinator, controller(world)];
     let partitions = world.watch.newest()?.topic(TOPIC)?.partitions();
-    let mut leaders = partitions.filter_map(|(_, state)| state.leader.map(place));
+    let mut leaders = partitions.filter_map(|(_, state)| state.leader.map(machine_index));
     leaders.find(|at| others[0] != others[1] && !others.contains(at))
 }
 
@@ -180,7 +180,7 @@ fn finish(world: &mut World<'_>, clients: &Clients, groups: &GroupClients) -> Re
     clients.stopping.store(true, Ordering::Relaxed);
     world.until_clients_end("the clients do not end")?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
-    equal.inspect_err(|_| tell_ends(world))?;
+    equal.inspect_err(|_| log_replica_offsets(world))?;
     compare_replicas(world, clients);
     Ok(())
 }

@@ -14,10 +14,10 @@ use super::schedule::Shape;
 use super::{FOUNDERS, Kind, transactions};
 use crate::clients::MigrationClients;
 use crate::machine::{Plan, Variant};
+use crate::machine_fault::coin;
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::target_cluster::{MIGRATOR, TargetCluster};
-use crate::trouble::coin;
 use crate::world::{Stuck, World};
 
 /// The limit on promotion runs, which is far above the number of steps in a promotion.

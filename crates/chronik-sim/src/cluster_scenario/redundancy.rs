@@ -10,7 +10,7 @@ use chronik_controller::{Drain, MetadataImage};
 use chronik_server::Inspector;
 
 use super::inspectors;
-use crate::machine::{node_at, place};
+use crate::machine::{machine_index, node_at};
 use crate::operation::Operations;
 use crate::world::World;
 
@@ -55,7 +55,7 @@ pub(super) fn lasting_voters(world: &World<'_>, operations: &Operations) -> BTre
             && intent.drain != Drain::Removing
             && !operations.may_take_vote_of(voter.node_id)
     });
-    lasting.map(|voter| place(voter.node_id)).collect()
+    lasting.map(|voter| machine_index(voter.node_id)).collect()
 }
 
 fn has_majority(world: &World<'_>, operations: &Operations, absent: &[usize]) -> bool {
@@ -66,7 +66,7 @@ fn has_majority(world: &World<'_>, operations: &Operations, absent: &[usize]) ->
 /// Returns the machine whose node is registered but permanently down.
 pub(super) fn dead(world: &World<'_>) -> Option<usize> {
     let registered = world.watch.newest()?.brokers();
-    let mut machines = registered.map(|broker| place(broker.node));
+    let mut machines = registered.map(|broker| machine_index(broker.node));
     machines.find(|at| !world.roster.contains(*at))
 }
 
@@ -79,7 +79,7 @@ fn impaired(world: &World<'_>) -> Vec<usize> {
 /// Whether the registration of a machine's node, and its voter entry if it has one, name the node's current directory.
 pub(super) fn is_directory_known(world: &World<'_>, at: usize) -> bool {
     let machine = &world.machines[at];
-    if machine.disk_changes == 0 && !machine.had_double {
+    if machine.disk_changes == 0 && !machine.had_duplicate_process {
         return true;
     }
     let member = machine.inspector().and_then(|node| node.member());

@@ -13,14 +13,14 @@ use std::time::Duration;
 use chronik_types::PartitionId;
 use tracing::Level;
 
-use super::blows::{Fault, any, links_of};
+use super::cluster_faults::{Fault, any, links_of};
 use super::schedule::Shape;
-use super::{FOUNDERS, Kind, compare_replicas, ends_are_equal, is_whole, tell_ends};
-use crate::machine::{Plan, Variant, place};
+use super::{FOUNDERS, Kind, compare_replicas, ends_are_equal, is_whole, log_replica_offsets};
+use crate::machine::{Plan, Variant, machine_index};
+use crate::machine_fault::{MachineFault, coin, millis, pick};
 use crate::registry::{Phase, RegistryClients};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{Trouble, coin, millis, pick};
 use crate::world::{Stuck, World};
 
 const BROKER_SESSION_MS: u64 = 1000;
@@ -49,7 +49,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
         let registry = start(world)?;
         for _ in 0..2 + world.rng.below(2) {
             until_ids_are_acknowledged(world, &registry)?;
-            strike(world, only)?;
+            inject(world, only)?;
         }
         finish(world, &registry)?;
         compare_replicas(world, clients);
@@ -64,7 +64,7 @@ fn start(world: &mut World<'_>) -> Result<RegistryClients, Stuck> {
         machine.host.set_registry(registry.clone());
     }
     world.outage_max = BROKER_SESSION_MS * 3 / 2;
-    world.hold_back();
+    world.defer_node_starts();
     for founder in 0..FOUNDERS {
         world.start_node_after(founder, Duration::ZERO);
     }
@@ -85,7 +85,7 @@ fn until_ids_are_acknowledged(
     world.run_for(millis(&world.rng, 1, 100))
 }
 
-fn strike(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
+fn inject(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
     let leader = leader(world).unwrap_or_else(|| any(world));
     let fault = match (only, world.rng.below(4)) {
         (None, 0) => Some(Fault::Down {
@@ -102,17 +102,20 @@ fn strike(world: &mut World<'_>, only: Option<Kind>) -> Result<(), Stuck> {
         // A fault that makes a client host unreachable is skipped, because these clients have no host of their own.
         None
         | Some(Fault::Machine {
-            trouble: Trouble::Unreachable { .. },
+            trouble: MachineFault::Unreachable { .. },
             ..
         }) => Ok(()),
-        Some(fault) => fault.strike(world),
+        Some(fault) => fault.inject(world),
     }
 }
 
 /// The machine that leads `_schemas`.
 fn leader(world: &World<'_>) -> Option<usize> {
     let topic = world.watch.newest()?.registry_topic()?;
-    topic.partition(PartitionId::new(0))?.leader.map(place)
+    topic
+        .partition(PartitionId::new(0))?
+        .leader
+        .map(machine_index)
 }
 
 fn finish(world: &mut World<'_>, registry: &RegistryClients) -> Result<(), Stuck> {
@@ -126,5 +129,5 @@ fn finish(world: &mut World<'_>, registry: &RegistryClients) -> Result<(), Stuck
         registry.compared() == FOUNDERS
     })?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
-    equal.inspect_err(|_| tell_ends(world))
+    equal.inspect_err(|_| log_replica_offsets(world))
 }

@@ -15,13 +15,13 @@ use chronik_controller::{Drain, MetadataImage, TopicImage};
 use chronik_io::Rng;
 use chronik_types::{ChronikVersion, NodeId, PartitionId};
 
-use super::blows::{Fault, any, controller, somebody};
+use super::cluster_faults::{Fault, any, controller, draw_target};
 use super::disks::Damage;
 use super::{FOUNDERS, completion, redundancy};
 use crate::clients::{Clients, KEYED, RESTLESS, TOPIC};
 use crate::machine::{Entry, node_at};
+use crate::machine_fault::{coin, millis, pick};
 use crate::operation::{AUTO_REBALANCE, Operation, Operations, Response};
-use crate::trouble::{coin, millis, pick};
 use crate::world::{Stuck, World};
 
 const RATE: &str = "chronik.moves.bytes.per.second";
@@ -111,7 +111,7 @@ impl Schedule {
         for _ in 0..4 + world.rng.below(5) {
             world.run_for(millis(&world.rng, 10, 800))?;
             let fault = Fault::draw(world, None);
-            self.strike(world, fault)?;
+            self.inject(world, fault)?;
         }
         world.note("no more trouble");
         self.finish(world)
@@ -137,7 +137,7 @@ impl Schedule {
 
     /// Injects a fault while operations are in progress. A fault that the cluster is not guaranteed to survive is
     /// skipped.
-    fn strike(&self, world: &mut World<'_>, fault: Option<Fault>) -> Result<(), Stuck> {
+    fn inject(&self, world: &mut World<'_>, fault: Option<Fault>) -> Result<(), Stuck> {
         let mut fault = fault.filter(|fault| self.is_survivable(world, fault));
         if matches!(fault, Some(Fault::Majority | Fault::Damage { .. })) {
             // The operations must complete first, because these faults begin and end with a healthy cluster.
@@ -154,11 +154,11 @@ impl Schedule {
         };
         self.draw(world, allowed);
         match fault {
-            Some(fault) if allowed != Allowed::Everything => fault.strike(world),
+            Some(fault) if allowed != Allowed::Everything => fault.inject(world),
             // The fault comes before the operations, or in the middle of their work.
             Some(fault) => {
                 world.run_for(millis(&world.rng, 0, 400))?;
-                fault.strike(world)
+                fault.inject(world)
             }
             None => Ok(()),
         }
@@ -218,7 +218,7 @@ impl Schedule {
             false => pick(rng, &topics).unwrap_or_default(),
         };
         let factor = pick(rng, &[self.replication_factor_min, 2, 3, 3, 4]).unwrap_or(2);
-        let node = node_at(somebody(world));
+        let node = node_at(draw_target(world));
         let leaving: Vec<_> = image.draining_nodes().collect();
         match rng.below(16) {
             0 | 1 => vec![Operation::Rebalance, Operation::Describe],
@@ -364,7 +364,7 @@ impl Schedule {
 
     /// Requests an operation that the cluster has no reason to refuse.
     fn require(&self, world: &mut World<'_>, operation: Operation) -> Result<Response, Stuck> {
-        match insist(world, &self.operations, operation.clone())? {
+        match request_until_final(world, &self.operations, operation.clone())? {
             Response::Refused(code) => Err(Stuck(format!("{operation:?} is refused: {code:?}"))),
             response => Ok(response),
         }
@@ -372,7 +372,7 @@ impl Schedule {
 }
 
 /// Requests an operation until the cluster gives a final response.
-pub(crate) fn insist(
+pub(crate) fn request_until_final(
     world: &mut World<'_>,
     operations: &Operations,
     operation: Operation,

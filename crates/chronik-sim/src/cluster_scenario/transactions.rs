@@ -18,16 +18,17 @@ use chronik_server::Replica;
 use chronik_types::{Offset, ProducerEpoch};
 use tracing::Level;
 
-use super::blows::Fault;
+use super::cluster_faults::Fault;
 use super::schedule::{Schedule, Shape};
 use super::{
-    FOUNDERS, Kind, by_bytes, compacted, ends_are_equal, is_whole, name, replicas, tell_ends,
+    FOUNDERS, Kind, by_bytes, compacted, ends_are_equal, is_whole, log_replica_offsets, name,
+    replicas,
 };
 use crate::clients::{CONVERTED, Clients, KEYED, TransactionClients};
 use crate::machine::{Plan, Variant};
+use crate::machine_fault::{coin, millis};
 use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
-use crate::trouble::{coin, millis};
 use crate::world::{Stuck, World};
 
 /// With this first epoch, a producer id runs out of epochs after two transactions of protocol 2.
@@ -81,9 +82,9 @@ pub(super) fn all(
     for _ in 0..further_faults {
         world.run_for(millis(&world.rng, 10, 500))?;
         if schedule.is_some() || (only.is_none() && coin(&world.rng)) {
-            faults::strike(world, &transactional)?;
+            faults::inject(world, &transactional)?;
         } else if let Some(fault) = Fault::draw(world, only) {
-            fault.strike(world)?;
+            fault.inject(world)?;
         }
     }
     finish(world, clients, &transactional)
@@ -114,11 +115,11 @@ fn configure(world: &World<'_>) {
     }
 }
 
-/// Starts the nodes and the clients. The clients' hosts have the names that `Trouble::Unreachable` draws from.
+/// Starts the nodes and the clients. The clients' hosts have the names that `MachineFault::Unreachable` draws from.
 fn start(world: &mut World<'_>, clients: &Clients) -> Result<TransactionClients, Stuck> {
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
     world.outage_max = session * 3 / 2;
-    world.hold_back();
+    world.defer_node_starts();
     for founder in 0..FOUNDERS {
         world.start_node_after(founder, Duration::ZERO);
     }
@@ -149,7 +150,7 @@ fn finish(
     world.until_clients_end("the clients do not end")?;
     until_transactions_end(world)?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
-    equal.inspect_err(|_| tell_ends(world))?;
+    equal.inspect_err(|_| log_replica_offsets(world))?;
     for replicas in replicas(world) {
         if let Err(difference) = compare(&replicas) {
             let key = replicas[0].log.key();
@@ -189,13 +190,15 @@ fn open_transactions(world: &World<'_>) -> Vec<String> {
 }
 
 fn compare(replicas: &[Replica]) -> Result<(), String> {
-    let starts = replicas.iter().map(|one| one.log.offsets().log_start);
+    let starts = replicas
+        .iter()
+        .map(|replica| replica.log.offsets().log_start);
     let start = starts.max().unwrap_or(Offset::ZERO);
     let topic = &replicas[0].log.key().topic;
     if [KEYED, CONVERTED].contains(&topic.as_str()) || topic.is_internal() {
         let records = replicas
             .iter()
-            .map(|one| compacted::records(&one.log, start));
+            .map(|replica| compacted::records(&replica.log, start));
         // Each replica removes aborted records on its own schedule, so a missing record is allowed and only differing
         // records count.
         return compacted::judge(&records.collect::<Result<Vec<_>, _>>()?, &[], true);
@@ -205,9 +208,13 @@ fn compare(replicas: &[Replica]) -> Result<(), String> {
     if start > Offset::ZERO {
         return Ok(());
     }
-    let aborted = replicas.iter().map(|one| {
-        let end = one.log.offsets().log_end;
-        let read = || one.log.read_aborted(start..end, one.log.stable_view(end));
+    let aborted = replicas.iter().map(|replica| {
+        let end = replica.log.offsets().log_end;
+        let read = || {
+            replica
+                .log
+                .read_aborted(start..end, replica.log.stable_view(end))
+        };
         // The first read of a corrupt index rebuilds it.
         let aborted = read().and_then(|first| first.map_or_else(read, |found| Ok(Some(found))));
         aborted.map_err(|error| error.to_string())

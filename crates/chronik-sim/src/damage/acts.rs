@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use chronik_io::fs::{Disk as _, OpenMode, SimDisk, read_up_to};
 
-use super::files::{self, Harm};
+use super::files::{self, DamageKind};
 use super::records::{KEYED, PLAIN};
 use crate::machine::{DATA_DIR, Machine};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Act {
+pub(super) enum OperatorAction {
     /// Old files are deleted from the partition directories, as by `find -mtime +N -delete`.
-    GoneByAge,
+    OldFilesDeleted,
     /// Old files are deleted from the partition directories of all nodes.
-    GoneEverywhere,
+    OldFilesDeletedEverywhere,
     /// One bit is flipped in every replica. This is no operator's mistake, but it is the case that the nodes' advice is
     /// meant for.
     CorruptEverywhere,
@@ -34,24 +34,27 @@ pub(super) enum Act {
     StaysDown,
 }
 
-pub(super) const ACTS: [Act; 12] = [
-    Act::GoneByAge,
-    Act::GoneEverywhere,
-    Act::CorruptEverywhere,
-    Act::CutEverywhere,
-    Act::CutOnOthers,
-    Act::OlderFile,
-    Act::OlderDirectory,
-    Act::OldOverNew,
-    Act::NewOverOld,
-    Act::VolumeMissing,
-    Act::MovedAside,
-    Act::StaysDown,
+pub(super) const OPERATOR_ACTIONS: [OperatorAction; 12] = [
+    OperatorAction::OldFilesDeleted,
+    OperatorAction::OldFilesDeletedEverywhere,
+    OperatorAction::CorruptEverywhere,
+    OperatorAction::CutEverywhere,
+    OperatorAction::CutOnOthers,
+    OperatorAction::OlderFile,
+    OperatorAction::OlderDirectory,
+    OperatorAction::OldOverNew,
+    OperatorAction::NewOverOld,
+    OperatorAction::VolumeMissing,
+    OperatorAction::MovedAside,
+    OperatorAction::StaysDown,
 ];
 
-impl Act {
+impl OperatorAction {
     pub(super) const fn is_on_several_nodes(self) -> bool {
-        matches!(self, Self::GoneEverywhere | Self::CorruptEverywhere) || self.cuts_logs()
+        matches!(
+            self,
+            Self::OldFilesDeletedEverywhere | Self::CorruptEverywhere
+        ) || self.cuts_logs()
     }
 
     pub(super) const fn cuts_logs(self) -> bool {
@@ -59,7 +62,7 @@ impl Act {
     }
 
     /// Whether the action affects a node. `is_chosen` says whether that is the node that the cell selects.
-    pub(super) const fn reaches(self, is_chosen: bool) -> bool {
+    pub(super) const fn affects(self, is_chosen: bool) -> bool {
         match self {
             Self::CutOnOthers => !is_chosen,
             _ => is_chosen || self.is_on_several_nodes(),
@@ -67,7 +70,7 @@ impl Act {
     }
 
     /// Applies the action to a machine's disk, and returns the files that were changed. `random` chooses among files.
-    pub(super) fn commit(
+    pub(super) fn apply(
         self,
         machine: &mut Machine,
         older: &SimDisk,
@@ -77,7 +80,7 @@ impl Act {
         let (mut old, new) = (contents(older), contents(&disk));
         old.retain(|path, bytes| new.get(path) != Some(bytes));
         match self {
-            Self::GoneByAge | Self::GoneEverywhere => {
+            Self::OldFilesDeleted | Self::OldFilesDeletedEverywhere => {
                 let mut gone = Vec::new();
                 for topic in [PLAIN, KEYED] {
                     let (all, segments) = partition_files(&disk, topic);
@@ -101,9 +104,13 @@ impl Act {
                 let chosen = segments
                     .iter()
                     .filter_map(|all| all.get(random.checked_rem(all.len())?));
-                let harm = [Harm::BitInHead, Harm::BitInMiddle, Harm::BitAtEnd][random / 16 % 3];
+                let damage_kind = [
+                    DamageKind::BitInHead,
+                    DamageKind::BitInMiddle,
+                    DamageKind::BitAtEnd,
+                ][random / 16 % 3];
                 return chosen
-                    .filter(|path| disk.rot(path, |bytes| files::spoil(bytes, harm)))
+                    .filter(|path| disk.rot(path, |bytes| files::corrupt_bytes(bytes, damage_kind)))
                     .cloned()
                     .collect();
             }
@@ -112,7 +119,11 @@ impl Act {
                 return newest
                     .into_iter()
                     .flatten()
-                    .filter(|path| disk.rot(path, |bytes| files::spoil(bytes, Harm::CutShort)))
+                    .filter(|path| {
+                        disk.rot(path, |bytes| {
+                            files::corrupt_bytes(bytes, DamageKind::CutShort)
+                        })
+                    })
                     .collect();
             }
             Self::OlderFile => {

@@ -17,7 +17,7 @@ use crate::world::Stuck;
 /// Runs the equivalent of `chronik log salvage` on a stopped node.
 pub(super) fn salvage_logs(nodes: &mut Nodes<'_, '_>, node: NodeId) -> Result<(), Stuck> {
     let disk = nodes.disk(node).incarnation();
-    let salvaged = nodes.ask("I12: a salvage does not end", async move {
+    let salvaged = nodes.run_client("I12: a salvage does not end", async move {
         let env = Env {
             disk,
             clock: Clock::simulated(Timestamp::from_millis(wall_millis())),
@@ -44,7 +44,7 @@ pub(super) fn salvage_logs(nodes: &mut Nodes<'_, '_>, node: NodeId) -> Result<()
 pub(super) fn salvage_offline_logs(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
     for node in (0..nodes.world.plan.machines).map(node_at) {
         let addresses = nodes.addresses();
-        let notes = nodes.ask("I12: the status does not end", async move {
+        let notes = nodes.run_client("I12: the status does not end", async move {
             let client = connect(&addresses).await;
             let overview = Box::pin(Overview::take(&client, &[], ToString::to_string)).await;
             overview.map(|overview| Health::of(&overview).remarks)
@@ -78,7 +78,7 @@ pub(super) fn elect_uncleanly(nodes: &mut Nodes<'_, '_>) -> Result<bool, Stuck> 
         return Ok(false);
     }
     let addresses = nodes.addresses();
-    let elected = nodes.ask("I12: an election does not end", async move {
+    let elected = nodes.run_client("I12: an election does not end", async move {
         connect(&addresses).await.elect_leaders(true, None).await
     })?;
     elected.map_err(|error| Stuck(format!("an unclean election fails: {error}")))?;
@@ -92,7 +92,7 @@ pub(super) fn salvage_topics(
     nodes: &mut Nodes<'_, '_>,
 ) -> Result<Vec<(String, Range<i64>)>, Stuck> {
     let addresses = nodes.addresses();
-    let dropped = nodes.ask("I12: corrupt ranges remain", async move {
+    let dropped = nodes.run_client("I12: corrupt ranges remain", async move {
         let (client, mut dropped) = (connect(&addresses).await, Vec::new());
         loop {
             let found = client.find_damage(&[], false).await?;

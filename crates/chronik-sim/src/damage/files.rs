@@ -70,7 +70,7 @@ const TRANSIENT: [&str; 5] = [".tmp", ".deleted", ".cleaned", ".swap", ".unfinis
 
 /// A kind of damage. Head, middle and end refer to the bytes in use, excluding a file's preallocated zeros.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Harm {
+pub(super) enum DamageKind {
     BitInHead,
     BitInMiddle,
     BitAtEnd,
@@ -80,19 +80,23 @@ pub(super) enum Harm {
     Unreadable,
 }
 
-pub(super) const HARMS: [Harm; 7] = [
-    Harm::BitInHead,
-    Harm::BitInMiddle,
-    Harm::BitAtEnd,
-    Harm::CutShort,
-    Harm::Zeroed,
-    Harm::Missing,
-    Harm::Unreadable,
+pub(super) const DAMAGE_KINDS: [DamageKind; 7] = [
+    DamageKind::BitInHead,
+    DamageKind::BitInMiddle,
+    DamageKind::BitAtEnd,
+    DamageKind::CutShort,
+    DamageKind::Zeroed,
+    DamageKind::Missing,
+    DamageKind::Unreadable,
 ];
 
 /// Damages the file that the cell selects, and returns a description for the event log.
 pub(super) fn damage(disk: &SimDisk, cell: Cell) -> Result<String, Stuck> {
-    let Cell { target, harm, .. } = cell;
+    let Cell {
+        target,
+        damage_kind,
+        ..
+    } = cell;
     let mut files = list(disk, DATA_DIR.as_ref());
     let is_covered = |kind: &String| {
         TARGETS.iter().any(|target| target.name == kind)
@@ -122,13 +126,13 @@ pub(super) fn damage(disk: &SimDisk, cell: Cell) -> Result<String, Stuck> {
         }
         return Err(Stuck("the file to damage does not exist".to_owned()));
     };
-    let is_done = match harm {
-        Harm::Missing => disk.remove_file(path).is_ok(),
-        Harm::Unreadable => disk.make_unreadable(path),
-        _ => disk.rot(path, |bytes| spoil(bytes, harm)),
+    let is_done = match damage_kind {
+        DamageKind::Missing => disk.remove_file(path).is_ok(),
+        DamageKind::Unreadable => disk.make_unreadable(path),
+        _ => disk.rot(path, |bytes| corrupt_bytes(bytes, damage_kind)),
     };
     assert!(is_done, "{} was listed", path.display());
-    Ok(format!("{}: {harm:?}", path.display()))
+    Ok(format!("{}: {damage_kind:?}", path.display()))
 }
 
 fn may_be_absent(cell: Cell) -> bool {
@@ -141,19 +145,19 @@ fn may_be_absent(cell: Cell) -> bool {
     }
 }
 
-pub(super) fn spoil(bytes: &mut Vec<u8>, harm: Harm) {
+pub(super) fn corrupt_bytes(bytes: &mut Vec<u8>, damage_kind: DamageKind) {
     let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else {
         return;
     };
     // Skip zero bytes, so that the damage does not land in a frame's padding.
     let middle = (last / 2..last).find(|at| bytes[*at] != 0).unwrap_or(last);
-    match harm {
-        Harm::BitInHead => bytes[20.min(last / 4)] ^= 1,
-        Harm::BitInMiddle => bytes[middle] ^= 1,
-        Harm::BitAtEnd => bytes[last] ^= 1,
-        Harm::CutShort => bytes.truncate(middle),
-        Harm::Zeroed => bytes.fill(0),
-        Harm::Missing | Harm::Unreadable => unreachable!("these leave the bytes alone"),
+    match damage_kind {
+        DamageKind::BitInHead => bytes[20.min(last / 4)] ^= 1,
+        DamageKind::BitInMiddle => bytes[middle] ^= 1,
+        DamageKind::BitAtEnd => bytes[last] ^= 1,
+        DamageKind::CutShort => bytes.truncate(middle),
+        DamageKind::Zeroed => bytes.fill(0),
+        DamageKind::Missing | DamageKind::Unreadable => unreachable!("these leave the bytes alone"),
     }
 }
 

@@ -9,7 +9,7 @@ use tracing::Level;
 
 use super::records::{PLAIN, Records};
 use super::{files, replicas_of};
-use crate::machine::{DATA_DIR, node_at, place};
+use crate::machine::{DATA_DIR, machine_index, node_at};
 use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::world::Stuck;
@@ -33,11 +33,11 @@ pub fn run(seed: u64, level: Level) -> Report {
         _ => Evidence::LateReplica,
     };
     steered::run(steered::with_defaults(seed), 3, level, |nodes| {
-        play(nodes, evidence)
+        run_steps(nodes, evidence)
     })
 }
 
-fn play(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck> {
+fn run_steps(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck> {
     nodes.set("transaction.state.log.num.partitions", "1");
     // Keep the cleaner idle, because a checkpoint would leave traces of the lost writes in other files.
     nodes.set("log.cleaner.backoff.ms", "3600000");
@@ -48,13 +48,13 @@ fn play(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck> {
     let replicas = replicas_of(nodes, PLAIN)?;
     let first = usize::from(nodes.draw(2) == 0);
     let (victim, late) = (replicas[first], replicas[1 - first]);
-    let earlier = nodes.world.machines[place(victim)].copy_disk();
+    let earlier = nodes.world.machines[machine_index(victim)].copy_disk();
     records.write(nodes, 1)?;
     if evidence == Evidence::Both {
         nodes.run_for(Duration::from_secs(6))?;
     }
     (0..3).for_each(|at| nodes.cut_power(node_at(at)));
-    let machine = &mut nodes.world.machines[place(victim)];
+    let machine = &mut nodes.world.machines[machine_index(victim)];
     machine.disk_changes += 1;
     let files = files::list(&machine.disk, DATA_DIR.as_ref());
     for path in files
@@ -71,11 +71,11 @@ fn play(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck> {
         let delay = if node == late { 8000 } else { nodes.draw(500) };
         nodes
             .world
-            .start_node_after(place(node), Duration::from_millis(delay));
+            .start_node_after(machine_index(node), Duration::from_millis(delay));
     }
     // If the loss went unnoticed, these records would get the offsets of the lost records.
     records.write(nodes, 1)?;
     nodes.until_ready()?;
-    nodes.until_whole()?;
+    nodes.until_healthy()?;
     records.check(nodes)
 }

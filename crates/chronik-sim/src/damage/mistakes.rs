@@ -13,11 +13,11 @@ use chronik_io::fs::SimDisk;
 use chronik_types::{NodeId, Offset};
 use tracing::Level;
 
-use super::acts::{ACTS, Act};
+use super::acts::{OPERATOR_ACTIONS, OperatorAction};
 use super::records::{KEYED, PLAIN, Records, connect, stored};
 use super::{REMEDY, advice, replicas_of};
 use crate::backup::SimStore;
-use crate::machine::{node_at, place};
+use crate::machine::{machine_index, node_at};
 use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::watch::Watch;
@@ -34,7 +34,7 @@ const LAYOUTS: [Layout; 7] = [
 ];
 const STOPS: [Stop; 3] = [Stop::OnlyThatNode, Stop::OneByOne, Stop::AllDie];
 /// The seeds from 1 to this number cover the whole matrix. Higher seeds repeat it with other files and timings.
-pub const CELLS: u64 = (ACTS.len() * LAYOUTS.len() * STOPS.len() * 3) as u64;
+pub const CELLS: u64 = (OPERATOR_ACTIONS.len() * LAYOUTS.len() * STOPS.len() * 3) as u64;
 /// A prime, so that even a few consecutive seeds are spread over the whole matrix.
 const STRIDE: u64 = 211;
 const FORKED: &str = "differs from that of the controller";
@@ -64,22 +64,22 @@ enum Stop {
 
 #[derive(Clone, Copy, Debug)]
 struct Cell {
-    act: Act,
+    action: OperatorAction,
     layout: Layout,
     stop: Stop,
     /// The affected node's position in the stop order, which begins with the replicas of the compacted topic.
-    place: usize,
+    stop_position: usize,
 }
 
 /// Runs the matrix cell that the seed selects.
 #[must_use]
 pub fn run(seed: u64, level: Level) -> Report {
-    let mut next = super::digits(seed % CELLS * STRIDE % CELLS);
+    let mut next = super::coordinates(seed % CELLS * STRIDE % CELLS);
     let cell = Cell {
-        act: ACTS[next(ACTS.len())],
+        action: OPERATOR_ACTIONS[next(OPERATOR_ACTIONS.len())],
         layout: LAYOUTS[next(LAYOUTS.len())],
         stop: STOPS[next(STOPS.len())],
-        place: next(3),
+        stop_position: next(3),
     };
     let machines = if cell.layout == Layout::SingleNode {
         1
@@ -88,7 +88,7 @@ pub fn run(seed: u64, level: Level) -> Report {
     };
     let mut has_forked = false;
     let mut report = steered::run(steered::with_defaults(seed), machines, level, |nodes| {
-        let played = play(nodes, cell);
+        let played = run_steps(nodes, cell);
         has_forked = nodes.world.recorder.has_noted(0, FORKED);
         played
     });
@@ -99,7 +99,7 @@ pub fn run(seed: u64, level: Level) -> Report {
             .any(|words| violation.contains(words))
     };
     report.violations.retain(|violation| {
-        !(has_forked && cell.puts_metadata_back() && follows_from_fork(violation))
+        !(has_forked && cell.restores_old_metadata() && follows_from_fork(violation))
     });
     for violation in &mut report.violations {
         *violation += &format!(" ({cell:?})");
@@ -118,11 +118,14 @@ impl Cell {
     /// Whether the lost records must be restored from the object store, because the rest of the log still exists.
     fn is_repaired_from_store(self) -> bool {
         self.layout == Layout::BackedUp
-            && (self.act == Act::GoneByAge || self.act.is_on_several_nodes())
+            && (self.action == OperatorAction::OldFilesDeleted || self.action.is_on_several_nodes())
     }
 
-    const fn puts_metadata_back(self) -> bool {
-        matches!(self.act, Act::OlderDirectory | Act::OldOverNew)
+    const fn restores_old_metadata(self) -> bool {
+        matches!(
+            self.action,
+            OperatorAction::OlderDirectory | OperatorAction::OldOverNew
+        )
     }
 
     /// Whether the other replicas must take over without an operator.
@@ -132,29 +135,29 @@ impl Cell {
             Stop::OneByOne => false,
             Stop::AllDie => self.layout != Layout::Memory,
         };
-        has_eligible && !self.has_one_replica() && !self.act.is_on_several_nodes()
+        has_eligible && !self.has_one_replica() && !self.action.is_on_several_nodes()
     }
 }
 
-fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
+fn run_steps(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     nodes.note(&format!("{cell:?}"));
     let (mut records, order, older) = fill(nodes, cell)?;
-    let victim = order[cell.place % order.len()];
+    let victim = order[cell.stop_position % order.len()];
     let before = [stored(nodes, PLAIN)?, stored(nodes, KEYED)?];
     let stopped = stop(nodes, cell, &order, victim)?;
     let (since, original) = (nodes.world.recorder.noted(), nodes.disk(victim));
     let random = usize::try_from(nodes.draw(1 << 20)).unwrap_or(0);
     for node in stopped
         .iter()
-        .filter(|node| cell.act.reaches(**node == victim))
+        .filter(|node| cell.action.affects(**node == victim))
     {
-        let machine = &mut nodes.world.machines[place(*node)];
+        let machine = &mut nodes.world.machines[machine_index(*node)];
         machine.disk_changes += 1;
-        let changed = cell.act.commit(machine, &older, random);
+        let changed = cell.action.apply(machine, &older, random);
         nodes.note(&format!("node {node}: {changed:?}"));
     }
     if cell.layout == Layout::SingleNode {
-        nodes.world.machines[0].may_end = true;
+        nodes.world.machines[0].may_exit = true;
         nodes.world.watch = Watch::default();
     } else {
         order.iter().for_each(|node| {
@@ -162,10 +165,10 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
         });
     }
     for (node, delay) in stopped.iter().zip([0, 200, 6000]) {
-        if *node != victim || cell.act != Act::StaysDown {
+        if *node != victim || cell.action != OperatorAction::StaysDown {
             nodes
                 .world
-                .start_node_after(place(*node), Duration::from_millis(delay));
+                .start_node_after(machine_index(*node), Duration::from_millis(delay));
         }
     }
     nodes.run_for(SETTLE * u32::try_from(stopped.len()).unwrap_or(1))?;
@@ -175,7 +178,7 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     let has_forked = nodes.world.recorder.has_noted(since, FORKED);
     if advice::elect_uncleanly(nodes)? && cell.needs_no_election() && !has_forked {
         return Err(Stuck(
-            "I12: a partition is offline beside a complete replica".to_owned(),
+            "I12: a partition is offline although a complete replica exists".to_owned(),
         ));
     }
     let is_advised = nodes
@@ -187,9 +190,9 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     } else {
         Vec::new()
     };
-    nodes.until_whole()?;
+    nodes.until_healthy()?;
     for (topic, mut expected) in [PLAIN, KEYED].into_iter().zip(before) {
-        if (cell.has_one_replica() || cell.act.is_on_several_nodes())
+        if (cell.has_one_replica() || cell.action.is_on_several_nodes())
             && !cell.is_repaired_from_store()
         {
             expected.retain(|(offset, _)| {
@@ -200,9 +203,9 @@ fn play(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
         }
         let has_intact_replica = replicas_of(nodes, topic)?
             .iter()
-            .any(|node| !cell.act.reaches(*node == victim));
+            .any(|node| !cell.action.affects(*node == victim));
         let may_lack_end = !cell.is_repaired_from_store()
-            && if cell.act.cuts_logs() {
+            && if cell.action.cuts_logs() {
                 !has_intact_replica
             } else {
                 may_lack_end(nodes, cell, since)
@@ -250,14 +253,14 @@ fn fill(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(Records, Vec<NodeId>, 
         .filter(|node| !order.contains(node))
         .collect();
     order.extend(others);
-    let victim = order[cell.place % order.len()];
+    let victim = order[cell.stop_position % order.len()];
     if nodes.draw(2) == 0 {
         nodes.stop(victim)?;
         nodes.start(victim);
     }
-    let older = nodes.world.machines[place(victim)].copy_disk();
+    let older = nodes.world.machines[machine_index(victim)].copy_disk();
     nodes.until_ready()?;
-    nodes.until_whole()?;
+    nodes.until_healthy()?;
     records.write(nodes, 3)?;
     // Wait until the logs are compacted and the high watermarks are checkpointed.
     nodes.run_for(Duration::from_secs(6))?;
@@ -271,7 +274,7 @@ fn stop(
     order: &[NodeId],
     victim: NodeId,
 ) -> Result<Vec<NodeId>, Stuck> {
-    let is_alone = cell.stop == Stop::OnlyThatNode && !cell.act.is_on_several_nodes();
+    let is_alone = cell.stop == Stop::OnlyThatNode && !cell.action.is_on_several_nodes();
     let stopped = if is_alone {
         vec![victim]
     } else {
@@ -286,7 +289,7 @@ fn stop(
                     ..NewTopic::default()
                 },
             );
-            let created = nodes.ask("a topic is not created", async move {
+            let created = nodes.run_client("a topic is not created", async move {
                 connect(&addresses).await.create_topic(&topic).await
             })?;
             created.map_err(|error| Stuck(error.to_string()))?;
@@ -310,19 +313,21 @@ fn bring_back(
     since: usize,
 ) -> Result<bool, Stuck> {
     let is_single = cell.layout == Layout::SingleNode;
-    if cell.act == Act::StaysDown {
+    if cell.action == OperatorAction::StaysDown {
         if cell.needs_no_election() {
             stored(nodes, PLAIN)?;
             stored(nodes, KEYED)?;
         }
-    } else if cell.act == Act::VolumeMissing || (is_single && cell.act == Act::MovedAside) {
+    } else if cell.action == OperatorAction::VolumeMissing
+        || (is_single && cell.action == OperatorAction::MovedAside)
+    {
         nodes.until_serves(victim)?;
         nodes.stop(victim)?;
-        nodes.world.machines[place(victim)].put_disk(original);
+        nodes.world.machines[machine_index(victim)].put_disk(original);
         if is_single {
             nodes.world.watch = Watch::default();
         }
-    } else if cell.act.cuts_logs() {
+    } else if cell.action.cuts_logs() {
         nodes.until_ready()?;
         // An operator may try an unclean election before salvaging the logs.
         if nodes.draw(2) == 0 {
@@ -334,7 +339,7 @@ fn bring_back(
         nodes.kill(victim);
         advice::salvage_logs(nodes, victim)?;
     }
-    if nodes.world.machines[place(victim)].restart_at == Some(Duration::MAX) {
+    if nodes.world.machines[machine_index(victim)].restart_at == Some(Duration::MAX) {
         nodes.start(victim);
         nodes.run_for(SETTLE * 2)?;
     }
@@ -353,7 +358,7 @@ fn bring_back(
 fn may_lack_end(nodes: &Nodes<'_, '_>, cell: Cell, since: usize) -> bool {
     let has_noted = |words| nodes.world.recorder.has_noted(since, words);
     if cell.has_one_replica() {
-        return cell.puts_metadata_back() || has_noted("event=\"unclean_leader\"");
+        return cell.restores_old_metadata() || has_noted("event=\"unclean_leader\"");
     }
     cell.layout == Layout::TwoReplicas && has_noted(FORKED)
 }

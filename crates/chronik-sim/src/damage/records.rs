@@ -34,7 +34,7 @@ impl Records {
         setting: Option<(&'static str, &'static str)>,
     ) -> Result<Self, Stuck> {
         let addresses = nodes.addresses();
-        let created = nodes.ask("the topics are not created", async move {
+        let created = nodes.run_client("the topics are not created", async move {
             let client = connect(&addresses).await;
             for (name, policy) in [(PLAIN, "delete"), (KEYED, "compact")] {
                 let configs = [
@@ -67,7 +67,7 @@ impl Records {
     pub(super) fn write(&mut self, nodes: &mut Nodes<'_, '_>, rounds: usize) -> Result<(), Stuck> {
         let numbers = self.count..self.count + rounds * PER_ROUND;
         self.count = numbers.end;
-        let written = nodes.ask(
+        let written = nodes.run_client(
             "I12: records are not acknowledged",
             write(nodes.addresses(), numbers),
         )?;
@@ -104,7 +104,7 @@ pub(super) fn stored(
     topic: &'static str,
 ) -> Result<Vec<(Offset, Bytes)>, Stuck> {
     let addresses = nodes.addresses();
-    let read = nodes.ask("I12: a topic cannot be read", async move {
+    let read = nodes.run_client("I12: a topic cannot be read", async move {
         loop {
             match read(connect(&addresses).await, topic).await {
                 Err(error) if error.is_retriable() => {

@@ -29,7 +29,7 @@ use crate::world::Stuck;
 pub const KNOWN_CASES: u64 = schedule::KNOWN_CASES;
 /// The ISRs are compared over this final period of a run, not at one instant, because they change as a fault comes and
 /// goes.
-const ENDING: Duration = Duration::from_secs(15);
+const FINAL_PERIOD: Duration = Duration::from_secs(15);
 /// A partition without an acknowledged write for this long is stalled.
 const STALL: Duration = Duration::from_secs(3);
 
@@ -52,7 +52,7 @@ struct PartitionOutcome {
     longest_outage: Duration,
     writes: usize,
     /// How long the partition had fewer than two replicas that could lead, during the final period.
-    exposed: Duration,
+    time_without_redundancy: Duration,
     /// Whether the partition acknowledged a write during the final period. The ISR does not show that if there is no
     /// controller.
     is_online: bool,
@@ -93,7 +93,8 @@ fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
         writes[0] += on.writes;
         writes[1] += off.writes;
         if on.longest_outage > off.longest_outage + BOUND
-            || (on.exposed > off.exposed + ENDING / 3 && off.is_online)
+            || (on.time_without_redundancy > off.time_without_redundancy + FINAL_PERIOD / 3
+                && off.is_online)
         {
             worse.push(format!(
                 "{TOPIC}-{id} had {on:?}, and without stepping aside {off:?}"
@@ -161,7 +162,7 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
         let leader = partitions(&image)
             .next()
             .and_then(|(_, state)| state.leader);
-        run.suffer(&schedule.at(time, leader, &run.all), STEP)?;
+        run.run_with_faults(&schedule.at(time, leader, &run.all), STEP)?;
         for (id, state) in partitions(&image) {
             let partition = outcome.partitions.entry(id).or_default();
             match state.isr.len() {
@@ -173,14 +174,18 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
                 _ => partition.alone_since = None,
             }
         }
-        for (id, state) in partitions(&image).filter(|_| time + ENDING + STEP >= LENGTH) {
+        for (id, state) in partitions(&image).filter(|_| time + FINAL_PERIOD + STEP >= LENGTH) {
             let eligible = state
                 .isr
                 .iter()
                 .chain(&state.elr)
                 .filter(|node| image.is_active(**node) && killed != Some(**node));
             if eligible.count() < 2 {
-                outcome.partitions.entry(id).or_default().exposed += STEP;
+                outcome
+                    .partitions
+                    .entry(id)
+                    .or_default()
+                    .time_without_redundancy += STEP;
             }
         }
     }
@@ -199,7 +204,7 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
         partition.stalls = gaps.filter(|gap| gap.end - gap.start > STALL).collect();
         partition.is_online = successes
             .last()
-            .is_some_and(|at| *at + ENDING > began + LENGTH);
+            .is_some_and(|at| *at + FINAL_PERIOD > began + LENGTH);
         partition.longest_outage = times
             .windows(2)
             .map(|pair| pair[1] - pair[0])

@@ -9,9 +9,9 @@ use chronik_io::Rng;
 use chronik_io::net::faults::LinkFault;
 use chronik_types::NodeId;
 
-use super::ailments::{Ailment, Direction, Kind};
+use super::node_faults::{Direction, Kind, NodeFault};
 use super::workload::Load;
-use crate::trouble::millis;
+use crate::machine_fault::millis;
 
 /// The number of seeds that [`Schedule::known`] handles.
 pub(super) const KNOWN_CASES: u64 = 14;
@@ -70,20 +70,20 @@ impl Layout {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Schedule {
-    faults: Vec<(Range<Duration>, Ailment)>,
+    faults: Vec<(Range<Duration>, NodeFault)>,
     /// A fault that affects whichever node currently leads the first partition.
     load: Option<Kind>,
     pub(super) kill: Option<(Duration, NodeId)>,
     pub(super) expectations: Vec<Expectation>,
 }
 
-fn ailment(node: NodeId, kind: Kind, peers: &[NodeId]) -> Ailment {
+fn node_fault(node: NodeId, kind: Kind, peers: &[NodeId]) -> NodeFault {
     let peers = peers.iter().copied().filter(|peer| *peer != node).collect();
-    Ailment {
+    NodeFault {
         node,
         kind,
         peers,
-        rhythm: None,
+        duty_cycle: None,
     }
 }
 
@@ -108,7 +108,7 @@ impl Schedule {
             WritesResume,
         };
         let mut schedule = Self::default();
-        let mut add = |span, node, kind| schedule.faults.push((span, ailment(node, kind, all)));
+        let mut add = |span, node, kind| schedule.faults.push((span, node_fault(node, kind, all)));
         let resume = WritesResume(Duration::ZERO);
         schedule.expectations = match seed {
             1..=3 => {
@@ -137,7 +137,7 @@ impl Schedule {
                     .find(|node| !pair.contains(node))
                     .unwrap_or(&all[0]);
                 // Only one end of the link loses its connections, so that the node at the other end steps aside.
-                let closed = ailment(pair[1], PORT_CLOSED, &[unrelated]);
+                let closed = node_fault(pair[1], PORT_CLOSED, &[unrelated]);
                 schedule.faults.push((from_second(0), closed));
                 schedule.kill = (seed == 5).then_some((Duration::from_secs(25), pair[0]));
                 vec![resume, KeepsIsrsWithout(pair[1], unrelated)]
@@ -166,7 +166,7 @@ impl Schedule {
                 let slow = Kind::Links(LinkFault::Slow(7_000), Direction::Both);
                 schedule.faults.push((
                     from_second(0),
-                    ailment(replicas[0][0], slow, &replicas[0][1..2]),
+                    node_fault(replicas[0][0], slow, &replicas[0][1..2]),
                 ));
                 vec![resume, Expectation::StepsAside]
             }
@@ -200,7 +200,7 @@ impl Schedule {
         let mut add = |begin, node| {
             schedule
                 .faults
-                .push((span(begin), Ailment::draw(&rng, node, all)))
+                .push((span(begin), NodeFault::draw(&rng, node, all)))
         };
         match seed % 5 {
             0 => {
@@ -231,7 +231,7 @@ impl Schedule {
     fn cut_zone(&mut self, span: Range<Duration>, zone: &[NodeId], others: &[NodeId]) {
         self.faults.extend(
             zone.iter()
-                .map(|node| (span.clone(), ailment(*node, CUT, others))),
+                .map(|node| (span.clone(), node_fault(*node, CUT, others))),
         );
     }
 
@@ -241,14 +241,14 @@ impl Schedule {
         time: Duration,
         leader: Option<NodeId>,
         all: &[NodeId],
-    ) -> Vec<Ailment> {
+    ) -> Vec<NodeFault> {
         let faults = self.faults.iter().filter(|(span, _)| span.contains(&time));
         let load = self
             .load
             .zip(leader)
-            .map(|(kind, leader)| ailment(leader, kind, all));
+            .map(|(kind, leader)| node_fault(leader, kind, all));
         faults
-            .map(|(_, ailment)| ailment.clone())
+            .map(|(_, node_fault)| node_fault.clone())
             .chain(load)
             .collect()
     }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use chronik_io::Rng;
 use chronik_server::{Node, RegistryRequest};
 
+use crate::machine_fault::{coin, millis};
 use crate::recorder::Recorder;
-use crate::trouble::{coin, millis};
 
 /// The registry clients of all nodes. Clones share their state, which outlives the nodes.
 #[derive(Clone)]

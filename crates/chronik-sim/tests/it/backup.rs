@@ -10,7 +10,7 @@ fn run(seed: u64) -> Report {
 }
 
 #[test]
-fn the_backup_stays_whole_and_bounded_through_every_fault_seeds_1_to_20() {
+fn the_backup_stays_complete_and_bounded_through_every_fault_seeds_1_to_20() {
     let mut unseen = vec![
         "deleted topics/",
         "/pages/",

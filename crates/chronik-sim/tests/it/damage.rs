@@ -23,19 +23,23 @@ fn no_damaged_file_costs_a_record() {
 /// A new kind of file renumbers the cells. `cargo xtask sim matrix --variant NAME` finds a variant's new seed.
 #[test]
 fn each_broken_variant_names_a_cell_that_shows_it() {
-    let cases = CASES.iter().filter(|it| it.scenario == Scenario::Damage);
+    let cases = CASES
+        .iter()
+        .filter(|case| case.scenario == Scenario::Damage);
     let names: Vec<_> = cases.map(|case| case.name).collect();
     let mut search = Command::new(env!("CARGO_BIN_EXE_sim"));
     let output = search.arg("variants").args(&names).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}");
-    let found = printed.lines().filter_map(|it| it.split_once(": found by"));
+    let found = printed
+        .lines()
+        .filter_map(|line| line.split_once(": found by"));
     assert_eq!(Vec::from_iter(found.map(|(name, _)| name)), names);
 }
 
 /// Runs a sample of the cells; `cargo xtask sim all-mistakes` runs all of them.
 #[test]
-fn no_mistake_or_remedy_of_an_operator_costs_a_further_record() {
+fn following_the_advice_after_an_operator_mistake_loses_no_further_record() {
     for seed in 1..=20 {
         assert_clean(
             "mistakes",

@@ -10,7 +10,7 @@ use tracing::Level;
 use crate::{assert_clean, assert_repeats, is_full, seeds};
 
 #[test]
-fn a_healthy_majority_makes_progress_whatever_ails_the_others() {
+fn a_healthy_majority_makes_progress_whatever_faults_the_other_nodes_have() {
     for seed in seeds(KNOWN_OUTAGES as usize, 1..=200) {
         assert_clean("liveness", seed, &liveness::run(seed, Level::INFO));
     }
@@ -55,7 +55,7 @@ fn nothing_moves_for_a_node_that_is_80_ms_away() {
         nodes.make_topic()?;
         let far = NodeId::new(nodes.controller()?.get() % 3 + 1);
         nodes.start_clients();
-        nodes.move_away(far, Duration::from_millis(160));
+        nodes.set_round_trip(far, Duration::from_millis(160));
         nodes.run_for(Duration::from_secs(30))?;
         nodes.end_clients()
     });

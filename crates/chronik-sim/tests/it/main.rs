@@ -66,24 +66,24 @@ fn assert_repeats(run: impl Fn(u64) -> Report) {
 }
 
 #[test]
-fn a_seed_run_twice_gives_the_same_log_and_another_one_another() {
+fn the_same_seed_gives_the_same_log_and_another_seed_a_different_log() {
     assert_repeats(|seed| node(seed, Variant::Honest));
 }
 
 #[test]
-fn three_nodes_repeat_themselves_too() {
+fn a_run_with_three_nodes_is_deterministic() {
     assert_repeats(cluster);
 }
 
 // The seeds are split into two tests, so that they run on two cores.
 #[test]
-fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_1_to_10() {
+fn a_node_keeps_its_invariants_through_crashes_and_failing_disks_seeds_1_to_10() {
     let compacted = assert_nodes_clean(1..=10);
     assert!(compacted, "no seed compacts the committed offsets");
 }
 
 #[test]
-fn a_node_keeps_its_promises_through_crashes_and_failing_disks_seeds_11_to_20() {
+fn a_node_keeps_its_invariants_through_crashes_and_failing_disks_seeds_11_to_20() {
     assert_nodes_clean(seeds(2, 11..=20));
 }
 
@@ -121,7 +121,10 @@ fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
             unseen.retain(|event| !line.contains(&format!("event=\"{event}\"")));
         }
     }
-    assert!(unseen.is_empty(), "the restless topic is spared {unseen:?}");
+    assert!(
+        unseen.is_empty(),
+        "no seed logs {unseen:?} for the restless topic"
+    );
     assert!(large, "no seed writes a large record");
     assert!(snapshots > 0, "no seed installs a snapshot of the metadata");
     assert!(compacted, "no seed compacts the topic with keys");
@@ -129,17 +132,17 @@ fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
 
 // The seeds are split into two tests, so that they run on two cores.
 #[test]
-fn three_nodes_keep_their_promises_through_every_trouble_seeds_1_to_15() {
+fn three_nodes_keep_their_invariants_through_every_fault_seeds_1_to_15() {
     assert_clusters_clean(1..=15);
 }
 
 #[test]
-fn three_nodes_keep_their_promises_through_every_trouble_seeds_16_to_30() {
+fn three_nodes_keep_their_invariants_through_every_fault_seeds_16_to_30() {
     assert_clusters_clean(16..=30);
 }
 
 #[test]
-fn three_nodes_keep_their_promises_while_their_links_flip_bits() {
+fn three_nodes_keep_their_invariants_while_their_links_flip_bits() {
     let mut was_noticed = false;
     for seed in seeds(2, 1..=30) {
         let report = cluster_scenario::flipped_bits::run(seed, Level::INFO);
@@ -150,46 +153,46 @@ fn three_nodes_keep_their_promises_while_their_links_flip_bits() {
 }
 
 /// Runs three nodes with one kind of fault, and asserts that the event log contains all these texts.
-fn says(kind: &str, all: &[&str]) {
+fn assert_logs(kind: &str, all: &[&str]) {
     let kind = kind.parse().expect("it is a kind");
     // Try several seeds, because the messages depend on which node has the fault: a controller with an old copy of its
     // disk just catches up.
-    let is_said = (1..=3).any(|seed| {
+    let is_logged = (1..=3).any(|seed| {
         let report = cluster_scenario::run(seed, Some(kind), Level::INFO);
         assert!(report.violations.is_empty(), "{:#?}", report.violations);
         all.iter().all(|words| report.log.text().contains(words))
     });
-    assert!(is_said, "nobody says {all:?}");
+    assert!(is_logged, "no seed logs {all:?}");
 }
 
 #[test]
-fn nodes_say_what_is_wrong_with_a_disk_or_an_id_and_what_to_do() {
-    says(
+fn nodes_log_the_cause_and_the_remedy_for_a_bad_disk_or_a_duplicate_id() {
+    assert_logs(
         "double",
         &["if both are running, give one a different node.id"],
     );
-    says("majority", &["needs a majority of the voters"]);
-    says("copy", &["Move the data directory aside and restart"]);
-    says("metadata", &["Move the data directory aside and restart"]);
-    says(
+    assert_logs("majority", &["needs a majority of the voters"]);
+    assert_logs("copy", &["Move the data directory aside and restart"]);
+    assert_logs("metadata", &["Move the data directory aside and restart"]);
+    assert_logs(
         "hole",
         &["deleting a corrupt log to replicate it again from the leader"],
     );
 }
 
 #[test]
-fn strangers_and_clients_that_claim_to_be_brokers_are_refused() {
+fn unauthenticated_peers_and_clients_that_claim_to_be_brokers_are_refused() {
     let refusals = [
         "not a Chronik node",
         "the cluster secrets differ",
         "refuses a client as replica",
         "is not supported",
     ];
-    says("stranger", &refusals);
+    assert_logs("stranger", &refusals);
 }
 
 #[test]
-fn a_journal_whose_syncs_are_lies_is_found_out() {
+fn the_checker_detects_the_data_loss_from_faked_journal_syncs() {
     let found: Vec<String> = (1..=5)
         .flat_map(|seed| node(seed, Variant::LyingJournal).violations)
         .collect();

@@ -10,7 +10,7 @@ fn run(seed: u64) -> Report {
 }
 
 #[test]
-fn topics_move_whole_through_every_fault_and_crash_seeds_1_to_20() {
+fn topics_migrate_completely_through_every_fault_and_crash_seeds_1_to_20() {
     let mut unseen = vec!["compared; forced: true", "compared; forced: false"];
     for seed in seeds(2, (2..=20).chain([1])) {
         let report = run(seed);

@@ -2,9 +2,9 @@
 //!
 //! All times are virtual and determined by the seed, so a time limit is met either in every run or in none.
 
-mod classes;
 mod clients;
 mod distance;
+mod durability;
 mod metadata;
 mod operations;
 mod quorum;
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_client::{
-    Client, ClientError, ClientOptions, Cluster as Told, Fetcher, FetcherOptions, IfMissing,
-    NewTopic, PartitionRange, Producer, ProducerOptions, ProducerRecord, Start, Stop,
+    Client, ClientError, ClientOptions, Cluster as ClusterMetadata, Fetcher, FetcherOptions,
+    IfMissing, NewTopic, PartitionRange, Producer, ProducerOptions, ProducerRecord, Start, Stop,
 };
 use chronik_sim::steered::{self, Nodes};
 use chronik_sim::{Report, Stuck};
@@ -89,7 +89,7 @@ async fn connect(addresses: &[String]) -> Client {
 }
 
 /// Creates a topic with a replica on every node, unless it exists.
-async fn make(client: &Client, name: &str, partitions: i32) {
+async fn ensure_topic(client: &Client, name: &str, partitions: i32) {
     let topic = NewTopic {
         name: name.to_owned(),
         partitions: Some(partitions),
@@ -136,21 +136,24 @@ async fn read(client: Client, topic: &str) -> Vec<Bytes> {
 }
 
 /// Fetches the metadata of the cluster and of all topics from one node.
-async fn tell(address: String) -> Result<Told, ClientError> {
+async fn fetch_metadata(address: String) -> Result<ClusterMetadata, ClientError> {
     let client = Client::connect(&[address]).await?;
     client.all_topics().await?;
-    Ok(Told::clone(&client.cluster()))
+    Ok(ClusterMetadata::clone(&client.cluster()))
 }
 
 /// Waits until these nodes return the same metadata and it meets the condition. Returns that metadata.
-async fn all_tell(addresses: Vec<String>, is_so: impl Fn(&Told) -> bool) -> Told {
+async fn until_metadata_agrees(
+    addresses: Vec<String>,
+    condition: impl Fn(&ClusterMetadata) -> bool,
+) -> ClusterMetadata {
     loop {
         let mut all = Vec::new();
         for address in &addresses {
             // A node that is still starting returns no metadata.
-            all.extend(tell(address.clone()).await.ok());
+            all.extend(fetch_metadata(address.clone()).await.ok());
         }
-        let is_same = all.iter().all(|told| *told == all[0] && is_so(told));
+        let is_same = all.iter().all(|view| *view == all[0] && condition(view));
         if is_same && all.len() == addresses.len() {
             return all.swap_remove(0);
         }
@@ -159,10 +162,10 @@ async fn all_tell(addresses: Vec<String>, is_so: impl Fn(&Told) -> bool) -> Told
 }
 
 /// Whether the metadata lists this many brokers, and every partition has a leader and all of them in its ISR.
-fn are_in_sync(told: &Told, nodes: usize) -> bool {
-    let partitions = told.topics.values().flat_map(|t| t.partitions.values());
+fn are_in_sync(view: &ClusterMetadata, nodes: usize) -> bool {
+    let partitions = view.topics.values().flat_map(|t| t.partitions.values());
     let mut partitions = partitions.map(|p| p.leader.is_some() && p.isr.len() == nodes);
-    told.brokers.len() == nodes && partitions.all(|is_so| is_so)
+    view.brokers.len() == nodes && partitions.all(|is_in_sync| is_in_sync)
 }
 
 /// The host that a line of the event log is about.

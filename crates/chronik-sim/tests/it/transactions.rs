@@ -46,7 +46,7 @@ fn transactions_are_atomic_and_isolated_through_every_fault_seeds_1_to_5() {
 }
 
 #[test]
-fn a_seed_with_transactions_repeats_itself() {
+fn a_run_with_transactions_is_deterministic() {
     // Even seeds have no cluster operations, and are shorter.
     assert_repeats(|seed| run(seed * 4));
 }

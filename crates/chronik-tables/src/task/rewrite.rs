@@ -8,7 +8,7 @@ use chronik_iceberg::{Invalid, Metadata};
 use chronik_io::task::blocking;
 
 use super::Task;
-use super::upkeep::bytes_of;
+use super::maintenance::bytes_of;
 use crate::Error;
 use crate::limits::Share;
 

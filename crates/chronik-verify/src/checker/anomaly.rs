@@ -8,7 +8,7 @@ use std::fmt;
 
 /// A value that was observed at a partition and offset, and the history entry that observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sighting {
+pub struct Observation {
     pub entry: usize,
     pub at: TopicPartition,
     pub offset: u64,
@@ -20,7 +20,7 @@ pub struct Sighting {
 pub enum Anomaly {
     /// An acknowledged value was never read, although a poll went past its offset.
     Lost {
-        sent: Sighting,
+        sent: Observation,
         /// The poll that covered the offset.
         passed_by: usize,
     },
@@ -32,31 +32,37 @@ pub enum Anomaly {
         offset: Option<u64>,
     },
     /// One value was observed at two different offsets or partitions.
-    Duplicated { first: Sighting, second: Sighting },
+    Duplicated {
+        first: Observation,
+        second: Observation,
+    },
     /// Two different values were observed at one offset.
-    ChangedContent { first: Sighting, second: Sighting },
+    ChangedContent {
+        first: Observation,
+        second: Observation,
+    },
     /// Two acknowledged sends of one process were stored in reverse order.
     Reordered {
         process: Process,
-        first: Sighting,
-        second: Sighting,
+        first: Observation,
+        second: Observation,
     },
     /// A poll returned an offset below the next expected offset.
     PollWentBack {
         process: Process,
         expected_at_least: u64,
-        read: Sighting,
+        read: Observation,
     },
     /// A poll skipped a record that another poll returned.
     PollSkipped {
         process: Process,
         poll: usize,
-        skipped: Sighting,
+        skipped: Observation,
     },
     /// A poll returned a value whose send definitely failed.
-    FailedRead { sent: usize, read: Sighting },
+    FailedRead { sent: usize, read: Observation },
     /// A poll returned a value that was never sent.
-    NeverSent { read: Sighting },
+    NeverSent { read: Observation },
     /// A query returned a lower latest offset than an earlier query that had already completed.
     LogEndWentBack {
         at: TopicPartition,
@@ -69,7 +75,7 @@ pub enum Anomaly {
     LogEndTooLow {
         query: usize,
         log_end: u64,
-        known: Sighting,
+        known: Observation,
     },
     /// A fetch of a group's committed offset returned less than was known to be committed, without a reset.
     CommitWentBack {
@@ -214,7 +220,7 @@ impl Anomaly {
     }
 }
 
-impl fmt::Display for Sighting {
+impl fmt::Display for Observation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -231,7 +237,7 @@ impl fmt::Display for Anomaly {
             Self::Lost { sent, passed_by } => {
                 write!(
                     f,
-                    "{sent} was acknowledged, entry {passed_by} read past it, nobody read it"
+                    "{sent} was acknowledged, entry {passed_by} read past it, no poll returned it"
                 )
             }
             Self::Unseen {
@@ -263,7 +269,7 @@ impl fmt::Display for Anomaly {
                 read,
             } => write!(
                 f,
-                "process {} read {read}, offset {expected_at_least} or later had to come",
+                "process {} read {read}, offset {expected_at_least} or later was expected",
                 process.0
             ),
             Self::PollSkipped {
@@ -328,7 +334,7 @@ impl fmt::Display for Anomaly {
                 later_generation,
             } => write!(
                 f,
-                "{group} took one of generation {generation} (entry {commit}) after {later_generation} was known (entry {later})"
+                "{group} accepted a commit of generation {generation} (entry {commit}) after {later_generation} was known (entry {later})"
             ),
             Self::DoubleOwner {
                 group,

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_previous_owner_cannot_commit_beside_the_next() {
+    fn the_previous_owner_cannot_commit_while_the_next_owner_holds_the_partition() {
         let (ok, unknown) = (Some(Outcome::Ok), Some(Outcome::Unknown));
         assert_eq!(
             anomalies(&[(1, None), (2, None), (1, ok), (2, ok)]),

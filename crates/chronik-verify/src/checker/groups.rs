@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Appends every group anomaly to `found`, ordered by rule.
 pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
-    let facts = Facts::gather(entries);
-    for (place, told) in &facts.offsets {
-        check_committed_offsets(*place, told, found);
+    let facts = HistoryIndex::gather(entries);
+    for (key, offsets) in &facts.offsets {
+        check_committed_offsets(*key, offsets, found);
     }
     for (group, owned) in &facts.owned {
-        let commits = facts.offsets.range(places_of(group));
+        let commits = facts.offsets.range(keys_from(group));
         let commits = commits
             .take_while(|((of, _), _)| of == group)
-            .flat_map(|(_, told)| &told.commits);
+            .flat_map(|(_, offsets)| &offsets.commits);
         let acknowledged = commits.clone().filter(|commit| commit.certain);
         let first_commit_ns = acknowledged.map(|commit| commit.returned_ns).min();
         let incarnations = incarnations(owned, first_commit_ns);
@@ -27,12 +27,15 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
         let last = incarnations.last().map_or(&[][..], Vec::as_slice);
         check_stale_commits(group, last, commits, found);
     }
-    for lives in &facts.lives {
-        let owned = facts.owned.get(lives.group).map_or(&[][..], Vec::as_slice);
-        if !lives.becomes_stable(owned) {
+    for liveness in &facts.liveness {
+        let owned = facts
+            .owned
+            .get(liveness.group)
+            .map_or(&[][..], Vec::as_slice);
+        if !liveness.becomes_stable(owned) {
             found.push(Anomaly::StalledGroup {
-                group: lives.group.to_owned(),
-                entry: lives.entry,
+                group: liveness.group.to_owned(),
+                entry: liveness.entry,
             });
         }
     }
@@ -41,7 +44,7 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
 type GroupPartition<'a> = (&'a str, &'a TopicPartition);
 
 /// Returns the range of keys that starts at the group's first partition.
-fn places_of<'a>(group: &'a str) -> impl std::ops::RangeBounds<GroupPartition<'a>> {
+fn keys_from<'a>(group: &'a str) -> impl std::ops::RangeBounds<GroupPartition<'a>> {
     const FIRST: &TopicPartition = &TopicPartition {
         topic: String::new(),
         partition: 0,
@@ -50,7 +53,7 @@ fn places_of<'a>(group: &'a str) -> impl std::ops::RangeBounds<GroupPartition<'a
 }
 
 /// An offset commit that did not fail, or a successful offset fetch.
-struct Told {
+struct OffsetEvent {
     entry: usize,
     invoked_ns: u64,
     returned_ns: u64,
@@ -63,15 +66,15 @@ struct Told {
 /// The commits and fetches of one group for one partition.
 #[derive(Default)]
 struct Offsets {
-    commits: Vec<Told>,
-    answers: Vec<Told>,
+    commits: Vec<OffsetEvent>,
+    fetches: Vec<OffsetEvent>,
 }
 
 /// One member's partitions in one generation.
 #[derive(Clone, Copy)]
 struct Owned<'a> {
     entry: usize,
-    asked_ns: u64,
+    join_began_ns: u64,
     from_ns: u64,
     until_ns: u64,
     generation: u32,
@@ -79,7 +82,7 @@ struct Owned<'a> {
     partitions: &'a [TopicPartition],
 }
 
-struct Lives<'a> {
+struct LivenessPeriod<'a> {
     entry: usize,
     group: &'a str,
     from_ns: u64,
@@ -89,13 +92,13 @@ struct Lives<'a> {
 
 /// The history, indexed for the rules.
 #[derive(Default)]
-struct Facts<'a> {
+struct HistoryIndex<'a> {
     offsets: BTreeMap<GroupPartition<'a>, Offsets>,
     owned: BTreeMap<&'a str, Vec<Owned<'a>>>,
-    lives: Vec<Lives<'a>>,
+    liveness: Vec<LivenessPeriod<'a>>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> HistoryIndex<'a> {
     fn gather(entries: &'a [Entry]) -> Self {
         let mut facts = Self::default();
         for (index, entry) in entries.iter().enumerate() {
@@ -105,7 +108,7 @@ impl<'a> Facts<'a> {
     }
 
     fn add(&mut self, index: usize, entry: &'a Entry) {
-        let told = |generation, offset, reset| Told {
+        let event = |generation, offset, reset| OffsetEvent {
             entry: index,
             invoked_ns: entry.invoked_ns,
             returned_ns: entry.returned_ns,
@@ -122,12 +125,12 @@ impl<'a> Facts<'a> {
                 generation,
                 reset,
             } if entry.outcome != Outcome::Fail => {
-                let told = told(*generation, Some(*offset), *reset);
+                let event = event(*generation, Some(*offset), *reset);
                 self.offsets
                     .entry((group, at))
                     .or_default()
                     .commits
-                    .push(told);
+                    .push(event);
             }
             Operation::FetchOffset {
                 group,
@@ -135,12 +138,12 @@ impl<'a> Facts<'a> {
                 generation,
                 offset,
             } if entry.outcome == Outcome::Ok => {
-                let told = told(*generation, *offset, false);
+                let event = event(*generation, *offset, false);
                 self.offsets
                     .entry((group, at))
                     .or_default()
-                    .answers
-                    .push(told);
+                    .fetches
+                    .push(event);
             }
             Operation::Own {
                 group,
@@ -151,7 +154,7 @@ impl<'a> Facts<'a> {
             } if entry.outcome == Outcome::Ok => {
                 self.owned.entry(group).or_default().push(Owned {
                     entry: index,
-                    asked_ns: entry.invoked_ns,
+                    join_began_ns: entry.invoked_ns,
                     from_ns: *from_ns,
                     until_ns: entry.returned_ns,
                     generation: *generation,
@@ -159,7 +162,7 @@ impl<'a> Facts<'a> {
                     partitions,
                 });
             }
-            Operation::GroupLives { group, partitions } => self.lives.push(Lives {
+            Operation::GroupLives { group, partitions } => self.liveness.push(LivenessPeriod {
                 entry: index,
                 group,
                 from_ns: entry.invoked_ns,
@@ -172,40 +175,40 @@ impl<'a> Facts<'a> {
 }
 
 /// Checks that every fetched offset was committed, and is not below an offset that was known before the fetch (I9).
-fn check_committed_offsets(place: GroupPartition<'_>, told: &Offsets, found: &mut Vec<Anomaly>) {
-    let (group, at) = place;
-    let commits = told.commits.iter();
-    let lowering: Vec<&Told> = commits.filter(|c| c.reset || !c.certain).collect();
-    for answer in &told.answers {
-        let floor = told
+fn check_committed_offsets(key: GroupPartition<'_>, offsets: &Offsets, found: &mut Vec<Anomaly>) {
+    let (group, at) = key;
+    let commits = offsets.commits.iter();
+    let lowering: Vec<&OffsetEvent> = commits.filter(|c| c.reset || !c.certain).collect();
+    for fetch in &offsets.fetches {
+        let floor = offsets
             .commits
             .iter()
-            .chain(&told.answers)
-            .filter(|known| known.certain && known.returned_ns < answer.invoked_ns)
-            .filter_map(|known| Some((least_since(&lowering, known, answer)?, known.entry)))
+            .chain(&offsets.fetches)
+            .filter(|known| known.certain && known.returned_ns < fetch.invoked_ns)
+            .filter_map(|known| Some((least_since(&lowering, known, fetch)?, known.entry)))
             .max_by_key(|(offset, _)| *offset);
         if let Some((known_offset, known)) = floor
-            && answer.offset.is_none_or(|offset| offset < known_offset)
+            && fetch.offset.is_none_or(|offset| offset < known_offset)
         {
             found.push(Anomaly::CommitWentBack {
                 group: group.to_owned(),
                 at: at.clone(),
                 known,
                 known_offset,
-                query: answer.entry,
-                found: answer.offset,
+                query: fetch.entry,
+                found: fetch.offset,
             });
         }
-        let committed = |commit: &Told| {
-            commit.offset == answer.offset && commit.invoked_ns < answer.returned_ns
+        let committed = |commit: &OffsetEvent| {
+            commit.offset == fetch.offset && commit.invoked_ns < fetch.returned_ns
         };
-        if let Some(offset) = answer.offset
-            && !told.commits.iter().any(committed)
+        if let Some(offset) = fetch.offset
+            && !offsets.commits.iter().any(committed)
         {
             found.push(Anomaly::NeverCommitted {
                 group: group.to_owned(),
                 at: at.clone(),
-                query: answer.entry,
+                query: fetch.entry,
                 found: offset,
             });
         }
@@ -214,10 +217,10 @@ fn check_committed_offsets(place: GroupPartition<'_>, told: &Offsets, found: &mu
 
 /// The lowest offset that `fetch` may return if `known` was committed before. Only the commits in `lowering`, which are
 /// resets or have an unknown outcome, can lower that offset.
-fn least_since(lowering: &[&Told], known: &Told, answer: &Told) -> Option<u64> {
+fn least_since(lowering: &[&OffsetEvent], known: &OffsetEvent, fetch: &OffsetEvent) -> Option<u64> {
     let lowered = lowering.iter().filter(|commit| {
         let late_enough = !commit.certain || commit.returned_ns >= known.invoked_ns;
-        let early_enough = commit.invoked_ns <= answer.returned_ns;
+        let early_enough = commit.invoked_ns <= fetch.returned_ns;
         late_enough && early_enough && commit.may_lower(known)
     });
     lowered
@@ -227,9 +230,9 @@ fn least_since(lowering: &[&Told], known: &Told, answer: &Told) -> Option<u64> {
         .filter(|_| known.offset.is_some())
 }
 
-impl Told {
+impl OffsetEvent {
     /// Whether this commit may have taken effect after `known`, even with a lower offset.
-    fn may_lower(&self, known: &Told) -> bool {
+    fn may_lower(&self, known: &OffsetEvent) -> bool {
         let fenced = matches!(
             (self.generation, known.generation),
             (Some(own), Some(known)) if own < known
@@ -243,14 +246,14 @@ impl Told {
 /// first acknowledged commit.
 fn incarnations<'a>(owned: &[Owned<'a>], first_commit_ns: Option<u64>) -> Vec<Vec<Owned<'a>>> {
     let mut by_request = owned.to_vec();
-    by_request.sort_by_key(|owner| owner.asked_ns);
+    by_request.sort_by_key(|owner| owner.join_began_ns);
     let mut incarnations: Vec<Vec<Owned<'a>>> = vec![Vec::new()];
     let mut of_member: BTreeMap<&str, usize> = BTreeMap::new();
     for owner in by_request {
         let index = *of_member.entry(owner.member).or_insert_with(|| {
-            let starts_again = first_commit_ns.is_none_or(|ns| owner.asked_ns <= ns)
+            let starts_again = first_commit_ns.is_none_or(|ns| owner.join_began_ns <= ns)
                 && incarnations.last().into_iter().flatten().any(|earlier| {
-                    earlier.from_ns < owner.asked_ns && earlier.generation >= owner.generation
+                    earlier.from_ns < owner.join_began_ns && earlier.generation >= owner.generation
                 });
             if starts_again {
                 incarnations.push(Vec::new());
@@ -266,7 +269,7 @@ fn incarnations<'a>(owned: &[Owned<'a>], first_commit_ns: Option<u64>) -> Vec<Ve
 fn check_stale_commits<'a>(
     group: &str,
     owned: &[Owned<'_>],
-    commits: impl Iterator<Item = &'a Told>,
+    commits: impl Iterator<Item = &'a OffsetEvent>,
     found: &mut Vec<Anomaly>,
 ) {
     for commit in commits.filter(|commit| commit.certain) {
@@ -307,7 +310,7 @@ fn check_owners(group: &str, owned: &[Owned<'_>], found: &mut Vec<Anomaly>) {
     }
     for later in owned {
         let earlier = owned.iter().find(|earlier| {
-            earlier.from_ns < later.asked_ns && earlier.generation > later.generation
+            earlier.from_ns < later.join_began_ns && earlier.generation > later.generation
         });
         if let Some(earlier) = earlier {
             found.push(Anomaly::GenerationWentBack {
@@ -321,7 +324,7 @@ fn check_owners(group: &str, owned: &[Owned<'_>], found: &mut Vec<Anomaly>) {
     }
 }
 
-impl Lives<'_> {
+impl LivenessPeriod<'_> {
     /// Whether some generation that was active within this period had an owner for every partition.
     fn becomes_stable(&self, owned: &[Owned<'_>]) -> bool {
         let mut held: BTreeMap<u32, BTreeSet<&TopicPartition>> = BTreeMap::new();

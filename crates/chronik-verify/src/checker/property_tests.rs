@@ -210,7 +210,7 @@ fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
         return false;
     };
     let mut reads = reads_of(&mut history.entries[poll])
-        .expect("polls are polls")
+        .expect("the entry is a poll")
         .clone();
     let victim = reads[pick % (reads.len() - (least - 1))];
     match corruption {
@@ -224,7 +224,7 @@ fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
         }
         Corruption::Skip => {
             reads.retain(|read| read.offset != victim.offset);
-            *reads_of(&mut history.entries[poll]).expect("polls are polls") = reads;
+            *reads_of(&mut history.entries[poll]).expect("the entry is a poll") = reads;
             // If the send's outcome is unknown and only this poll returned its value, the checker cannot detect the
             // omission.
             let elsewhere = history
@@ -247,7 +247,7 @@ fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
             let Some(final_poll) = reads else {
                 return false;
             };
-            let reads = reads_of(&mut history.entries[final_poll]).expect("polls are polls");
+            let reads = reads_of(&mut history.entries[final_poll]).expect("the entry is a poll");
             let again = Read {
                 offset: reads[reads.len() - 1].offset + 1,
                 value: reads[0].value,
@@ -292,7 +292,7 @@ fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
         }
         Corruption::SwapAcknowledgements => return swap_acknowledgements(history),
     }
-    *reads_of(&mut history.entries[poll]).expect("polls are polls") = reads;
+    *reads_of(&mut history.entries[poll]).expect("the entry is a poll") = reads;
     true
 }
 

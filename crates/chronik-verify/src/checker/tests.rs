@@ -123,7 +123,7 @@ impl Script {
 }
 
 #[test]
-fn a_history_without_fault_is_silent() {
+fn a_correct_history_has_no_anomaly() {
     script()
         .acked(1, 10, 0)
         .log_end(3, 1)
@@ -138,19 +138,19 @@ fn a_history_without_fault_is_silent() {
 }
 
 #[test]
-fn an_acknowledged_value_below_the_highest_read_that_nobody_read_is_lost() {
+fn an_acknowledged_value_that_every_poll_skipped_is_lost() {
     script()
         .acked(1, 10, 0)
         .acked(1, 11, 1)
         .acked(1, 12, 2)
         .poll(2, Some(0), &[(0, 10), (2, 12)])
         .finds(expect![[r#"
-            lost write: value 11 at t-0 offset 1 (entry 1) was acknowledged, entry 3 read past it, nobody read it
+            lost write: value 11 at t-0 offset 1 (entry 1) was acknowledged, entry 3 read past it, no poll returned it
         "#]]);
 }
 
 #[test]
-fn an_unknown_value_that_nobody_read_accuses_nobody() {
+fn an_unread_value_with_an_unknown_outcome_is_no_anomaly() {
     script()
         .acked(1, 10, 0)
         .produce(1, 11, Outcome::Unknown, None)
@@ -220,7 +220,7 @@ fn an_acknowledged_offset_that_reads_as_another_value_has_changed_and_the_value_
         .poll(2, Some(0), &[(0, 11)])
         .finds(expect![[r#"
             changed content: value 10 at t-0 offset 0 (entry 0) and value 11 at t-0 offset 0 (entry 2)
-            lost write: value 10 at t-0 offset 0 (entry 0) was acknowledged, entry 2 read past it, nobody read it
+            lost write: value 10 at t-0 offset 0 (entry 0) was acknowledged, entry 2 read past it, no poll returned it
         "#]]);
 }
 
@@ -252,8 +252,8 @@ fn a_poll_that_goes_back_within_itself_or_behind_the_last_one_is_found() {
         .poll(2, Some(0), &[(1, 11), (0, 10)])
         .poll(2, None, &[(1, 11)])
         .finds(expect![[r#"
-            poll went back: process 2 read value 10 at t-0 offset 0 (entry 2), offset 2 or later had to come
-            poll went back: process 2 read value 11 at t-0 offset 1 (entry 3), offset 2 or later had to come
+            poll went back: process 2 read value 10 at t-0 offset 0 (entry 2), offset 2 or later was expected
+            poll went back: process 2 read value 11 at t-0 offset 1 (entry 3), offset 2 or later was expected
         "#]]);
 }
 
@@ -268,7 +268,7 @@ fn a_consumer_that_seeks_may_go_back() {
 }
 
 #[test]
-fn a_poll_that_passes_a_record_which_another_read_has_skipped_it() {
+fn a_poll_must_not_skip_a_record_that_another_poll_returned() {
     script()
         .acked(1, 10, 0)
         .acked(1, 11, 1)
@@ -301,7 +301,7 @@ fn a_value_whose_send_failed_must_not_be_read() {
 }
 
 #[test]
-fn a_value_that_nobody_sent_must_not_be_read() {
+fn a_value_that_was_never_sent_must_not_be_read() {
     script().poll(2, Some(0), &[(0, 99)]).finds(expect![[r#"
         never sent: value 99 at t-0 offset 0 (entry 0)
     "#]]);
@@ -315,7 +315,7 @@ fn the_log_end_never_goes_back() {
 }
 
 #[test]
-fn log_ends_asked_at_the_same_time_have_no_order() {
+fn concurrent_log_end_queries_have_no_order() {
     let mut run = script().log_end(1, 5).log_end(2, 4);
     run.history.entries[1].invoked_ns = run.history.entries[0].returned_ns;
     run.finds(expect![[""]]);

@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Anomaly, Facts, Send, Sighting, in_order};
+use super::{Anomaly, HistoryIndex, Observation, Send, in_order};
 use crate::history::{
     Cleanup, Entry, Isolation, Operation, Outcome, Process, TopicPartition, Transaction, Value,
 };
@@ -86,7 +86,7 @@ pub(crate) fn decisions(entries: &[Entry]) -> BTreeMap<Transaction, Decision> {
     decisions
 }
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
+pub(super) fn check(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
     let mut rules = Rules { facts, found };
     rules.check_isolation();
     rules.check_atomicity();
@@ -97,7 +97,7 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut Vec<Anomaly>) {
 }
 
 struct Rules<'a> {
-    facts: &'a Facts<'a>,
+    facts: &'a HistoryIndex<'a>,
     found: &'a mut Vec<Anomaly>,
 }
 
@@ -118,9 +118,9 @@ impl<'a> Rules<'a> {
         &self.facts.history.entries
     }
 
-    fn first_read(&self, value: Value) -> Option<&'a Sighting> {
+    fn first_read(&self, value: Value) -> Option<&'a Observation> {
         let first = self.facts.read_committed.get(&value)?;
-        Some(&self.facts.sightings[*first])
+        Some(&self.facts.observations[*first])
     }
 
     /// Whether a commit of the transaction may have taken effect before this time. An incomplete
@@ -179,7 +179,7 @@ impl<'a> Rules<'a> {
 
     /// Whether the final read returned this record, or a later record with the same key (I11).
     fn has_key(&self, value: Value, send: &Send<'_>, keys: u64) -> bool {
-        self.facts.sightings.iter().rev().any(|read| {
+        self.facts.observations.iter().rev().any(|read| {
             read.value.0 % keys == value.0 % keys
                 && Some(read.offset) >= send.offset
                 && read.at == *send.at
@@ -237,7 +237,7 @@ impl<'a> Rules<'a> {
     }
 
     fn check_exactly_once(&mut self) {
-        let mut outputs: BTreeMap<(&str, Value), &Sighting> = BTreeMap::new();
+        let mut outputs: BTreeMap<(&str, Value), &Observation> = BTreeMap::new();
         let mut offsets: BTreeMap<&TopicPartition, BTreeMap<&str, (u64, usize)>> = BTreeMap::new();
         for (index, entry) in self.entries().iter().enumerate() {
             match &entry.operation {
@@ -269,7 +269,7 @@ impl<'a> Rules<'a> {
             return;
         }
         for first in self.facts.read_committed.values() {
-            let input = &self.facts.sightings[*first];
+            let input = &self.facts.observations[*first];
             for (group, (offset, fetch)) in offsets.get(&input.at).into_iter().flatten() {
                 if input.offset < *offset && !outputs.contains_key(&(group, input.value)) {
                     let details = format!(

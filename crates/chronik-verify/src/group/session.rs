@@ -183,7 +183,7 @@ impl Session {
                 Operation::FetchOffset {
                     group: self.group.name.clone(),
                     at,
-                    generation: self.in_history(generation),
+                    generation: self.recorded_generation(generation),
                     offset: u64::try_from(offset).ok(),
                 }
             });
@@ -213,7 +213,7 @@ impl Session {
             group: self.group.name.clone(),
             at,
             offset: position.unsigned_abs(),
-            generation: self.in_history(generation),
+            generation: self.recorded_generation(generation),
             reset: false,
         });
         result?;
@@ -223,7 +223,7 @@ impl Session {
 
     /// The generation to record in the history. Returns `None` in the consumer protocol, because members there commit
     /// in different member epochs at the same time.
-    fn in_history(&self, generation: i32) -> Option<u32> {
+    fn recorded_generation(&self, generation: i32) -> Option<u32> {
         (self.group.options.protocol == Protocol::Classic).then(|| generation.unsigned_abs())
     }
 

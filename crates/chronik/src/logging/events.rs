@@ -20,19 +20,19 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(log: Arc<EventLog>) 
             && line.target().starts_with("chronik")
             && line.fields().field("event").is_some()
     });
-    Keeper {
+    EventLogLayer {
         log,
         clock: Clock::real(),
     }
     .with_filter(is_named.with_max_level_hint(Level::INFO))
 }
 
-struct Keeper {
+struct EventLogLayer {
     log: Arc<EventLog>,
     clock: Clock,
 }
 
-impl<S: Subscriber> Layer<S> for Keeper {
+impl<S: Subscriber> Layer<S> for EventLogLayer {
     fn on_event(&self, line: &tracing::Event<'_>, _: Context<'_, S>) {
         let level = *line.metadata().level();
         let mut fields = Fields(Event {

@@ -80,20 +80,20 @@ impl<S> Filter<S> for RateLimit {
         }
         let mut line = Line::default();
         event.record(&mut line);
-        let (place, now) = (metadata.callsite(), Instant::now());
-        let mut places = self.0.lock();
-        let allowance = places
-            .entry(place.clone())
+        let (call_site, now) = (metadata.callsite(), Instant::now());
+        let mut call_sites = self.0.lock();
+        let allowance = call_sites
+            .entry(call_site.clone())
             .or_insert_with(|| Allowance::new(now));
         if allowance.admit(now, line.hash.finish()) {
             return true;
         }
         if allowance.suppressed == 1 {
             let name = line.event.unwrap_or_else(|| metadata.target().to_owned());
-            let (places, due) = (Arc::clone(&self.0), allowance.since + WINDOW);
+            let (call_sites, due) = (Arc::clone(&self.0), allowance.since + WINDOW);
             let reporter = chronik_io::thread::spawn("log-limit", move || {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
-                report(&places, &place, &name);
+                report(&call_sites, &call_site, &name);
             });
             if reporter.is_err() {
                 // Reset the count, so that the next suppressed line tries again to spawn the reporter.
@@ -104,12 +104,12 @@ impl<S> Filter<S> for RateLimit {
     }
 }
 
-fn report(places: &Mutex<HashMap<Identifier, Allowance>>, place: &Identifier, name: &str) {
-    let mut places = places.lock();
-    let count = places
-        .get_mut(place)
+fn report(call_sites: &Mutex<HashMap<Identifier, Allowance>>, call_site: &Identifier, name: &str) {
+    let mut call_sites = call_sites.lock();
+    let count = call_sites
+        .get_mut(call_site)
         .map_or(0, |allowance| std::mem::take(&mut allowance.suppressed));
-    drop(places);
+    drop(call_sites);
     tracing::warn!(
         event = "log_suppressed",
         suppressed_event = name,
@@ -155,20 +155,20 @@ mod tests {
         use tracing_subscriber::layer::{Identity, Layer as _, SubscriberExt as _};
 
         let limit = RateLimit::default();
-        let places = Arc::clone(&limit.0);
+        let call_sites = Arc::clone(&limit.0);
         tracing::subscriber::with_default(
             tracing_subscriber::registry().with(Identity::new().with_filter(limit)),
             || {
                 tracing::warn!(target: AUDIT_LOGGER, "not counted");
-                assert_eq!(places.lock().len(), 0);
+                assert_eq!(call_sites.lock().len(), 0);
                 tracing::warn!(target: "other", "counted");
-                assert_eq!(places.lock().len(), 1);
+                assert_eq!(call_sites.lock().len(), 1);
             },
         );
     }
 
     #[test]
-    fn identical_lines_stop_early_distinct_ones_late_and_the_next_window_starts_anew() {
+    fn identical_lines_have_a_lower_limit_than_distinct_lines_and_each_window_resets_both() {
         let start = Instant::now();
         let mut allowance = Allowance::new(start);
         let identical = (0..1000).filter(|_| allowance.admit(start, 0)).count();

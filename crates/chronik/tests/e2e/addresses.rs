@@ -65,20 +65,20 @@ async fn records_go_in_and_out_over_an_advertised_host_name() {
 }
 
 #[tokio::test]
-async fn a_listener_without_a_host_answers_over_ipv4_and_ipv6() {
+async fn a_listener_without_a_host_responds_over_ipv4_and_ipv6() {
     let dir = data_dir();
     let node = Node::start_on("PLAINTEXT://:0", dir.path(), &[]);
     let port = node.kafka.rsplit_once(':').unwrap().1;
-    let told = (chronik_io::host_name(), port.parse::<i32>().unwrap());
-    assert_eq!(advertised(&format!("127.0.0.1:{port}")).await, told);
+    let expected = (chronik_io::host_name(), port.parse::<i32>().unwrap());
+    assert_eq!(advertised(&format!("127.0.0.1:{port}")).await, expected);
     // The machine may have no IPv6.
     if TcpListener::bind("[::1]:0").is_ok() {
-        assert_eq!(advertised(&format!("[::1]:{port}")).await, told);
+        assert_eq!(advertised(&format!("[::1]:{port}")).await, expected);
     }
 }
 
 #[tokio::test]
-async fn one_node_serves_both_families_and_tells_each_client_its_own_address() {
+async fn each_listener_of_a_dual_stack_node_advertises_its_own_address() {
     let dir = data_dir();
     let six = ["--listen", "SIX=[::1]:0"];
     let node = Node::start_on("FOUR=127.0.0.1:0", dir.path(), &six);

@@ -73,9 +73,9 @@ pub(crate) fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
 }
 
 #[track_caller]
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
-    while !is_so() {
+    while !condition() {
         assert!(began.elapsed() < DEADLINE, "{what}");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -150,7 +150,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn topics_return_with_their_settings_starts_and_groups_and_none_is_overwritten() {
+async fn a_restore_brings_back_configs_start_offsets_and_groups_and_overwrites_no_topic() {
     let site = Site::new();
     site.fill("orders", "a\nb\nc\n");
     site.fill("emptied", "a\nb\n");
@@ -247,7 +247,7 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
         let name =
             |operation| format!("chronik_remote_requests_total{{operation=\"{operation}\"}}");
         ["put", "get", "list"]
-            .map(|it| site.source.metric(&name(it)))
+            .map(|operation| site.source.metric(&name(operation)))
             .iter()
             .sum::<f64>()
     };
@@ -291,7 +291,7 @@ async fn a_backup_that_ends_inside_transactions_is_restored_with_their_outcomes(
 }
 
 #[tokio::test]
-async fn a_deleted_topic_returns_by_name_or_by_id_once_its_consumers_have_stopped() {
+async fn a_deleted_topic_is_restored_by_name_or_by_id_once_its_consumers_have_stopped() {
     let site = Site::new();
     let client = connect(&site.source).await;
     site.fill("orders", "a\nb\n");
@@ -382,7 +382,7 @@ fn a_missing_or_corrupt_object_is_named_and_a_resumed_restore_keeps_its_manifest
 }
 
 #[tokio::test]
-async fn the_cluster_restores_from_its_own_store_a_topic_as_it_was() {
+async fn a_cluster_restores_a_topic_from_its_own_store_to_a_point_in_time() {
     let site = Site::new();
     let client = connect(&site.source).await;
     site.fill("orders", "a\nb\n");
@@ -406,10 +406,10 @@ async fn the_cluster_restores_from_its_own_store_a_topic_as_it_was() {
     let checked = site.source.run("remote check", "");
     assert_eq!(checked.matches(" ok").count(), 4, "{checked}");
     assert_eq!(files(&site.store, "/check-"), [] as [PathBuf; 0]);
-    let (code, said) = site.target.command(&["remote", "restore", "orders"]);
+    let (code, printed) = site.target.command(&["remote", "restore", "orders"]);
     assert!(
-        code == Some(1) && said.contains("name the store with --from"),
-        "{said}"
+        code == Some(1) && printed.contains("name the store with --from"),
+        "{printed}"
     );
 }
 
@@ -529,7 +529,7 @@ async fn a_log_of_several_chunks_is_restored_whole() {
     back_up_batches(&site, 40, 1_000_000).await;
     let sizes = files(&site.store, "/chunks/")
         .into_iter()
-        .map(|it| it.metadata().unwrap().len());
+        .map(|chunk| chunk.metadata().unwrap().len());
     assert!(sizes.max().unwrap() < 18 << 20);
     assert_restored_whole(&site, &site.target).await;
 }

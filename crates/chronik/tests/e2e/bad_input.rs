@@ -16,7 +16,7 @@ use crate::node::Node;
 /// noticeable.
 const BUDGET: usize = 64 << 20;
 /// The memory that a node uses in addition to its budget and its executable, in MiB.
-const REST_MIB: usize = 16;
+const OVERHEAD_MIB: usize = 16;
 
 /// Starts a node with a small budget. `settings` are additional lines for its configuration file.
 fn start(dir: &tempfile::TempDir, settings: &str) -> Node {
@@ -34,7 +34,7 @@ fn start_with_budget(dir: &tempfile::TempDir, budget: usize, settings: &str) -> 
 /// Asserts that the node's peak memory stayed below its budget plus its fixed overhead.
 fn assert_bounded(node: &Node, budget: usize) {
     let kib = node.peak_memory_kib();
-    let max = (REST_MIB << 10) + (budget >> 10);
+    let max = (OVERHEAD_MIB << 10) + (budget >> 10);
     println!("peak memory {kib} KiB of {max}");
     assert!(kib < max, "the peak memory is {kib} KiB, the bound {max}");
 }

@@ -84,7 +84,7 @@ async fn idle_transactional_ids_are_evicted_for_new_ones_but_not_within_an_hour(
 }
 
 #[test]
-fn a_budget_that_nears_its_end_is_a_warning_in_the_status_and_the_console_and_a_metric() {
+fn a_nearly_exhausted_budget_shows_in_the_status_the_console_and_the_metrics() {
     let dir = data_dir();
     let node = Node::start_with(dir.path(), &["--set", "chronik.partitions.per.node.max=10"]);
     let warning = "node 1 uses 90% of its partitions budget";

@@ -169,8 +169,8 @@ impl Cluster {
     }
 
     /// Waits until this node knows a leader of the metadata log, and returns that leader.
-    async fn controller(&self, asked: usize) -> usize {
-        let connection = self.connect(asked).await;
+    async fn controller(&self, node: usize) -> usize {
+        let connection = self.connect(node).await;
         let log = m::describe_quorum_request::TopicData {
             topic_name: "__cluster_metadata".into(),
             partitions: vec![Default::default()],
@@ -179,10 +179,10 @@ impl Cluster {
             topics: vec![log],
             ..Default::default()
         };
-        let led = async {
+        let find_leader = async {
             loop {
-                let told = connection.call(&request, 2).await.unwrap();
-                let topic = told.topics.first();
+                let response = connection.call(&request, 2).await.unwrap();
+                let topic = response.topics.first();
                 let log = topic.and_then(|topic| topic.partitions.first());
                 match log.map(|log| usize::try_from(log.leader_id)) {
                     Some(Ok(leader)) if leader > 0 => break leader,
@@ -190,7 +190,7 @@ impl Cluster {
                 }
             }
         };
-        in_time("a controller", led).await
+        in_time("a controller", find_leader).await
     }
 
     /// Opens a connection to this node only.
@@ -204,8 +204,8 @@ impl Cluster {
     }
 
     /// Fetches this node's view of the cluster and of these topics.
-    async fn told(&self, id: usize, topics: &[&str]) -> Told {
-        Told::new(self.metadata(id, topics).await)
+    async fn metadata_view(&self, id: usize, topics: &[&str]) -> MetadataView {
+        MetadataView::new(self.metadata(id, topics).await)
     }
 
     async fn metadata(&self, id: usize, topics: &[&str]) -> m::MetadataResponse {
@@ -221,20 +221,20 @@ impl Cluster {
     }
 
     /// Waits until all these nodes return the same metadata and it meets the condition. Returns that metadata.
-    async fn until_all_tell(
+    async fn until_metadata_agrees(
         &self,
         nodes: &[usize],
         topics: &[&str],
-        is_so: impl Fn(&Told) -> bool,
-    ) -> Told {
+        condition: impl Fn(&MetadataView) -> bool,
+    ) -> MetadataView {
         let mut last = Vec::new();
         let agreed = async {
             loop {
                 last.clear();
                 for id in nodes {
-                    last.push(self.told(*id, topics).await);
+                    last.push(self.metadata_view(*id, topics).await);
                 }
-                if last.iter().all(|told| *told == last[0] && is_so(told)) {
+                if last.iter().all(|view| *view == last[0] && condition(view)) {
                     break;
                 }
                 pause().await;
@@ -281,7 +281,7 @@ async fn in_time<T>(what: &str, wait: impl Future<Output = T>) -> T {
 
 /// A node's Metadata response, sorted so that responses can be compared.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Told {
+struct MetadataView {
     cluster_id: Option<String>,
     brokers: BTreeMap<i32, String>,
     /// The partitions, keyed by topic name and partition index.
@@ -296,7 +296,7 @@ struct Partition {
     isr: Vec<i32>,
 }
 
-impl Told {
+impl MetadataView {
     fn new(response: m::MetadataResponse) -> Self {
         let brokers = response.brokers.iter();
         let mut partitions = BTreeMap::new();
@@ -305,13 +305,13 @@ impl Told {
             for partition in topic.partitions {
                 let mut isr = partition.isr_nodes;
                 isr.sort_unstable();
-                let told = Partition {
+                let state = Partition {
                     leader: partition.leader_id,
                     epoch: partition.leader_epoch,
                     replicas: partition.replica_nodes,
                     isr,
                 };
-                partitions.insert((name.clone(), partition.partition_index), told);
+                partitions.insert((name.clone(), partition.partition_index), state);
             }
         }
         Self {
@@ -325,7 +325,7 @@ impl Told {
 
     /// Whether there is at least one partition, and each has a leader and an ISR of this size.
     fn in_sync(&self, replicas: usize) -> bool {
-        let is_so = |p: &Partition| p.leader >= 0 && p.isr.len() == replicas;
-        !self.partitions.is_empty() && self.partitions.values().all(is_so)
+        let is_in_sync = |p: &Partition| p.leader >= 0 && p.isr.len() == replicas;
+        !self.partitions.is_empty() && self.partitions.values().all(is_in_sync)
     }
 }

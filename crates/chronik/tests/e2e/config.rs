@@ -82,7 +82,7 @@ fn value_of(node: &Node, id: &str, name: &str) -> String {
 }
 
 #[test]
-fn what_would_silently_mean_something_else_is_refused_with_the_cause() {
+fn settings_that_would_be_silently_misread_are_refused_with_the_cause() {
     for (text, cause) in [
         ("num.io.threads = 8", "all work shares one thread pool"),
         ("chronik.log.level = 'loud'", "the levels are"),
@@ -212,7 +212,7 @@ fn a_node_starts_in_the_environment_of_a_compose_file_or_a_pod() {
 }
 
 #[test]
-fn the_file_of_the_page_about_a_service_is_a_good_one() {
+fn the_configuration_file_of_the_operations_guide_is_valid() {
     let page = chronik_testkit::repository_file("docs/operations.md");
     let (_, rest) = page.split_once("```toml\n").unwrap();
     let (text, _) = rest.split_once("```").unwrap();

@@ -106,7 +106,7 @@ fn synonyms(config: &DescribeConfigsResourceResult) -> Vec<String> {
 }
 
 /// Formats a configuration like a row of the reference: type, default, and the read-only and sensitive flags.
-fn told(config: &DescribeConfigsResourceResult) -> String {
+fn summary(config: &DescribeConfigsResourceResult) -> String {
     const TYPES: [&str; 10] = [
         "?", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD",
     ];
@@ -149,7 +149,7 @@ fn reference() -> BTreeMap<(&'static str, &'static str), String> {
 }
 
 #[tokio::test]
-async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() {
+async fn every_kafka_configuration_is_described_with_its_type_default_and_flags() {
     let dir = data_dir();
     let (_node, connection) = start(&dir).await;
     create_topic(&connection, "told", &[]).await;
@@ -171,7 +171,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
         }
         let expected = reference.iter().filter(|((of, _), _)| *of == scope);
         for ((_, name), kafka) in expected {
-            match here.remove(*name).map(|config| told(&config)) {
+            match here.remove(*name).map(|config| summary(&config)) {
                 Some(here) if here == *kafka => {}
                 // The reference has a path of the machine that Kafka ran on, so only the flags are compared.
                 Some(here) if kafka.contains("(path)") => {
@@ -218,7 +218,7 @@ async fn every_configuration_of_kafka_is_told_with_its_type_default_and_marks() 
 }
 
 #[tokio::test]
-async fn every_configuration_is_explained_to_those_who_ask_for_it() {
+async fn every_configuration_has_documentation_that_is_returned_only_on_request() {
     let dir = data_dir();
     let (_node, connection) = start(&dir).await;
     create_topic(&connection, "t", &[]).await;
@@ -247,7 +247,7 @@ async fn every_configuration_is_explained_to_those_who_ask_for_it() {
 }
 
 #[tokio::test]
-async fn a_brokers_dynamic_configuration_takes_effect_at_once_and_is_told_with_its_synonyms() {
+async fn a_dynamic_broker_configuration_applies_at_once_and_is_described_with_its_synonyms() {
     let dir = data_dir();
     let (_node, connection) = start(&dir).await;
     create_topic(&connection, "limited", &[]).await;
@@ -314,7 +314,7 @@ async fn a_nodes_own_settings_give_topics_their_defaults() {
 }
 
 #[test]
-fn a_file_that_differs_from_the_clusters_min_isr_is_told_of_at_the_start() {
+fn a_file_that_differs_from_the_clusters_min_isr_causes_a_warning_at_startup() {
     let dir = data_dir();
     let (file, data) = (dir.path().join("chronik.toml"), dir.path().join("data"));
     let mut warnings = Vec::new();
@@ -335,7 +335,7 @@ fn a_file_that_differs_from_the_clusters_min_isr_is_told_of_at_the_start() {
 }
 
 #[tokio::test]
-async fn the_log_tells_once_what_was_changed_and_no_value() {
+async fn each_change_is_logged_once_and_without_its_value() {
     let dir = data_dir();
     let (node, connection) = start(&dir).await;
     create_topic(&connection, "t", &[]).await;
@@ -375,9 +375,9 @@ async fn the_log_tells_once_what_was_changed_and_no_value() {
         "topic_deleted",
     ];
     let changes = log.iter().filter_map(|line| {
-        let (_, told) = line.split_once("event=\"")?;
-        let is_change = events.iter().any(|event| told.starts_with(event));
-        is_change.then(|| told.replace('"', ""))
+        let (_, summary) = line.split_once("event=\"")?;
+        let is_change = events.iter().any(|event| summary.starts_with(event));
+        is_change.then(|| summary.replace('"', ""))
     });
     expect![[r#"
         topic_created topic=t partitions=1 replication_factor=1

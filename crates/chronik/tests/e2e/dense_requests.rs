@@ -231,7 +231,7 @@ async fn one_tiny_record_for_each_of_200_topics_is_acknowledged() {
     for records in [batch(Codec::None, &[7; 21]), smallest.build().unwrap()] {
         let requests = (names.iter()).map(|name| produce_request(name, 0, records.clone()));
         let request = m::ProduceRequest {
-            topic_data: requests.flat_map(|one| one.topic_data).collect(),
+            topic_data: requests.flat_map(|single| single.topic_data).collect(),
             ..produce_request("", 0, records.clone())
         };
         let topics = connection.call(&request, 9).await.unwrap().responses;

@@ -44,11 +44,11 @@ async fn produce_until_failure(
             None => return None,
         }
     }
-    panic!("{at_most} batches were taken");
+    panic!("{at_most} batches were accepted");
 }
 
 #[tokio::test]
-async fn below_its_reserve_produce_is_refused_reads_go_on_and_freed_space_heals() {
+async fn below_the_disk_reserve_reads_work_and_produce_is_refused_until_space_is_freed() {
     let Some(disk) = Filesystem::new("a disk below its reserve") else {
         return;
     };
@@ -109,7 +109,7 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_deletion_is_answered_while_the_disk_hangs_and_told_once_it_is_durable() {
+async fn a_deletion_times_out_while_the_disk_hangs_and_succeeds_once_it_is_durable() {
     let Some(disk) = Filesystem::new("a deletion on a hung disk") else {
         return;
     };

@@ -14,10 +14,10 @@ use crate::node::{Node, data_dir};
 const TOPIC: &str = "every-version";
 
 /// Sends the request in every advertised version.
-async fn ask_all<R: Request + 'static>(
+async fn call_every_version<R: Request + 'static>(
     connection: &Connection,
     advertised: &[(i16, i16, i16)],
-    asked: &mut Vec<i16>,
+    covered: &mut Vec<i16>,
     make: impl Fn(i16) -> R,
 ) {
     let key = R::KEY as i16;
@@ -33,7 +33,7 @@ async fn ask_all<R: Request + 'static>(
             .await
             .unwrap_or_else(|error| panic!("{} v{version}: {error}", R::KEY.name()));
     }
-    asked.push(key);
+    covered.push(key);
 }
 
 fn batch() -> bytes::Bytes {
@@ -59,17 +59,17 @@ async fn every_advertised_version_is_answered() {
         .iter()
         .map(|api| (api.api_key, api.min_version, api.max_version))
         .collect();
-    let mut asked = Vec::new();
+    let mut covered = Vec::new();
     let c = &connection;
     let a = &advertised[..];
 
-    ask_all(c, a, &mut asked, |_| m::ApiVersionsRequest {
+    call_every_version(c, a, &mut covered, |_| m::ApiVersionsRequest {
         client_software_name: "test".into(),
         client_software_version: "1".into(),
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::CreateTopicsRequest {
+    call_every_version(c, a, &mut covered, |version| m::CreateTopicsRequest {
         topics: vec![m::create_topics_request::CreatableTopic {
             name: format!("{TOPIC}-{version}").into(),
             num_partitions: 1,
@@ -80,7 +80,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::MetadataRequest {
+    call_every_version(c, a, &mut covered, |_| m::MetadataRequest {
         topics: Some(vec![m::metadata_request::MetadataRequestTopic {
             name: Some(TOPIC.into()),
             ..Default::default()
@@ -90,7 +90,7 @@ async fn every_advertised_version_is_answered() {
     })
     .await;
     let id = topic_id(c).await;
-    ask_all(c, a, &mut asked, |version| m::ProduceRequest {
+    call_every_version(c, a, &mut covered, |version| m::ProduceRequest {
         acks: -1,
         timeout_ms: 10_000,
         topic_data: vec![m::produce_request::TopicProduceData {
@@ -112,7 +112,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::FetchRequest {
+    call_every_version(c, a, &mut covered, |version| m::FetchRequest {
         max_wait_ms: 10,
         min_bytes: 1,
         max_bytes: 1 << 20,
@@ -136,7 +136,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::ListOffsetsRequest {
+    call_every_version(c, a, &mut covered, |_| m::ListOffsetsRequest {
         replica_id: -1,
         topics: vec![m::list_offsets_request::ListOffsetsTopic {
             name: TOPIC.into(),
@@ -148,7 +148,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::OffsetForLeaderEpochRequest {
+    call_every_version(c, a, &mut covered, |_| m::OffsetForLeaderEpochRequest {
         replica_id: if c.is_closed() { 0 } else { -1 },
         topics: vec![m::offset_for_leader_epoch_request::OffsetForLeaderTopic {
             topic: TOPIC.into(),
@@ -156,12 +156,12 @@ async fn every_advertised_version_is_answered() {
         }],
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::InitProducerIdRequest {
+    call_every_version(c, a, &mut covered, |_| m::InitProducerIdRequest {
         transactional_id: None,
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::CreatePartitionsRequest {
+    call_every_version(c, a, &mut covered, |_| m::CreatePartitionsRequest {
         topics: vec![m::create_partitions_request::CreatePartitionsTopic {
             name: TOPIC.into(),
             count: 3,
@@ -171,7 +171,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DeleteRecordsRequest {
+    call_every_version(c, a, &mut covered, |_| m::DeleteRecordsRequest {
         topics: vec![m::delete_records_request::DeleteRecordsTopic {
             name: TOPIC.into(),
             partitions: vec![Default::default()],
@@ -179,7 +179,7 @@ async fn every_advertised_version_is_answered() {
         timeout_ms: 10_000,
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DescribeConfigsRequest {
+    call_every_version(c, a, &mut covered, |_| m::DescribeConfigsRequest {
         resources: vec![
             m::describe_configs_request::DescribeConfigsResource {
                 resource_type: 2,
@@ -196,7 +196,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::IncrementalAlterConfigsRequest {
+    call_every_version(c, a, &mut covered, |_| m::IncrementalAlterConfigsRequest {
         resources: vec![m::incremental_alter_configs_request::AlterConfigsResource {
             resource_type: 2,
             resource_name: TOPIC.into(),
@@ -209,7 +209,7 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::AlterConfigsRequest {
+    call_every_version(c, a, &mut covered, |_| m::AlterConfigsRequest {
         resources: vec![m::alter_configs_request::AlterConfigsResource {
             resource_type: 2,
             resource_name: TOPIC.into(),
@@ -218,16 +218,18 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::ListConfigResourcesRequest {
-        resource_types: if version == 0 { Vec::new() } else { vec![2, 4] },
+    call_every_version(c, a, &mut covered, |version| {
+        m::ListConfigResourcesRequest {
+            resource_types: if version == 0 { Vec::new() } else { vec![2, 4] },
+        }
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::DescribeLogDirsRequest {
+    call_every_version(c, a, &mut covered, |version| m::DescribeLogDirsRequest {
         include_upkeep: version >= 2,
         topics: None,
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::AlterReplicaLogDirsRequest {
+    call_every_version(c, a, &mut covered, |_| m::AlterReplicaLogDirsRequest {
         dirs: vec![m::alter_replica_log_dirs_request::AlterReplicaLogDir {
             path: "/none".into(),
             topics: vec![m::alter_replica_log_dirs_request::AlterReplicaLogDirTopic {
@@ -237,7 +239,7 @@ async fn every_advertised_version_is_answered() {
         }],
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::DescribeQuorumRequest {
+    call_every_version(c, a, &mut covered, |version| m::DescribeQuorumRequest {
         topics: vec![m::describe_quorum_request::TopicData {
             topic_name: "__cluster_metadata".into(),
             partitions: vec![Default::default()],
@@ -245,12 +247,12 @@ async fn every_advertised_version_is_answered() {
         include_image: version >= 2,
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DescribeClusterRequest {
+    call_every_version(c, a, &mut covered, |_| m::DescribeClusterRequest {
         endpoint_type: 1,
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::ElectLeadersRequest {
+    call_every_version(c, a, &mut covered, |version| m::ElectLeadersRequest {
         election_type: i8::from(version > 0),
         topic_partitions: Some(vec![m::elect_leaders_request::TopicPartitions {
             topic: TOPIC.into(),
@@ -260,16 +262,16 @@ async fn every_advertised_version_is_answered() {
     })
     .await;
     // A timeout of 0 causes a top-level error, which every version must be able to encode.
-    ask_all(c, a, &mut Vec::new(), |_| m::ElectLeadersRequest {
+    call_every_version(c, a, &mut Vec::new(), |_| m::ElectLeadersRequest {
         timeout_ms: 0,
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| {
+    call_every_version(c, a, &mut covered, |_| {
         m::ListPartitionReassignmentsRequest::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |version| {
+    call_every_version(c, a, &mut covered, |version| {
         use m::alter_partition_reassignments_request as request;
         let partition = request::ReassignablePartition {
             partition_index: 0,
@@ -285,7 +287,7 @@ async fn every_advertised_version_is_answered() {
         }
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::UpdateFeaturesRequest {
+    call_every_version(c, a, &mut covered, |version| m::UpdateFeaturesRequest {
         feature_updates: vec![m::update_features_request::FeatureUpdateKey {
             feature: "metadata.version".into(),
             max_version_level: 30,
@@ -296,26 +298,29 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::AlterClientQuotasRequest::default()).await;
-    ask_all(c, a, &mut asked, |_| {
+    call_every_version(c, a, &mut covered, |_| {
+        m::AlterClientQuotasRequest::default()
+    })
+    .await;
+    call_every_version(c, a, &mut covered, |_| {
         m::DescribeClientQuotasRequest::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::UnregisterBrokerRequest {
+    call_every_version(c, a, &mut covered, |_| m::UnregisterBrokerRequest {
         broker_id: 99,
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::AddRaftVoterRequest {
+    call_every_version(c, a, &mut covered, |_| m::AddRaftVoterRequest {
         voter_id: 99,
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::RemoveRaftVoterRequest {
+    call_every_version(c, a, &mut covered, |_| m::RemoveRaftVoterRequest {
         voter_id: 99,
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DescribeProducersRequest {
+    call_every_version(c, a, &mut covered, |_| m::DescribeProducersRequest {
         topics: vec![m::describe_producers_request::TopicRequest {
             name: TOPIC.into(),
             partition_indexes: vec![0],
@@ -323,14 +328,14 @@ async fn every_advertised_version_is_answered() {
         ..Default::default()
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DescribeTopicPartitionsRequest {
+    call_every_version(c, a, &mut covered, |_| m::DescribeTopicPartitionsRequest {
         topics: Vec::new(),
         response_partition_limit: 10,
         cursor: None,
         include_min_isr: true,
     })
     .await;
-    ask_all(c, a, &mut asked, |version| m::DeleteTopicsRequest {
+    call_every_version(c, a, &mut covered, |version| m::DeleteTopicsRequest {
         topic_names: if version < 6 {
             vec![format!("{TOPIC}-2").into()]
         } else {
@@ -347,34 +352,37 @@ async fn every_advertised_version_is_answered() {
         timeout_ms: 10_000,
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DescribeAclsRequest::default()).await;
-    ask_all(c, a, &mut asked, |_| m::CreateAclsRequest {
+    call_every_version(c, a, &mut covered, |_| m::DescribeAclsRequest::default()).await;
+    call_every_version(c, a, &mut covered, |_| m::CreateAclsRequest {
         creations: vec![Default::default()],
     })
     .await;
-    ask_all(c, a, &mut asked, |_| m::DeleteAclsRequest {
+    call_every_version(c, a, &mut covered, |_| m::DeleteAclsRequest {
         filters: vec![Default::default()],
     })
     .await;
-    ask_transaction_coordinator(c, a, &mut asked).await;
-    ask_authentication(c, a, &mut asked).await;
-    ask_groups(c, a, &mut asked, id).await;
-    kafka_4::ask(c, a, &mut asked, id).await;
+    call_transaction_apis(c, a, &mut covered).await;
+    call_authentication_apis(c, a, &mut covered).await;
+    call_group_apis(c, a, &mut covered, id).await;
+    kafka_4::call_apis(c, a, &mut covered, id).await;
 
     let mut keys: Vec<i16> = advertised.iter().map(|(key, ..)| *key).collect();
     keys.sort_unstable();
-    asked.sort_unstable();
-    assert_eq!(asked, keys, "an advertised API is not asked for here");
+    covered.sort_unstable();
+    assert_eq!(
+        covered, keys,
+        "an advertised API is not covered by this test"
+    );
 }
 
 /// Calls the consumer group APIs. Where a request changes a group, each version uses its own group.
-async fn ask_groups(
+async fn call_group_apis(
     c: &Connection,
     a: &[(i16, i16, i16)],
-    asked: &mut Vec<i16>,
+    covered: &mut Vec<i16>,
     id: chronik_types::Uuid,
 ) {
-    ask_all(c, a, asked, |version| m::FindCoordinatorRequest {
+    call_every_version(c, a, covered, |version| m::FindCoordinatorRequest {
         key: if version < 4 { "g".into() } else { "".into() },
         coordinator_keys: if version < 4 {
             Vec::new()
@@ -384,7 +392,7 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |version| m::JoinGroupRequest {
+    call_every_version(c, a, covered, |version| m::JoinGroupRequest {
         group_id: format!("g-{version}").into(),
         // This invalid timeout gets the join refused at once in every version. A valid join would wait for other
         // members.
@@ -393,17 +401,17 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::SyncGroupRequest {
+    call_every_version(c, a, covered, |_| m::SyncGroupRequest {
         group_id: "g".into(),
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::HeartbeatRequest {
+    call_every_version(c, a, covered, |_| m::HeartbeatRequest {
         group_id: "g".into(),
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |version| m::LeaveGroupRequest {
+    call_every_version(c, a, covered, |version| m::LeaveGroupRequest {
         group_id: "g".into(),
         members: if version < 3 {
             Vec::new()
@@ -413,7 +421,7 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |version| m::OffsetCommitRequest {
+    call_every_version(c, a, covered, |version| m::OffsetCommitRequest {
         group_id: "g".into(),
         generation_id_or_member_epoch: -1,
         topics: vec![m::offset_commit_request::OffsetCommitRequestTopic {
@@ -428,7 +436,7 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |version| m::OffsetFetchRequest {
+    call_every_version(c, a, covered, |version| m::OffsetFetchRequest {
         group_id: if version < 8 { "g".into() } else { "".into() },
         topics: if version < 8 {
             Some(vec![m::offset_fetch_request::OffsetFetchRequestTopic {
@@ -450,21 +458,21 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |version| m::DescribeGroupsRequest {
+    call_every_version(c, a, covered, |version| m::DescribeGroupsRequest {
         include_events: version >= 5,
         groups: vec!["g".into(), "none".into()],
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| {
         crate::wire::marker_request(TOPIC, 0, (7, 0), false)
     })
     .await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| {
         crate::wire::txn_offset_request("none", (7, 0), "g", (TOPIC, 1))
     })
     .await;
-    ask_all(c, a, asked, |_| m::ConsumerGroupHeartbeatRequest {
+    call_every_version(c, a, covered, |_| m::ConsumerGroupHeartbeatRequest {
         group_id: "new".into(),
         member_id: "member".into(),
         rebalance_timeout_ms: 30_000,
@@ -473,13 +481,13 @@ async fn ask_groups(
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::ConsumerGroupDescribeRequest {
+    call_every_version(c, a, covered, |_| m::ConsumerGroupDescribeRequest {
         group_ids: vec!["new".into(), "g".into(), "none".into()],
         include_authorized_operations: true,
     })
     .await;
-    ask_all(c, a, asked, |_| m::ListGroupsRequest::default()).await;
-    ask_all(c, a, asked, |_| m::OffsetDeleteRequest {
+    call_every_version(c, a, covered, |_| m::ListGroupsRequest::default()).await;
+    call_every_version(c, a, covered, |_| m::OffsetDeleteRequest {
         group_id: "g".into(),
         topics: vec![m::offset_delete_request::OffsetDeleteRequestTopic {
             name: TOPIC.into(),
@@ -487,13 +495,13 @@ async fn ask_groups(
         }],
     })
     .await;
-    ask_all(c, a, asked, |_| m::DeleteGroupsRequest {
+    call_every_version(c, a, covered, |_| m::DeleteGroupsRequest {
         groups_names: vec!["none".into()],
     })
     .await;
 }
 
-async fn ask_transaction_coordinator(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i16>) {
+async fn call_transaction_apis(c: &Connection, a: &[(i16, i16, i16)], covered: &mut Vec<i16>) {
     use m::add_partitions_to_txn_request::{
         AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
     };
@@ -508,14 +516,14 @@ async fn ask_transaction_coordinator(c: &Connection, a: &[(i16, i16, i16)], aske
         transaction_timeout_ms: 60_000,
         ..Default::default()
     };
-    ask_all(c, a, &mut Vec::new(), |_| init.clone()).await;
+    call_every_version(c, a, &mut Vec::new(), |_| init.clone()).await;
     let producer = c.call(&init, 4).await.unwrap();
     let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
     let topics = vec![AddPartitionsToTxnTopic {
         name: TOPIC.into(),
         partitions: vec![0],
     }];
-    ask_all(c, a, asked, |version| match version {
+    call_every_version(c, a, covered, |version| match version {
         ..4 => m::AddPartitionsToTxnRequest {
             transactions: Vec::new(),
             v3_and_below_transactional_id: "t".into(),
@@ -535,19 +543,19 @@ async fn ask_transaction_coordinator(c: &Connection, a: &[(i16, i16, i16)], aske
         },
     })
     .await;
-    ask_all(c, a, asked, |_| m::AddOffsetsToTxnRequest {
+    call_every_version(c, a, covered, |_| m::AddOffsetsToTxnRequest {
         transactional_id: "t".into(),
         producer_id,
         producer_epoch,
         group_id: "g".into(),
     })
     .await;
-    ask_all(c, a, asked, |_| m::DescribeTransactionsRequest {
+    call_every_version(c, a, covered, |_| m::DescribeTransactionsRequest {
         transactional_ids: vec!["t".into(), "none".into()],
     })
     .await;
-    ask_all(c, a, asked, |_| m::ListTransactionsRequest::default()).await;
-    ask_all(c, a, asked, |_| m::EndTxnRequest {
+    call_every_version(c, a, covered, |_| m::ListTransactionsRequest::default()).await;
+    call_every_version(c, a, covered, |_| m::EndTxnRequest {
         transactional_id: "t".into(),
         producer_id,
         producer_epoch,
@@ -556,21 +564,27 @@ async fn ask_transaction_coordinator(c: &Connection, a: &[(i16, i16, i16)], aske
     .await;
 }
 
-async fn ask_authentication(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i16>) {
-    ask_all(c, a, asked, |_| m::SaslHandshakeRequest::default()).await;
-    ask_all(c, a, asked, |_| m::SaslAuthenticateRequest::default()).await;
-    ask_all(c, a, asked, |_| m::CreateDelegationTokenRequest::default()).await;
-    ask_all(c, a, asked, |_| m::RenewDelegationTokenRequest::default()).await;
-    ask_all(c, a, asked, |_| m::ExpireDelegationTokenRequest::default()).await;
-    ask_all(c, a, asked, |_| {
+async fn call_authentication_apis(c: &Connection, a: &[(i16, i16, i16)], covered: &mut Vec<i16>) {
+    call_every_version(c, a, covered, |_| m::SaslHandshakeRequest::default()).await;
+    call_every_version(c, a, covered, |_| m::SaslAuthenticateRequest::default()).await;
+    call_every_version(c, a, covered, |_| {
+        m::CreateDelegationTokenRequest::default()
+    })
+    .await;
+    call_every_version(c, a, covered, |_| m::RenewDelegationTokenRequest::default()).await;
+    call_every_version(c, a, covered, |_| {
+        m::ExpireDelegationTokenRequest::default()
+    })
+    .await;
+    call_every_version(c, a, covered, |_| {
         m::DescribeDelegationTokenRequest::default()
     })
     .await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| {
         m::DescribeUserScramCredentialsRequest::default()
     })
     .await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| {
         m::AlterUserScramCredentialsRequest::default()
     })
     .await;
@@ -591,7 +605,7 @@ async fn topic_id(connection: &Connection) -> chronik_types::Uuid {
 
 /// The error message is null or empty exactly as in Kafka 4.3.1, because clients print it.
 #[tokio::test]
-async fn what_went_well_has_kafkas_error_message() {
+async fn successful_responses_have_the_same_error_message_as_kafka() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();

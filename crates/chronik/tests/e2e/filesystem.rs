@@ -18,7 +18,7 @@ pub(crate) const SMALL_FILES: &str =
 
 /// Returns mount options with which the kernel commits on its own only every ten minutes, so that only synced data is
 /// on the disk. XFS has no such option, and waits 30 seconds.
-fn unhurried() -> &'static str {
+fn slow_commit_options() -> &'static str {
     if Kind::under_test() == Kind::Xfs {
         "loop"
     } else {
@@ -27,10 +27,10 @@ fn unhurried() -> &'static str {
 }
 
 /// Whether this user is root; if not, the test is skipped.
-pub(crate) fn is_root(test: &str, may: &str) -> bool {
+pub(crate) fn is_root(test: &str, action: &str) -> bool {
     let is_root = rustix::process::getuid().is_root();
     if !is_root {
-        skip(test, &format!("only root can {may}"));
+        skip(test, &format!("only root can {action}"));
     }
     is_root
 }
@@ -156,7 +156,7 @@ impl Filesystem {
 
     /// Mounts a filesystem on which a power cut can be simulated. Returns `None` if this user cannot mount.
     pub(crate) fn with_power(test: &str) -> Option<Self> {
-        Self::mounted(test, Kind::under_test(), unhurried(), 64 * MIB)
+        Self::mounted(test, Kind::under_test(), slow_commit_options(), 64 * MIB)
     }
 
     fn mounted(test: &str, kind: Kind, options: &str, bytes: u64) -> Option<Self> {
@@ -252,10 +252,10 @@ impl Filesystem {
     }
 
     /// Remounts the filesystem from the image that [`Self::copy`] saved. No process may have a file open on it.
-    pub(crate) fn go_on_from_the_copy(&self) {
+    pub(crate) fn restore_copy(&self) {
         run(Command::new("umount").arg(self.path()));
         std::fs::rename(self.image().with_extension("copy"), self.image()).unwrap();
-        self.mount("auto", unhurried());
+        self.mount("auto", slow_commit_options());
         let kept = std::fs::read(self.unsynced()).unwrap_or_default();
         assert!(kept.is_empty(), "a power cut without a loss proves nothing");
     }

@@ -51,12 +51,12 @@ fn name(code: i16) -> &'static str {
 
 /// The sender of a commit or heartbeat: a member of a generation, or [`NO_MEMBER`].
 #[derive(Clone, Copy)]
-struct As<'a> {
+struct Membership<'a> {
     generation: i32,
     member: &'a str,
 }
 
-const NOBODY: As<'_> = As {
+const NO_MEMBER: Membership<'_> = Membership {
     generation: -1,
     member: "",
 };
@@ -64,14 +64,14 @@ const NOBODY: As<'_> = As {
 async fn commit(
     connection: &Connection,
     group: &str,
-    who: As<'_>,
+    membership: Membership<'_>,
     topic: &str,
     offset: i64,
 ) -> &'static str {
     let request = m::OffsetCommitRequest {
         group_id: group.into(),
-        generation_id_or_member_epoch: who.generation,
-        member_id: who.member.into(),
+        generation_id_or_member_epoch: membership.generation,
+        member_id: membership.member.into(),
         topics: vec![m::offset_commit_request::OffsetCommitRequestTopic {
             name: topic.into(),
             partitions: vec![m::offset_commit_request::OffsetCommitRequestPartition {
@@ -124,11 +124,15 @@ fn join_request(group: &str, member: &str, metadata: Bytes) -> m::JoinGroupReque
 
 /// Joins as the only member, with an empty assignment. Returns the member id and the generation.
 pub(crate) async fn join_alone(connection: &Connection, group: &str) -> (String, i32) {
-    join_and_take(connection, group, Bytes::new()).await
+    join_with_assignment(connection, group, Bytes::new()).await
 }
 
 /// Joins as the only member, and gives itself `assignment`. Returns the member id and the generation.
-async fn join_and_take(connection: &Connection, group: &str, assignment: Bytes) -> (String, i32) {
+async fn join_with_assignment(
+    connection: &Connection,
+    group: &str,
+    assignment: Bytes,
+) -> (String, i32) {
     let first = join_request(group, "", Bytes::new());
     let asked = connection.call(&first, 9).await.unwrap();
     assert_eq!(name(asked.error_code), "MEMBER_ID_REQUIRED");
@@ -153,11 +157,15 @@ async fn join_and_take(connection: &Connection, group: &str, assignment: Bytes) 
     (member, joined.generation_id)
 }
 
-async fn heartbeat(connection: &Connection, group: &str, who: As<'_>) -> &'static str {
+async fn heartbeat(
+    connection: &Connection,
+    group: &str,
+    membership: Membership<'_>,
+) -> &'static str {
     let request = m::HeartbeatRequest {
         group_id: group.into(),
-        generation_id: who.generation,
-        member_id: who.member.into(),
+        generation_id: membership.generation,
+        member_id: membership.member.into(),
         ..Default::default()
     };
     name(connection.call(&request, 4).await.unwrap().error_code)
@@ -172,18 +180,18 @@ async fn offsets_and_members_survive_a_kill() {
     for number in 0..200 {
         let group = format!("group-{number}");
         assert_eq!(
-            commit(&connection, &group, NOBODY, "kept", number).await,
+            commit(&connection, &group, NO_MEMBER, "kept", number).await,
             "NONE"
         );
     }
     let (member, generation) = join_alone(&connection, "living").await;
-    let who = As {
+    let membership = Membership {
         generation,
         member: &member,
     };
     for offset in [5, 9, 7] {
         assert_eq!(
-            commit(&connection, "living", who, "kept", offset).await,
+            commit(&connection, "living", membership, "kept", offset).await,
             "NONE"
         );
     }
@@ -196,26 +204,32 @@ async fn offsets_and_members_survive_a_kill() {
         assert_eq!(committed(&connection, &group, "kept").await, number);
     }
     assert_eq!(committed(&connection, "living", "kept").await, 7);
-    assert_eq!(heartbeat(&connection, "living", who).await, "NONE");
-    assert_eq!(commit(&connection, "living", who, "kept", 8).await, "NONE");
+    assert_eq!(heartbeat(&connection, "living", membership).await, "NONE");
+    assert_eq!(
+        commit(&connection, "living", membership, "kept", 8).await,
+        "NONE"
+    );
 }
 
 #[tokio::test]
-async fn who_is_not_of_the_generation_commits_nothing() {
+async fn a_commit_from_outside_the_current_generation_is_refused() {
     let dir = data_dir();
     let node = start(&dir);
     let connection = connect(&node).await;
     create_topic(&connection, "fenced", &[]).await;
     let (member, generation) = join_alone(&connection, "g").await;
-    let of = |generation, member| As { generation, member };
+    let of = |generation, member| Membership { generation, member };
     let cases = [
         (of(generation - 1, member.as_str()), "ILLEGAL_GENERATION"),
         (of(generation + 1, member.as_str()), "ILLEGAL_GENERATION"),
         (of(generation, "somebody"), "UNKNOWN_MEMBER_ID"),
-        (NOBODY, "UNKNOWN_MEMBER_ID"),
+        (NO_MEMBER, "UNKNOWN_MEMBER_ID"),
     ];
-    for (who, answer) in cases {
-        assert_eq!(commit(&connection, "g", who, "fenced", 3).await, answer);
+    for (membership, answer) in cases {
+        assert_eq!(
+            commit(&connection, "g", membership, "fenced", 3).await,
+            answer
+        );
         assert_eq!(committed(&connection, "g", "fenced").await, -1);
     }
     let no_group = commit(&connection, "none", of(1, "somebody"), "fenced", 3).await;
@@ -235,7 +249,10 @@ async fn any_group_name_and_a_megabyte_of_metadata_are_taken_or_refused_and_noth
     let connection = connect(&node).await;
     create_topic(&connection, "odd", &[]).await;
     for group in ["a b/c", "\u{1f600}", "\"\n\\", "..", &"x".repeat(30_000)] {
-        assert_eq!(commit(&connection, group, NOBODY, "odd", 4).await, "NONE");
+        assert_eq!(
+            commit(&connection, group, NO_MEMBER, "odd", 4).await,
+            "NONE"
+        );
         assert_eq!(committed(&connection, group, "odd").await, 4);
     }
     let empty = join_request("", "", Bytes::new());
@@ -262,7 +279,10 @@ async fn any_group_name_and_a_megabyte_of_metadata_are_taken_or_refused_and_noth
     };
     let synced = connection.call(&sync, 3).await.unwrap();
     assert_eq!(name(synced.error_code), "UNKNOWN_SERVER_ERROR");
-    assert_eq!(commit(&connection, "after", NOBODY, "odd", 1).await, "NONE");
+    assert_eq!(
+        commit(&connection, "after", NO_MEMBER, "odd", 1).await,
+        "NONE"
+    );
 }
 
 #[tokio::test]
@@ -280,12 +300,12 @@ async fn a_member_that_goes_silent_is_removed_and_the_events_say_so() {
     // The first member never sends SyncGroup. A second one joins, and the group continues without the first.
     let (second, generation) = join_alone(&connection, "silent").await;
     assert!(generation > joined.generation_id);
-    let who = As {
+    let membership = Membership {
         generation: joined.generation_id,
         member: &member,
     };
     assert_eq!(
-        heartbeat(&connection, "silent", who).await,
+        heartbeat(&connection, "silent", membership).await,
         "UNKNOWN_MEMBER_ID"
     );
 
@@ -304,13 +324,13 @@ async fn a_member_that_goes_silent_is_removed_and_the_events_say_so() {
 }
 
 #[tokio::test]
-async fn the_log_tells_who_deleted_which_groups() {
+async fn a_group_deletion_is_logged_with_the_client_address() {
     let dir = data_dir();
     let node = start(&dir);
     let connection = connect(&node).await;
     create_topic(&connection, "t", &[]).await;
     for group in ["a", "b"] {
-        assert_eq!(commit(&connection, group, NOBODY, "t", 1).await, "NONE");
+        assert_eq!(commit(&connection, group, NO_MEMBER, "t", 1).await, "NONE");
     }
     let request = m::DeleteGroupsRequest {
         groups_names: vec!["a".into(), "b".into(), "none".into()],
@@ -329,7 +349,7 @@ async fn the_log_tells_who_deleted_which_groups() {
 }
 
 #[tokio::test]
-async fn a_record_that_cannot_be_read_is_passed_over_and_counted() {
+async fn an_unreadable_record_is_skipped_and_counted() {
     let dir = data_dir();
     let node = start(&dir);
     let connection = connect(&node).await;
@@ -374,7 +394,7 @@ async fn a_record_that_cannot_be_read_is_passed_over_and_counted() {
         let code = written.responses[0].partition_responses[0].error_code;
         assert_eq!(name(code), "NONE");
         assert_eq!(
-            commit(&connection, "a", NOBODY, "t", 20 + round).await,
+            commit(&connection, "a", NO_MEMBER, "t", 20 + round).await,
             "NONE"
         );
     }
@@ -393,7 +413,7 @@ async fn offsets_of_a_deleted_topic_go_with_it() {
     create_topic(&connection, "short-lived", &[]).await;
     create_topic(&connection, "other", &[]).await;
     for topic in ["short-lived", "other"] {
-        assert_eq!(commit(&connection, "g", NOBODY, topic, 3).await, "NONE");
+        assert_eq!(commit(&connection, "g", NO_MEMBER, topic, 3).await, "NONE");
     }
     let delete = m::DeleteTopicsRequest {
         topic_names: vec!["short-lived".into()],
@@ -453,7 +473,7 @@ async fn ten_thousand_members_that_come_and_go_leave_nothing_behind() {
         }
         members.join_all().await;
         assert_eq!(
-            commit(&connection, "calm", NOBODY, "t", round).await,
+            commit(&connection, "calm", NO_MEMBER, "t", round).await,
             "NONE"
         );
     }

@@ -51,12 +51,12 @@ async fn only_a_java_producer_that_can_start_over_must_begin_with_sequence_0() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
-    let hello = ApiVersionsRequest {
+    let api_versions = ApiVersionsRequest {
         client_software_name: "apache-kafka-java".into(),
         client_software_version: "2.4.1".into(),
         ..ApiVersionsRequest::default()
     };
-    connection.call(&hello, 3).await.unwrap();
+    connection.call(&api_versions, 3).await.unwrap();
     create_topic(&connection, "t", &[]).await;
     assert_eq!(
         send(&connection, "t", 1, 7).await,

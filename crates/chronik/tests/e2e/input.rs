@@ -111,7 +111,7 @@ fn produce_gives_up_on_a_paused_node_after_its_own_timeout() {
         "a\n"
     );
     node.signal(Signal::STOP);
-    node.until_still();
+    node.until_paused();
     let starting = start_produce(&node, &["t", "--timeout", "3s"], "");
     // The failure ends the command although its input is still open.
     let mut input = running.stdin.take().unwrap();

@@ -84,7 +84,10 @@ fn every_command_flag_and_variable_is_accepted() {
         let help = String::from_utf8(help.stdout).unwrap();
         let listed = listed_options(&help);
         // The help does not list aliases.
-        for option in options.into_iter().filter(|it| !listed.contains(it)) {
+        for option in options
+            .into_iter()
+            .filter(|option| !listed.contains(option))
+        {
             let is_alias = option.starts_with('-') && !is_unknown(option);
             assert!(is_alias, "{command} {option}");
             assert!(is_unknown("--no-such-flag"), "{command}");
@@ -369,7 +372,10 @@ fn every_other_metric_is_still_documented_with_its_labels() {
         let (_, rest) = page.split_once(&format!("`{name}{{")).expect(name);
         let (listed, _) = rest.split_once('}').unwrap();
         for label in labels {
-            assert!(listed.split(',').any(|it| it == label), "{name}: {label}");
+            assert!(
+                listed.split(',').any(|listed_label| listed_label == label),
+                "{name}: {label}"
+            );
         }
     }
 }

@@ -81,8 +81,11 @@ async fn the_journal_takes_no_page_cache_under_load_or_after_a_recovery() {
     let cached_pages = || {
         let files = std::fs::read_dir(disk.data().join("journal")).unwrap();
         // A file that cannot be opened is skipped, because the node may have just replaced it.
-        let files =
-            files.filter_map(|it| RealDisk::new().open(&it.ok()?.path(), OpenMode::Read).ok());
+        let files = files.filter_map(|entry| {
+            RealDisk::new()
+                .open(&entry.ok()?.path(), OpenMode::Read)
+                .ok()
+        });
         let counts = files.map(|file| {
             let pages = (0..file.len().unwrap()).step_by(4096);
             pages.filter(|at| file.is_resident(*at, 1)).count()

@@ -6,9 +6,9 @@ use std::process::Command;
 use chronik_testkit::Launcher;
 
 use crate::backup::{start_backed_up, until};
+use crate::faulty_disk::files;
 use crate::filesystem::{Filesystem, has_program, is_root, run};
 use crate::node::{BINARY, Node, data_dir};
-use crate::sick_disk::files;
 
 /// Flips a bit of the first occurrence of a text in the first segment.
 pub(crate) fn spoil(partition: &Path, text: &str) {
@@ -84,7 +84,7 @@ fn a_salvage_drops_only_the_corrupt_batch_and_is_needless_with_a_backup() {
         }
         node.run("cluster status --wait-healthy 30s", "");
         assert_eq!(node.terminate(), Some(0));
-        assert_eq!(crate::sick_disk::log_command("check", &data).0, 0);
+        assert_eq!(crate::faulty_disk::log_command("check", &data).0, 0);
     }
 }
 

@@ -155,7 +155,7 @@ impl<P: Borrow<Process>> Node<P> {
     }
 
     /// Waits until a SIGSTOP has stopped all threads.
-    pub(crate) fn until_still(&self) {
+    pub(crate) fn until_paused(&self) {
         self.wait_paused().unwrap();
     }
 }

@@ -15,7 +15,7 @@ fn run_commands(page: &str) -> Vec<String> {
     let is_command = |line: &&str| line.starts_with("chronik ") || line.contains("| chronik ");
     let commands = lines
         .filter(is_command)
-        .filter(|it| !it.contains("chronik start"));
+        .filter(|line| !line.contains("chronik start"));
     let dir = data_dir();
     let node = Node::start(dir.path());
     let folder = Path::new(BINARY).parent().unwrap().display();
@@ -46,7 +46,7 @@ fn the_commands_of_the_guide_to_share_groups_work_as_written() {
     let outputs = run_commands("docs/share-groups.md");
     let consumed: Vec<_> = outputs
         .iter()
-        .filter(|it| it.starts_with("resize"))
+        .filter(|output| output.starts_with("resize"))
         .collect();
     let (two, third) = ("resize 1.png\nresize 2.png\n", "resize 3.png\n");
     assert_eq!(consumed, [two, &format!("{two}{third}")], "{outputs:?}");

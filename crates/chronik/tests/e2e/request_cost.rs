@@ -87,7 +87,7 @@ fn pipelined_requests_share_their_context_switches() {
             let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
             if let Some(count) = status
                 .lines()
-                .find_map(|it| it.strip_prefix("voluntary_ctxt_switches:"))
+                .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))
             {
                 threads
                     .borrow_mut()

@@ -23,7 +23,7 @@ fn describe(node: &Node) -> serde_json::Value {
 
 /// As in Kafka, an idle topic eventually becomes empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quiet_topic_loses_its_last_records_and_says_so_before() {
+async fn retention_empties_an_idle_topic_and_describe_announces_the_deletion() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");
     std::fs::write(&file, "\"log.retention.check.interval.ms\" = 200\n").unwrap();
@@ -61,7 +61,7 @@ async fn a_quiet_topic_loses_its_last_records_and_says_so_before() {
 }
 
 #[tokio::test]
-async fn the_log_tells_once_and_in_one_line_who_deleted_records_of_which_topics() {
+async fn delete_records_is_logged_once_in_one_line_with_the_client_and_the_topics() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();

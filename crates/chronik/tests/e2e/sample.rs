@@ -51,7 +51,7 @@ pub(crate) fn unpack(name: &str) -> TempDir {
 }
 
 #[test]
-fn a_directory_of_disk_format_1_is_read_and_written_on() {
+fn a_directory_of_disk_format_1_is_readable_and_writable() {
     let dir = unpack("format-1.tar.gz");
     let data = dir.path().join("data");
     // Retention is disabled, because the records have timestamps from the day the sample was created.

@@ -353,7 +353,7 @@ fn a_session_ends_unless_the_same_principal_reauthenticates() {
 }
 
 #[test]
-fn a_node_that_lacks_the_current_metadata_does_not_call_a_valid_user_wrong() {
+fn a_node_with_stale_metadata_does_not_report_valid_credentials_as_invalid() {
     let dir = data_dir();
     let mut cluster =
         Cluster::of_voters(Addresses::loopback(1).unwrap(), BINARY.as_ref(), dir.path());

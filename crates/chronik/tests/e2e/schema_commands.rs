@@ -21,7 +21,7 @@ fn order(fields: &[&str]) -> String {
 }
 
 /// A node with a schema registry that the commands discover without a URL option.
-struct Site {
+struct RegistryNode {
     node: Node,
     dir: tempfile::TempDir,
     port: Reserved,
@@ -33,7 +33,7 @@ struct Ended {
     error: String,
 }
 
-impl Site {
+impl RegistryNode {
     fn start() -> Self {
         let (dir, port) = (data_dir(), Reserved::new().unwrap());
         let flags = format!(
@@ -110,7 +110,7 @@ impl Site {
 
 #[test]
 fn a_schema_is_registered_checked_compared_and_deleted() {
-    let site = Site::start();
+    let site = RegistryNode::start();
     site.write("v1.avsc", &format!("\u{feff}{}\r\n", order(&[ID])));
     site.write("v2.json", &order(&[ID, NOTE]));
     site.write(
@@ -179,7 +179,7 @@ fn a_schema_is_registered_checked_compared_and_deleted() {
 
 #[test]
 fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
-    let (site, dir) = (Site::start(), data_dir());
+    let (site, dir) = (RegistryNode::start(), data_dir());
     site.feed("schema register o -", &order(&[ID]));
     let other = Node::start(dir.path());
     for line in ["schema list", "produce t --encode"] {
@@ -216,7 +216,7 @@ fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_registry_of_another_cluster_at_the_advertised_address_is_refused() {
-    let (site, dir) = (Site::start(), data_dir());
+    let (site, dir) = (RegistryNode::start(), data_dir());
     // As in a container, the second node has its own address, and only its Kafka port is forwarded.
     let (kafka, port) = (Reserved::new().unwrap(), site.port.address.port());
     let own = format!("127.0.0.2:{}", kafka.address.port());

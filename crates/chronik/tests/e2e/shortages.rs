@@ -43,7 +43,7 @@ async fn backfill(connection: &Connection, partitions: i32, days_ago: i64) -> us
 }
 
 #[tokio::test]
-async fn a_backfill_closes_more_segments_than_the_node_may_open() {
+async fn a_backfill_can_roll_more_segments_than_the_file_descriptor_limit() {
     if !has_program("a backfill", "prlimit") {
         return;
     }
@@ -65,7 +65,7 @@ async fn a_backfill_closes_more_segments_than_the_node_may_open() {
 }
 
 #[tokio::test]
-async fn a_time_without_any_descriptor_is_waited_out() {
+async fn a_node_survives_a_period_without_free_file_descriptors() {
     if !has_program("no descriptors", "prlimit") {
         return;
     }

@@ -57,13 +57,13 @@ async fn produce_when_freed(connection: &Connection, topic: &str) {
 }
 
 /// Kills and restarts the node. Checks that `t` still ends at `end`, and that its last record can be fetched.
-async fn crash(node: Node, disk: &Filesystem, end: i64, to_last_byte: bool) -> (Node, Connection) {
+async fn crash(node: Node, disk: &Filesystem, end: i64, fills_disk: bool) -> (Node, Connection) {
     node.kill();
-    if to_last_byte {
+    if fills_disk {
         disk.fill_completely();
     }
     let node = Node::start(&disk.data());
-    if to_last_byte {
+    if fills_disk {
         disk.fill_completely();
     }
     let connection = connect(&node).await;

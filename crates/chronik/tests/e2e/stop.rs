@@ -17,7 +17,7 @@ fn failed_start(args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_second_node_on_the_same_directory_or_port_is_refused_with_what_to_do() {
+fn a_second_node_on_the_same_directory_or_port_is_refused_with_advice() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let path = dir.path().to_str().unwrap();
@@ -33,7 +33,7 @@ fn a_second_node_on_the_same_directory_or_port_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_directory_that_is_not_ours_is_refused() {
+fn a_foreign_or_newer_data_directory_is_refused() {
     let foreign = data_dir();
     std::fs::write(foreign.path().join("diary.txt"), "dear diary").unwrap();
     let kafka = data_dir();
@@ -55,7 +55,7 @@ fn a_directory_that_is_not_ours_is_refused() {
 }
 
 #[test]
-fn files_are_private_and_health_is_told() {
+fn files_are_private_and_the_health_endpoints_respond() {
     let dir = data_dir();
     let path = dir.path().join("node");
     let node = Node::start(&path);
@@ -75,7 +75,7 @@ fn files_are_private_and_health_is_told() {
 }
 
 #[test]
-fn a_start_begins_with_what_starts_and_says_once_that_it_is_ready() {
+fn startup_logs_the_banner_first_and_readiness_once() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let log = node.log.lock().unwrap().clone();
@@ -87,7 +87,7 @@ fn a_start_begins_with_what_starts_and_says_once_that_it_is_ready() {
 }
 
 #[tokio::test]
-async fn errors_in_answers_are_counted_by_api_and_name() {
+async fn errors_in_responses_are_counted_by_api_and_name() {
     use chronik_protocol::generated as m;
     let dir = data_dir();
     let node = Node::start(dir.path());

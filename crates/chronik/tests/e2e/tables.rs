@@ -74,7 +74,7 @@ fn a_table_needs_a_store_of_its_own_and_an_ordinary_topic() {
     let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid())).unwrap();
     let mut names = threads
         .flatten()
-        .flat_map(|it| std::fs::read_to_string(it.path().join("comm")));
+        .flat_map(|thread| std::fs::read_to_string(thread.path().join("comm")));
     assert!(!names.any(|name| name.contains("tables")));
     node.kill();
 
@@ -245,7 +245,7 @@ fn a_full_store_delays_only_the_table_and_an_emptied_one_is_reported() {
 }
 
 #[test]
-fn a_restored_topic_continues_its_table_only_once_it_may_and_skips_no_new_record() {
+fn a_restored_topic_continues_its_table_only_after_resume_and_skips_no_new_record() {
     let dir = data_dir();
     let [store, lake] = ["store", "lake"].map(|name| dir.path().join(name));
     let tables = ["--set", &url("table", &lake)];
@@ -329,7 +329,7 @@ fn a_typed_table_waits_for_its_registry_and_is_not_restored_without_it() {
 }
 
 #[test]
-fn a_damaged_batch_holds_only_its_partition_until_it_is_trimmed() {
+fn a_damaged_batch_blocks_only_its_partition_until_it_is_trimmed() {
     let dir = data_dir();
     let (data, tables) = (
         dir.path().join("data"),

@@ -176,7 +176,7 @@ async fn a_client_certificate_gives_the_principal_and_a_bad_one_is_refused_with_
     );
     let (must, may) = (address_of(&node, "MUST"), address_of(&node, "MAY"));
     let ada = client(&pki, Some(pki.join("client-app-Ada.pem")));
-    let stranger = client(&pki, Some(foreign.join("client-app-Ada.pem")));
+    let untrusted = client(&pki, Some(foreign.join("client-app-Ada.pem")));
     let expired = TlsSettings {
         key: Some(Store::File(sample("version-1-key.pem"))),
         ..client(&pki, Some(sample("expired-version-1.pem")))
@@ -203,13 +203,13 @@ async fn a_client_certificate_gives_the_principal_and_a_bad_one_is_refused_with_
         ),
         (
             &must,
-            &stranger,
+            &untrusted,
             false,
             "not signed by a CA in the trust store",
         ),
         (
             &may,
-            &stranger,
+            &untrusted,
             false,
             "not signed by a CA in the trust store",
         ),

@@ -7,7 +7,7 @@ use crate::node::{Node, data_dir};
 use crate::wire::{batch, create_topic, produce, read_all};
 
 /// Returns the metrics of the topic `t`: records produced, bytes produced, bytes fetched, and size.
-fn told(node: &Node) -> [usize; 4] {
+fn topic_metrics(node: &Node) -> [usize; 4] {
     [
         "produced_records_total",
         "produced_bytes_total",
@@ -18,12 +18,12 @@ fn told(node: &Node) -> [usize; 4] {
 }
 
 #[tokio::test]
-async fn a_topic_is_told_with_what_clients_wrote_and_read_until_it_is_deleted() {
+async fn topic_metrics_count_produced_and_fetched_data_until_the_topic_is_deleted() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
     create_topic(&connection, "t", &[]).await;
-    assert_eq!(told(&node), [0; 4]);
+    assert_eq!(topic_metrics(&node), [0; 4]);
     let mut bytes = 0;
     for (offset, value) in [(0, "one"), (1, "another")] {
         let records = batch(Codec::None, value.as_bytes());
@@ -31,9 +31,9 @@ async fn a_topic_is_told_with_what_clients_wrote_and_read_until_it_is_deleted() 
         let written = produce(&connection, "t", records).await;
         assert_eq!(written, Some((0, offset)));
     }
-    assert_eq!(told(&node), [2, bytes, 0, bytes]);
+    assert_eq!(topic_metrics(&node), [2, bytes, 0, bytes]);
     assert_eq!(read_all(&connection, "t").await.len(), 2);
-    assert_eq!(told(&node), [2, bytes, bytes, bytes]);
+    assert_eq!(topic_metrics(&node), [2, bytes, bytes, bytes]);
 
     let client = Client::connect(std::slice::from_ref(&node.kafka)).await;
     client.unwrap().delete_topic("t").await.unwrap();

@@ -86,9 +86,9 @@ fn issue_31_an_ignored_restriction_is_refused_from_every_source() {
             "correct the name",
         ),
     ] {
-        let (code, said) = check(dir.path(), ("server.properties", file), more);
-        if code != Some(2) || !said.contains(remedy) {
-            accepted.push(format!("{file} {more}: {said}"));
+        let (code, printed) = check(dir.path(), ("server.properties", file), more);
+        if code != Some(2) || !printed.contains(remedy) {
+            accepted.push(format!("{file} {more}: {printed}"));
         }
     }
     assert!(accepted.is_empty(), "{}: {accepted:#?}", accepted.len());
@@ -109,8 +109,8 @@ fn settings_that_only_kafkas_controller_listener_uses_do_not_refuse_the_start() 
     let dir = data_dir();
     let file = "listeners=PLAINTEXT://:1,CONTROLLER://:2 / listener.security.protocol.map=CONTROLLER:SASL_SSL / \
         sasl.enabled.mechanisms=PLAIN / ssl.client.auth=required";
-    let (code, said) = check(dir.path(), ("server.properties", file), "");
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = check(dir.path(), ("server.properties", file), "");
+    assert_eq!(code, Some(0), "{printed}");
 }
 
 #[test]
@@ -126,13 +126,13 @@ fn a_dynamic_restriction_that_no_node_would_apply_is_refused() {
         ("listener.name.other.max.connections=5", false),
         ("listener.name.plaintext.max.connections=50", true),
     ] {
-        let (code, said) = node.command(&["config", "set", "--cluster", setting]);
-        assert_eq!(code == Some(0), is_applied, "{setting}: {said}");
+        let (code, printed) = node.command(&["config", "set", "--cluster", setting]);
+        assert_eq!(code == Some(0), is_applied, "{setting}: {printed}");
     }
 }
 
 #[test]
-fn an_address_that_may_have_no_kafka_connection_cannot_use_the_console() {
+fn an_address_with_a_connection_limit_of_zero_cannot_use_the_console() {
     let dir = data_dir();
     let flags = ["--set", "max.connections.per.ip.overrides=127.0.0.1:0"];
     let node = Node::start_with(dir.path(), &flags);
@@ -156,16 +156,16 @@ fn passwords_over_plain_http_and_secrets_that_every_user_can_read_get_a_warning(
         for path in files.iter().chain([&pki.join(crate::tls::NODE)]) {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
         }
-        let (code, said) = check(dir.path(), ("chronik.toml", file), flags);
-        let counts =
-            ["world-readable", "set chronik.http.tls=true"].map(|text| said.matches(text).count());
-        assert_eq!((code, counts), (Some(0), [readable, in_clear]), "{said}");
+        let (code, printed) = check(dir.path(), ("chronik.toml", file), flags);
+        let counts = ["world-readable", "set chronik.http.tls=true"]
+            .map(|text| printed.matches(text).count());
+        assert_eq!((code, counts), (Some(0), [readable, in_clear]), "{printed}");
     }
     // This is the likely mistake in a secret rotation: the new secret has overwritten the old one.
     std::fs::copy(&files[1], &files[2]).unwrap();
-    let (code, said) = check(dir.path(), ("chronik.toml", file), "");
+    let (code, printed) = check(dir.path(), ("chronik.toml", file), "");
     assert!(
-        code == Some(2) && said.contains("equals the current"),
-        "{said}"
+        code == Some(2) && printed.contains("equals the current"),
+        "{printed}"
     );
 }

@@ -42,10 +42,10 @@ pub(crate) fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
     // The write fails with a broken pipe if the node closes early. The error is ignored, because only the close
     // matters.
     let _ = socket.write_all(bytes);
-    let mut answer = Vec::new();
-    match socket.read_to_end(&mut answer) {
-        Ok(_) => answer,
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => answer,
+    let mut response = Vec::new();
+    match socket.read_to_end(&mut response) {
+        Ok(_) => response,
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => response,
         Err(error) => panic!("the node did not close: {error}"),
     }
 }
@@ -135,8 +135,8 @@ pub(crate) async fn produce(
 ) -> Option<(i16, i64)> {
     let request = produce_request(topic, 0, records);
     let response = connection.call(&request, 9).await.ok()?;
-    let answer = &response.responses[0].partition_responses[0];
-    Some((answer.error_code, answer.base_offset))
+    let result = &response.responses[0].partition_responses[0];
+    Some((result.error_code, result.base_offset))
 }
 
 /// Builds a Fetch request for at most `max_bytes` of partition 0.
@@ -204,7 +204,7 @@ pub(crate) async fn read_batches(
             let (position, header) = batch.unwrap();
             let bytes = records.slice(position..position + header.size());
             assert!(
-                header.checksum_fits(&bytes),
+                header.checksum_matches(&bytes),
                 "{topic}-{partition}: {header:?}"
             );
             batches.push((header, bytes));

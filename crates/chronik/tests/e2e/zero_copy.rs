@@ -27,7 +27,7 @@ fn segment(dir: &Path, topic: &str) -> PathBuf {
 }
 
 /// Starts a node and fills [`TOPICS`]. Returns the node and the contents of each topic's segment file.
-async fn filled(dir: &Path) -> (Node, [Vec<u8>; 4]) {
+async fn start_with_records(dir: &Path) -> (Node, [Vec<u8>; 4]) {
     let node = Node::start(dir);
     let connection = Connection::connect(&node.kafka).await.unwrap();
     for (topic, batches, bytes) in TOPICS {
@@ -44,10 +44,10 @@ async fn filled(dir: &Path) -> (Node, [Vec<u8>; 4]) {
 
 /// Sends a Fetch request for all topics, and reads only the size of the response.
 fn begin_fetch(node: &Node) -> (TcpStream, usize) {
-    let of = |topic| fetch_request(topic, 0, i32::MAX);
+    let request_for = |topic| fetch_request(topic, 0, i32::MAX);
     let request = m::FetchRequest {
-        topics: TOPICS.map(|(topic, ..)| of(topic).topics).concat(),
-        ..of("")
+        topics: TOPICS.map(|(topic, ..)| request_for(topic).topics).concat(),
+        ..request_for("")
     };
     let frame = encode_request(7, None, VERSION, &request).unwrap();
     let mut socket = connect(&node.kafka);
@@ -68,9 +68,9 @@ fn end_fetch((mut socket, size): (TcpStream, usize)) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_reply_is_whole_whether_its_pages_stay_go_meanwhile_or_are_gone() {
+async fn a_response_is_intact_whether_its_pages_are_cached_or_evicted_before_or_during_the_send() {
     let dir = data_dir();
-    let (node, stored) = filled(dir.path()).await;
+    let (node, stored) = start_with_records(dir.path()).await;
     let evict = || {
         let file = std::fs::File::open(segment(dir.path(), "long")).unwrap();
         file.sync_data().unwrap();
@@ -85,9 +85,9 @@ async fn a_reply_is_whole_whether_its_pages_stay_go_meanwhile_or_are_gone() {
 }
 
 #[tokio::test]
-async fn a_reply_outlives_its_topic_and_the_node_a_client_that_goes() {
+async fn a_response_survives_topic_deletion_and_the_node_survives_a_client_disconnect() {
     let dir = data_dir();
-    let (node, stored) = filled(dir.path()).await;
+    let (node, stored) = start_with_records(dir.path()).await;
     drop(begin_fetch(&node));
     let begun = begin_fetch(&node);
     let (code, said) = node.command(&["topic", "delete", "long"]);
@@ -98,7 +98,7 @@ async fn a_reply_outlives_its_topic_and_the_node_a_client_that_goes() {
 #[tokio::test]
 async fn records_that_wait_for_a_client_take_no_memory_of_the_node() {
     let dir = data_dir();
-    let (node, stored) = filled(dir.path()).await;
+    let (node, stored) = start_with_records(dir.path()).await;
     let before = node.vm_hwm_kib();
     let waiting = [(); 4].map(|()| begin_fetch(&node));
     let grown = node.vm_hwm_kib().saturating_sub(before) << 10;

@@ -15,7 +15,7 @@ impl Args {
                 .ok_or_else(|| format!("{word} is not an option"))?;
             let value = words
                 .next()
-                .ok_or_else(|| format!("{word} wants a value"))?;
+                .ok_or_else(|| format!("{word} needs a value"))?;
             pairs.entry(name.to_owned()).or_default().push(value);
         }
         Ok(Self(pairs))

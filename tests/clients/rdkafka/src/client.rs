@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The timeout for operations that should complete at once.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn text(error: KafkaError) -> String {
     error.to_string()
@@ -86,7 +86,7 @@ impl Topic {
         for (key, value) in &self.configs {
             new = new.set(key, value);
         }
-        let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
+        let options = AdminOptions::new().operation_timeout(Some(OPERATION_TIMEOUT));
         let created = futures_executor::block_on(admin.create_topics([&new], &options));
         for result in created.map_err(text)? {
             match result {
@@ -95,8 +95,8 @@ impl Topic {
             }
         }
         // A broker may acknowledge the creation shortly before its metadata shows the topic.
-        let end = Instant::now() + PATIENCE;
-        while !is_led(&admin, &self.name)? {
+        let end = Instant::now() + OPERATION_TIMEOUT;
+        while !has_leaders(&admin, &self.name)? {
             if Instant::now() > end {
                 return Err(format!("{} has no leaders", self.name));
             }
@@ -117,10 +117,10 @@ fn configs(args: &mut Args) -> Result<Vec<(String, String)>, String> {
     read.ok_or_else(|| "--config is KEY=VALUE".to_owned())
 }
 
-fn is_led(admin: &AdminClient<DefaultClientContext>, topic: &str) -> Result<bool, String> {
+fn has_leaders(admin: &AdminClient<DefaultClientContext>, topic: &str) -> Result<bool, String> {
     let metadata = admin
         .inner()
-        .fetch_metadata(Some(topic), PATIENCE)
+        .fetch_metadata(Some(topic), OPERATION_TIMEOUT)
         .map_err(text)?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let partitions = found.map_or(&[][..], |found| found.partitions());
@@ -136,7 +136,7 @@ pub(crate) fn delete(mut args: Args) -> Result<(), String> {
     args.end()?;
     let admin: AdminClient<DefaultClientContext> =
         config(&bootstrap, &[]).create().map_err(text)?;
-    let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
+    let options = AdminOptions::new().operation_timeout(Some(OPERATION_TIMEOUT));
     let deleted = futures_executor::block_on(admin.delete_topics(&[&topic], &options));
     for result in deleted.map_err(text)? {
         result.map_err(|(name, code)| format!("cannot delete {name}: {code}"))?;
@@ -151,7 +151,7 @@ where
     X: ConsumerContext,
 {
     let metadata = consumer
-        .fetch_metadata(Some(topic), PATIENCE)
+        .fetch_metadata(Some(topic), OPERATION_TIMEOUT)
         .map_err(text)?;
     let found = metadata
         .topics()
@@ -189,7 +189,7 @@ impl ProducerContext for Deliveries {
         match result {
             Ok(_) => self.delivered.fetch_add(1, Ordering::Relaxed),
             Err((error, message)) => {
-                let mut reason = self.reason.lock().expect("nobody panics with it");
+                let mut reason = self.reason.lock().expect("no thread panics while holding the lock");
                 reason.get_or_insert_with(|| format!("partition {}: {error}", message.partition()));
                 self.failed.fetch_add(1, Ordering::Relaxed)
             }
@@ -205,7 +205,7 @@ impl Deliveries {
             return Ok(());
         }
         let failed = self.failed.load(Ordering::Relaxed);
-        let reason = self.reason.lock().expect("nobody panics with it").take();
+        let reason = self.reason.lock().expect("no thread panics while holding the lock").take();
         let reason = reason.unwrap_or_else(|| "no answer".to_owned());
         Err(format!(
             "{delivered} of {records} records delivered, {failed} failed, first {reason}"

@@ -26,16 +26,16 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     let consumer: BaseConsumer<DefaultConsumerContext> =
         config(&bootstrap, &settings).create().map_err(text)?;
     consumer.subscribe(&[&topic]).map_err(text)?;
-    let wanted = wanted();
+    let expected_count = expected_count();
     let (mut seen, mut polled, mut errors) = (BTreeSet::new(), 0_u64, Vec::new());
     let mut disconnects = 0_u64;
     let mut until: Option<(usize, Instant)> = None;
     loop {
         if until.is_none() {
-            until = match wanted.try_recv() {
+            until = match expected_count.try_recv() {
                 Ok(count) => Some((count, Instant::now() + CATCH_UP_MAX)),
                 Err(TryRecvError::Empty) => None,
-                Err(TryRecvError::Disconnected) => return Err("nobody wants records".to_owned()),
+                Err(TryRecvError::Disconnected) => return Err("standard input ended without a record count".to_owned()),
             };
         }
         if until.is_some_and(|(count, end)| seen.len() >= count || Instant::now() > end) {
@@ -50,7 +50,7 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
                 polled += 1;
                 seen.insert(message.payload().unwrap_or_default().to_vec());
             }
-            Some(Err(error)) if is_told_only(&error) => disconnects += 1,
+            Some(Err(error)) if is_disconnect(&error) => disconnects += 1,
             Some(Err(error)) => errors.push(error.to_string()),
         }
     }
@@ -64,17 +64,17 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
 }
 
 /// Whether the error only reports a lost connection, from which librdkafka recovers by itself.
-fn is_told_only(error: &KafkaError) -> bool {
+fn is_disconnect(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
-    let told = [
+    let disconnect_codes = [
         RDKafkaErrorCode::BrokerTransportFailure,
         RDKafkaErrorCode::AllBrokersDown,
     ];
-    code.is_some_and(|code| told.contains(&code))
+    code.is_some_and(|code| disconnect_codes.contains(&code))
 }
 
 /// Returns a channel that delivers the expected number of records when it arrives on standard input.
-fn wanted() -> Receiver<usize> {
+fn expected_count() -> Receiver<usize> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let mut line = String::new();

@@ -5,7 +5,7 @@
 
 use crate::args::Args;
 use crate::client::{
-    Deliveries, Fetches, PATIENCE, Topic, assign_all, config, consumer_config, text,
+    Deliveries, Fetches, OPERATION_TIMEOUT, Topic, assign_all, config, consumer_config, text,
 };
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -21,7 +21,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 const QUEUED_MAX: u64 = 40_000;
 
 /// The records that one of several producers writes: those whose number modulo `step` is `first`.
-struct Share<'a> {
+struct ProducerShare<'a> {
     topic: &'a Topic,
     records: u64,
     first: u64,
@@ -72,7 +72,7 @@ pub(crate) fn produce(mut args: Args) -> Result<(), String> {
             .map_err(text)?;
         let client = producer.client();
         client
-            .fetch_metadata(Some(&topic.name), PATIENCE)
+            .fetch_metadata(Some(&topic.name), OPERATION_TIMEOUT)
             .map_err(text)?;
         Ok(producer)
     };
@@ -84,7 +84,7 @@ pub(crate) fn produce(mut args: Args) -> Result<(), String> {
     let began = Instant::now();
     std::thread::scope(|scope| {
         let start = |(first, producer)| {
-            let share = Share {
+            let share = ProducerShare {
                 topic: &topic,
                 records,
                 first,
@@ -107,7 +107,7 @@ pub(crate) fn produce(mut args: Args) -> Result<(), String> {
     Ok(())
 }
 
-impl Share<'_> {
+impl ProducerShare<'_> {
     fn write(&self, producer: &BaseProducer<Deliveries>) -> Result<(), String> {
         let mut value = filler(self.size);
         let mut sent = 0;
@@ -290,11 +290,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_doubled_moved_or_foreign_record_is_told() {
+    fn a_duplicated_misplaced_or_foreign_record_is_reported() {
         let value = |number: u64| number.to_be_bytes();
         let mut check = Seen::new(6, 2);
         assert_eq!(check.see(0, &value(2)), Ok(()));
-        assert_eq!(check.see(0, &value(0)), Ok(()), "sent again, so behind");
+        assert_eq!(check.see(0, &value(0)), Ok(()), "a retried record may arrive out of order");
         assert_eq!(check.see(1, &value(1)), Ok(()));
         assert!(check.see(0, &value(2)).is_err(), "doubled");
         assert!(check.see(1, &value(4)).is_err(), "moved");

@@ -7,7 +7,7 @@
 use crate::args::Args;
 use crate::client::{config, text};
 use crate::load::filler;
-use crate::steady::{FLUSH_MAX, Sent, Tell, input_ended};
+use crate::steady::{FLUSH_MAX, Sent, DeliveryPrinter, input_ended};
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -26,8 +26,8 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     let began = Instant::now();
     println!("began");
     let settings = [("enable.idempotence", "true"), ("linger.ms", "0")];
-    let producer: ThreadedProducer<Tell> = config(&bootstrap, &settings)
-        .create_with_context(Tell { began })
+    let producer: ThreadedProducer<DeliveryPrinter> = config(&bootstrap, &settings)
+        .create_with_context(DeliveryPrinter { began })
         .map_err(text)?;
     let ended = input_ended();
     let mut value = filler(size);

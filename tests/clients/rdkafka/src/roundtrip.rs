@@ -4,7 +4,7 @@
 //! the tests. Every test creates its own topic. Absent: groups and transactions.
 
 use crate::args::Args;
-use crate::client::{PATIENCE, Topic, config, consumer_config, text};
+use crate::client::{OPERATION_TIMEOUT, Topic, config, consumer_config, text};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, Headers, OwnedHeaders, Timestamp};
@@ -139,20 +139,20 @@ fn sample(count: usize) -> Vec<Record> {
 
 /// The offset or the delivery error of each record, by record number.
 #[derive(Default)]
-struct Placed(Mutex<BTreeMap<usize, Result<i64, RDKafkaErrorCode>>>);
+struct DeliveryOutcomes(Mutex<BTreeMap<usize, Result<i64, RDKafkaErrorCode>>>);
 
-impl ClientContext for Placed {}
+impl ClientContext for DeliveryOutcomes {}
 
-impl ProducerContext for Placed {
+impl ProducerContext for DeliveryOutcomes {
     type DeliveryOpaque = Box<usize>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: Box<usize>) {
-        let placed = match result {
+        let outcome = match result {
             Ok(message) => Ok(message.offset()),
             Err((error, _)) => Err(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail)),
         };
-        let mut all = self.0.lock().expect("nobody panics with it");
-        all.insert(*number, placed);
+        let mut all = self.0.lock().expect("no thread panics while holding the lock");
+        all.insert(*number, outcome);
     }
 }
 
@@ -178,8 +178,8 @@ impl Suite {
         for (key, value) in settings {
             config.set(*key, *value);
         }
-        let producer: BaseProducer<Placed> = config
-            .create_with_context(Placed::default())
+        let producer: BaseProducer<DeliveryOutcomes> = config
+            .create_with_context(DeliveryOutcomes::default())
             .map_err(text)?;
         for (number, record) in records.iter().enumerate() {
             let mut out = BaseRecord::<[u8], [u8], _>::with_opaque_to(topic, Box::new(number))
@@ -192,11 +192,11 @@ impl Suite {
             }
             producer.send(out).map_err(|(error, _)| text(error))?;
         }
-        producer.flush(PATIENCE).map_err(text)?;
-        let mut placed = producer.context().0.lock().expect("nobody panics with it");
+        producer.flush(OPERATION_TIMEOUT).map_err(text)?;
+        let mut placed = producer.context().0.lock().expect("no thread panics while holding the lock");
         (0..records.len())
             .map(|number| placed.remove(&number))
-            .map(|placed| placed.ok_or_else(|| "a record without an answer".to_owned()))
+            .map(|placed| placed.ok_or_else(|| "a record has no delivery report".to_owned()))
             .collect()
     }
 
@@ -208,9 +208,9 @@ impl Suite {
         records: &[Record],
         settings: &[(&str, &str)],
     ) -> Result<Vec<i64>, String> {
-        let placed = self.produce(topic, partition, records, settings)?;
-        let placed: Result<Vec<i64>, RDKafkaErrorCode> = placed.into_iter().collect();
-        placed.map_err(|code| code.to_string())
+        let outcomes = self.produce(topic, partition, records, settings)?;
+        let outcomes: Result<Vec<i64>, RDKafkaErrorCode> = outcomes.into_iter().collect();
+        outcomes.map_err(|code| code.to_string())
     }
 
     fn assigned(&self, topic: &str, partition: i32, from: i64) -> Result<BaseConsumer, String> {
@@ -270,7 +270,7 @@ impl Suite {
         let consumer = self.assigned(&topic, 0, 0)?;
         same(&topic, 0, &written, &read_to_end(&consumer)?)?;
         consumer
-            .seek(&topic, 0, Offset::Offset(42), PATIENCE)
+            .seek(&topic, 0, Offset::Offset(42), OPERATION_TIMEOUT)
             .map_err(text)?;
         same(&topic, 42, &written[42..], &read_to_end(&consumer)?)
     }
@@ -284,7 +284,7 @@ impl Suite {
             times
                 .add_partition_offset(&topic, 0, Offset::Offset(timestamp_ms))
                 .map_err(text)?;
-            let found = consumer.offsets_for_times(times, PATIENCE).map_err(text)?;
+            let found = consumer.offsets_for_times(times, OPERATION_TIMEOUT).map_err(text)?;
             Ok::<_, String>(found.elements()[0].offset())
         };
         // A timestamp between two records resolves to the later record.
@@ -303,7 +303,7 @@ impl Suite {
         let topic = self.topic("range", 1)?;
         self.produce_all(&topic, 0, &sample(5), &[])?;
         let consumer = self.assigned(&topic, 0, 77)?;
-        match consumer.poll(PATIENCE) {
+        match consumer.poll(OPERATION_TIMEOUT) {
             Some(Err(KafkaError::MessageConsumption(
                 RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::OffsetOutOfRange,
             ))) => Ok(()),
@@ -343,7 +343,7 @@ fn headers_of(record: &Record) -> OwnedHeaders {
 }
 
 fn read_to_end(consumer: &BaseConsumer) -> Result<Vec<(i64, Record)>, String> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + OPERATION_TIMEOUT;
     let mut records = Vec::new();
     loop {
         let left = end.saturating_duration_since(Instant::now());

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// How long the producer waits for in-flight records after standard input is closed.
 pub(crate) const FLUSH_MAX: Duration = Duration::from_secs(120);
 
-pub(crate) struct Tell {
+pub(crate) struct DeliveryPrinter {
     pub(crate) began: Instant,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Sent {
     pub(crate) at: Duration,
 }
 
-impl ClientContext for Tell {
+impl ClientContext for DeliveryPrinter {
     /// Only logs the error. A lost connection fails no record, because librdkafka reconnects by itself.
     fn error(&self, error: KafkaError, reason: &str) {
         eprintln!(
@@ -40,7 +40,7 @@ impl ClientContext for Tell {
     }
 }
 
-impl ProducerContext for Tell {
+impl ProducerContext for DeliveryPrinter {
     type DeliveryOpaque = Box<Sent>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Sent>) {
@@ -66,11 +66,11 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     let every = Duration::from_millis(args.or("every-ms", 5)?);
     let socket_timeout: u32 = args.or("socket-timeout-ms", 60_000)?;
     args.end()?;
-    let context = Tell {
+    let context = DeliveryPrinter {
         began: Instant::now(),
     };
     println!("began");
-    let producer: BaseProducer<Tell> = config(
+    let producer: BaseProducer<DeliveryPrinter> = config(
         &bootstrap,
         &[
             ("enable.idempotence", "true"),

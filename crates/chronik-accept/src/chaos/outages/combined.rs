@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_testkit::process::supervised;
 
 use super::traffic::{TOPIC, Traffic};
-use super::{INTERNAL_PORT, PATIENCE, Site, require};
+use super::{INTERNAL_PORT, PATIENCE, Testbed, require};
 use crate::Failure;
 use crate::chaos::client::Library;
 use crate::chaos::processes::Program;
@@ -41,54 +41,54 @@ impl Combined {
         }
     }
 
-    pub(super) fn run(self, site: &mut Site<'_>) -> Result<String, Failure> {
-        let controller = site.controller()?;
-        let mut nodes: Vec<_> = site.network().ids().collect();
+    pub(super) fn run(self, testbed: &mut Testbed<'_>) -> Result<String, Failure> {
+        let controller = testbed.controller()?;
+        let mut nodes: Vec<_> = testbed.network().ids().collect();
         nodes.sort_by_key(|node| *node != controller);
         match self {
-            Self::Replay => replay(site, &nodes),
-            Self::AllLinks => all_links(site, &nodes),
-            Self::UnrelatedLink => unrelated_link(site, &nodes),
-            Self::DiskAndPort { is_disk_first } => disk_and_port(site, &nodes, is_disk_first),
-            Self::Zone => zone(site, &nodes),
-            Self::DeathBesideSlowDisk => death_beside_slow_disk(site, &nodes),
+            Self::Replay => replay(testbed, &nodes),
+            Self::AllLinks => all_links(testbed, &nodes),
+            Self::UnrelatedLink => unrelated_link(testbed, &nodes),
+            Self::DiskAndPort { is_disk_first } => disk_and_port(testbed, &nodes, is_disk_first),
+            Self::Zone => zone(testbed, &nodes),
+            Self::DeathBesideSlowDisk => death_beside_slow_disk(testbed, &nodes),
         }
     }
 }
 
 /// Creates a topic with the given replicas for each partition. The first replica of each partition becomes its leader.
-fn create(site: &Site<'_>, topic: &str, partitions: &[&[usize]]) -> Result<(), Failure> {
-    site.command(
+fn create(testbed: &Testbed<'_>, topic: &str, partitions: &[&[usize]]) -> Result<(), Failure> {
+    testbed.command(
         1,
         &format!("topic create {topic} --partitions {}", partitions.len()),
     )?;
     for (partition, replicas) in partitions.iter().enumerate() {
         let replicas = Vec::from_iter(replicas.iter().map(ToString::to_string)).join(",");
-        site.command(
+        testbed.command(
             1,
             &format!(
                 "cluster reassign {topic} --partition {partition} --replicas {replicas} --wait"
             ),
         )?;
     }
-    site.command(1, "cluster elect-leaders").map(drop)
+    testbed.command(1, "cluster elect-leaders").map(drop)
 }
 
-fn start_traffic(site: &Site<'_>, node: usize, partitions: u64) -> Result<Traffic, Failure> {
+fn start_traffic(testbed: &Testbed<'_>, node: usize, partitions: u64) -> Result<Traffic, Failure> {
     let mut traffic = Traffic::start(
-        site.options,
-        site.cluster.addresses.kafka_of(node),
+        testbed.options,
+        testbed.cluster.addresses.kafka_of(node),
         partitions,
     )?;
     traffic.warm_up(PATIENCE)?;
     Ok(traffic)
 }
 
-fn start(site: &Site<'_>, program: &str, args: &[&str]) -> Result<Program, Failure> {
+fn start(testbed: &Testbed<'_>, program: &str, args: &[&str]) -> Result<Program, Failure> {
     Program::start(
         program.to_owned(),
         supervised(program).args(args),
-        site.options,
+        testbed.options,
         drop,
     )
 }
@@ -107,10 +107,10 @@ fn shell(script: &str) -> Result<String, Failure> {
 }
 
 /// Delays each `fdatasync` of the node by half a second, for as long as the returned program runs.
-fn slow_down_disk(site: &Site<'_>, node: usize) -> Result<Program, Failure> {
-    let process = format!("-p{}", site.cluster.node(node)?.pid());
+fn slow_down_disk(testbed: &Testbed<'_>, node: usize) -> Result<Program, Failure> {
+    let process = format!("-p{}", testbed.cluster.node(node)?.pid());
     start(
-        site,
+        testbed,
         "strace",
         &[
             "-fq",
@@ -122,19 +122,19 @@ fn slow_down_disk(site: &Site<'_>, node: usize) -> Result<Program, Failure> {
     )
 }
 
-fn cut(site: &Site<'_>, one_side: &[usize], other_side: &[usize]) -> Result<(), Failure> {
+fn cut(testbed: &Testbed<'_>, one_side: &[usize], other_side: &[usize]) -> Result<(), Failure> {
     for one in one_side {
         for other in other_side.iter().filter(|other| *other != one) {
-            site.network().filter(*one, *other, "drop")?;
-            site.network().filter(*other, *one, "drop")?;
+            testbed.network().filter(*one, *other, "drop")?;
+            testbed.network().filter(*other, *one, "drop")?;
         }
     }
     Ok(())
 }
 
-fn count_events(site: &Site<'_>, event: &str) -> usize {
+fn count_events(testbed: &Testbed<'_>, event: &str) -> usize {
     let name = format!("event=\"{event}\"");
-    let logs = site
+    let logs = testbed
         .cluster
         .logs
         .iter()
@@ -163,10 +163,10 @@ fn check_writes(traffic: &mut Traffic, limit: Duration) -> Result<String, Failur
 }
 
 /// Runs the same replay twice: first with `chronik.step.aside.enable` off, then with it on.
-fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+fn replay(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
     let [first, second, busy] = [nodes[0], nodes[1], nodes[2]];
     create(
-        site,
+        testbed,
         TOPIC,
         &[
             &[first, second, busy],
@@ -174,14 +174,14 @@ fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
             &[busy, first, second],
         ],
     )?;
-    create(site, "old", &[&[busy, first, second]])?;
-    let address = site.cluster.addresses.kafka_of(first);
+    create(testbed, "old", &[&[busy, first, second]])?;
+    let address = testbed.cluster.addresses.kafka_of(first);
     shell(&format!(
         "head -c 60M /dev/urandom | base64 -w 20000 | kcat -b {address} -P -t old"
     ))?;
-    let mut traffic = start_traffic(site, first, 3)?;
+    let mut traffic = start_traffic(testbed, first, 3)?;
     for node in nodes {
-        site.network().throttle_outbound(*node, "40mbit")?;
+        testbed.network().throttle_outbound(*node, "40mbit")?;
     }
     let reader = [
         "-b",
@@ -199,21 +199,21 @@ fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     let mut problems = String::new();
     let mut slowest_of_others = [Duration::ZERO; 2];
     for (index, (is_enabled, seconds)) in [(false, 40), (true, 75)].into_iter().enumerate() {
-        site.command(
+        testbed.command(
             first,
             &format!("config set --cluster chronik.step.aside.enable={is_enabled}"),
         )?;
         let readers = (0..12)
-            .map(|_| start(site, "kcat", &reader))
+            .map(|_| start(testbed, "kcat", &reader))
             .collect::<Result<Vec<_>, _>>()?;
         // Writes 600 kB/s, which is more than the bandwidth that replication gets on the saturated link.
-        let mut writer = start(site, "kcat", &["-b", address, "-P", "-t", "old"])?;
+        let mut writer = start(testbed, "kcat", &["-b", address, "-P", "-t", "old"])?;
         let mut input = writer.child.stdin.take().expect("it is piped");
         for _ in 0..seconds * 10 {
             writeln!(input, "{}", "x".repeat(60_000)).map_err(Failure::io("kcat"))?;
             traffic.run_for(Duration::from_millis(100))?;
         }
-        problems = site.status(first)?["problems"].to_string();
+        problems = testbed.status(first)?["problems"].to_string();
         drop((readers, writer));
         traffic.drain(PATIENCE)?;
         let writes = std::mem::take(&mut traffic.writes);
@@ -223,8 +223,8 @@ fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
             .max()
             .unwrap_or_default();
     }
-    let moves =
-        count_events(site, "broker_stepped_aside") + count_events(site, "stepping_aside_undone");
+    let moves = count_events(testbed, "broker_stepped_aside")
+        + count_events(testbed, "stepping_aside_undone");
     let [off, on] = slowest_of_others;
     let summary = format!(
         "{moves} moves; the other leaders' slowest write took {on:.1?}, and {off:.1?} with the setting off"
@@ -240,45 +240,53 @@ fn replay(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     Ok(summary)
 }
 
-fn all_links(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+fn all_links(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
     const OUTAGE: Duration = Duration::from_secs(12);
-    site.command(1, &format!("topic create {TOPIC} --partitions 36"))?;
-    let mut traffic = start_traffic(site, nodes[1], 36)?;
-    cut(site, nodes, nodes)?;
+    testbed.command(1, &format!("topic create {TOPIC} --partitions 36"))?;
+    let mut traffic = start_traffic(testbed, nodes[1], 36)?;
+    cut(testbed, nodes, nodes)?;
     traffic.run_for(OUTAGE)?;
-    site.network().repair()?;
+    testbed.network().repair()?;
     traffic.run_for(OBSERVATION)?;
     check_writes(&mut traffic, OUTAGE + HANDOVER)
 }
 
-fn unrelated_link(site: &mut Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
-    create(site, TOPIC, &[&[nodes[0], nodes[1]], &[nodes[0], nodes[2]]])?;
-    site.command(
+fn unrelated_link(testbed: &mut Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    create(
+        testbed,
+        TOPIC,
+        &[&[nodes[0], nodes[1]], &[nodes[0], nodes[2]]],
+    )?;
+    testbed.command(
         1,
         &format!("config set --topic {TOPIC} min.insync.replicas=1"),
     )?;
-    let mut traffic = start_traffic(site, nodes[3], 2)?;
-    cut(site, &[nodes[1]], &[nodes[2]])?;
+    let mut traffic = start_traffic(testbed, nodes[3], 2)?;
+    cut(testbed, &[nodes[1]], &[nodes[2]])?;
     traffic.run_for(HANDOVER)?;
     require(
-        count_events(site, "broker_stepped_aside") > 0,
+        count_events(testbed, "broker_stepped_aside") > 0,
         "no node has stepped aside".to_owned(),
     )?;
-    site.cluster.take(nodes[0])?.kill()?;
+    testbed.cluster.take(nodes[0])?.kill()?;
     traffic.run_for(OBSERVATION)?;
     check_writes(&mut traffic, HANDOVER)
 }
 
-fn disk_and_port(site: &Site<'_>, nodes: &[usize], is_disk_first: bool) -> Result<String, Failure> {
-    site.command(1, &format!("topic create {TOPIC} --partitions 6"))?;
-    let mut traffic = start_traffic(site, nodes[0], 6)?;
+fn disk_and_port(
+    testbed: &Testbed<'_>,
+    nodes: &[usize],
+    is_disk_first: bool,
+) -> Result<String, Failure> {
+    testbed.command(1, &format!("topic create {TOPIC} --partitions 6"))?;
+    let mut traffic = start_traffic(testbed, nodes[0], 6)?;
     let mut _slow_disk = None;
     for is_disk in [is_disk_first, !is_disk_first] {
         if is_disk {
-            _slow_disk = Some(slow_down_disk(site, nodes[1])?);
+            _slow_disk = Some(slow_down_disk(testbed, nodes[1])?);
         } else {
             for from in &nodes[..2] {
-                site.network().filter(
+                testbed.network().filter(
                     *from,
                     nodes[2],
                     &format!("tcp dport {INTERNAL_PORT} drop"),
@@ -292,20 +300,20 @@ fn disk_and_port(site: &Site<'_>, nodes: &[usize], is_disk_first: bool) -> Resul
 
 /// Cuts off the controller and one more node, which leads the clients' partitions. The clients bootstrap only from
 /// these two nodes.
-fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
+fn zone(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
     const LINES_PER_SECOND: u64 = 20;
     const LINES: u64 = 22 * LINES_PER_SECOND;
     for topic in [TOPIC, "unsafe"] {
-        create(site, topic, &[&nodes[1..4]])?;
+        create(testbed, topic, &[&nodes[1..4]])?;
     }
-    let mut traffic = start_traffic(site, nodes[1], 1)?;
+    let mut traffic = start_traffic(testbed, nodes[1], 1)?;
     let address = [nodes[0], nodes[1]]
-        .map(|node| site.cluster.addresses.kafka_of(node))
+        .map(|node| testbed.cluster.addresses.kafka_of(node))
         .join(",");
     // Each line is 1 KiB long, because kcat reads its input in blocks of that size.
     let lines = format!("for n in $(seq {LINES}); do printf '%01023d\\n' $n; sleep 0.05; done");
     let mut producer = start(
-        site,
+        testbed,
         "sh",
         &[
             "-c",
@@ -313,11 +321,11 @@ fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
         ],
     )?;
     traffic.run_for(Duration::from_secs(2))?;
-    cut(site, &nodes[..2], &nodes[2..])?;
+    cut(testbed, &nodes[..2], &nodes[2..])?;
     traffic.run_for(OBSERVATION)?;
     let summary = check_writes(&mut traffic, HANDOVER)?;
     let status = producer.child.wait().map_err(Failure::io("kcat"))?;
-    let address = site.cluster.addresses.kafka_of(nodes[2]);
+    let address = testbed.cluster.addresses.kafka_of(nodes[2]);
     let kept = shell(&format!(
         "kcat -b {address} -Ceq -t unsafe | sort -u | wc -l"
     ))?;
@@ -330,17 +338,18 @@ fn zone(site: &Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
     Ok(summary)
 }
 
-fn death_beside_slow_disk(site: &mut Site<'_>, nodes: &[usize]) -> Result<String, Failure> {
-    site.command(1, &format!("topic create {TOPIC} --partitions 6"))?;
-    let mut traffic = start_traffic(site, nodes[2], 6)?;
-    let _slow_disk = slow_down_disk(site, nodes[1])?;
+fn death_beside_slow_disk(testbed: &mut Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
+    testbed.command(1, &format!("topic create {TOPIC} --partitions 6"))?;
+    let mut traffic = start_traffic(testbed, nodes[2], 6)?;
+    let _slow_disk = slow_down_disk(testbed, nodes[1])?;
     traffic.run_for(HANDOVER)?;
-    let term =
-        |site: &Site<'_>| Ok::<_, Failure>(site.status(nodes[2])?["metadata"]["epoch"].as_u64());
-    let before = term(site)?;
-    site.cluster.take(nodes[0])?.kill()?;
+    let term = |testbed: &Testbed<'_>| {
+        Ok::<_, Failure>(testbed.status(nodes[2])?["metadata"]["epoch"].as_u64())
+    };
+    let before = term(testbed)?;
+    testbed.cluster.take(nodes[0])?.kill()?;
     traffic.run_for(OBSERVATION)?;
-    let terms = term(site)?
+    let terms = term(testbed)?
         .zip(before)
         .map(|(after, before)| after - before);
     let terms = terms.ok_or_else(|| Failure::new("there is no controller"))?;

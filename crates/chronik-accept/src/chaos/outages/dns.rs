@@ -62,9 +62,9 @@ fn serve(socket: &UdpSocket, hosts: &[Ipv4Addr], is_silent: &Weak<AtomicBool>) {
 fn respond(query: &[u8], hosts: &[Ipv4Addr]) -> Option<Vec<u8>> {
     let question = query.get(HEADER_BYTES..)?;
     let mut response = [&query[..2], b"\x81\x80\0\x01\0\0\0\0\0\0", question].concat();
-    let is_asked =
+    let is_queried =
         |(id, _): &(u8, _)| question == format!("\x05node{id}\x04test\0\0\x01\0\x01").as_bytes();
-    if let Some((_, host)) = (1..).zip(hosts).find(is_asked) {
+    if let Some((_, host)) = (1..).zip(hosts).find(is_queried) {
         response[7] = 1;
         response.extend(b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04");
         response.extend(host.octets());

@@ -20,7 +20,7 @@ pub(super) const TOPIC: &str = "t";
 const RECORD_BYTES: usize = 8192;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// A record that takes longer than this counts as delayed.
-const PROMPT: Duration = Duration::from_secs(1);
+const DELAY_THRESHOLD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Step {
@@ -46,7 +46,7 @@ pub(super) struct Traffic {
     /// The send time of each record that a library has yet to acknowledge or read.
     pending: BTreeMap<(Library, Step, u64), Instant>,
     /// When each library last acknowledged or read a delayed record.
-    pub(super) held_up_until: BTreeMap<Library, Instant>,
+    pub(super) delayed_until: BTreeMap<Library, Instant>,
     /// The write statistics, by library and partition.
     pub(super) writes: BTreeMap<(Library, u64), Writes>,
 }
@@ -80,7 +80,7 @@ impl Traffic {
             rounds: 0,
             rng: SmallRng::seed_from_u64(1),
             pending: BTreeMap::new(),
-            held_up_until: BTreeMap::new(),
+            delayed_until: BTreeMap::new(),
             writes: BTreeMap::new(),
         })
     }
@@ -91,7 +91,7 @@ impl Traffic {
             self.run_for(Duration::from_secs(1))?;
             self.drain(limit)?;
         }
-        self.held_up_until.clear();
+        self.delayed_until.clear();
         self.writes.clear();
         Ok(())
     }
@@ -161,8 +161,8 @@ impl Traffic {
             let Some(sent) = self.pending.remove(&(library, step, id)) else {
                 continue;
             };
-            if at > sent + PROMPT {
-                self.held_up_until.insert(library, at);
+            if at > sent + DELAY_THRESHOLD {
+                self.delayed_until.insert(library, at);
             }
             if step == Step::Write {
                 let partition = id / Library::ALL.len() as u64 % self.partitions;

@@ -86,7 +86,8 @@ impl<'a> System<'a> {
 
     fn start_observer(&mut self) -> Result<&mut Program, Failure> {
         let (tally, started) = (self.tally.clone(), self.started);
-        let on_event = move |line: String| tally.lock().observed(started.elapsed(), &line);
+        let on_event =
+            move |line: String| tally.lock().handle_observer_event(started.elapsed(), &line);
         let mut command = program::observer(self.options);
         command.arg(self.cluster.bootstrap());
         let name = "observer".to_owned();
@@ -99,7 +100,9 @@ impl<'a> System<'a> {
             for &instance in instances.iter().filter(|n| application.has_instance(**n)) {
                 let (tally, started) = (self.tally.clone(), self.started);
                 let on_event = move |line: String| {
-                    tally.lock().reported(started.elapsed(), application, &line);
+                    tally
+                        .lock()
+                        .handle_application_event(started.elapsed(), application, &line);
                 };
                 let mut command = application.command(instance, self.options);
                 command.arg(self.cluster.bootstrap());
@@ -132,7 +135,7 @@ impl<'a> System<'a> {
 
     /// Waits until all replicas are in sync, and then elects the preferred leaders.
     pub(super) async fn wait_healthy(&mut self) -> Result<(), Failure> {
-        let whole = self.cluster.whole().await;
+        let whole = self.cluster.wait_until_in_sync().await;
         self.check().and(whole)?;
         let admin = connect(&self.cluster.bootstrap()).await?;
         admin.elect_leaders(false, None).await?;

@@ -65,7 +65,12 @@ impl Tally {
     }
 
     /// Handles an application's event.
-    pub(super) fn reported(&mut self, now: Duration, application: Application, line: &str) {
+    pub(super) fn handle_application_event(
+        &mut self,
+        now: Duration,
+        application: Application,
+        line: &str,
+    ) {
         let output = self.outputs.entry(application).or_default();
         match line.split_once(' ').unwrap_or((line, "")) {
             ("committed", _) => output.committed += 1,
@@ -80,7 +85,7 @@ impl Tally {
     }
 
     /// Handles the observer's event.
-    pub(super) fn observed(&mut self, now: Duration, line: &str) {
+    pub(super) fn handle_observer_event(&mut self, now: Duration, line: &str) {
         if let Err(reason) = self.read(now, line) {
             self.fail(now, format!("{reason}: {line}"));
         }
@@ -191,7 +196,7 @@ mod tests {
             tally.next_input(Duration::from_secs(second));
         }
         for value in values {
-            tally.observed(NOW, &format!("read java 0 0 7/0 {value}"));
+            tally.handle_observer_event(NOW, &format!("read java 0 0 7/0 {value}"));
         }
         tally
     }
@@ -213,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_input_without_an_output_is_missing_also_after_a_rewind() {
+    fn the_oldest_input_without_an_output_is_reported_before_and_after_a_rewind() {
         let mut tally = after_reading(&["0", "1", "2", "4"]);
         assert_eq!(tally.missing_before(Duration::from_secs(2)), None);
         assert!(tally.missing_before(NOW).unwrap().contains("input 3,"));
@@ -224,12 +229,12 @@ mod tests {
     #[test]
     fn an_unexpected_error_or_a_fallback_to_the_first_protocol_is_an_anomaly() {
         let mut tally = after_reading(&["0"]);
-        tally.reported(NOW, Application::Java, "error ProducerFencedException");
+        tally.handle_application_event(NOW, Application::Java, "error ProducerFencedException");
         tally.check_protocols(NOW);
         assert!(tally.anomalies.is_empty());
-        tally.reported(NOW, Application::Java, "error UNKNOWN_SERVER_ERROR: ...");
+        tally.handle_application_event(NOW, Application::Java, "error UNKNOWN_SERVER_ERROR: ...");
         for _ in 0..4 {
-            tally.reported(NOW, Application::Java, "committed");
+            tally.handle_application_event(NOW, Application::Java, "committed");
         }
         tally.check_protocols(NOW);
         assert_eq!(tally.anomalies.len(), 2);

@@ -96,7 +96,7 @@ impl Costs {
 }
 
 /// Adds a row for each cost and gap. `with_log` holds only a subset of the costs and gaps.
-pub(super) fn judge(outcome: &mut Outcome, size: Size, [tenth, with_log, full]: [&Costs; 3]) {
+pub(super) fn evaluate(outcome: &mut Outcome, size: Size, [tenth, with_log, full]: [&Costs; 3]) {
     for cost in &tenth.costs {
         let doubled = cost.amount.max(cost.floor).limit(2, size);
         // The floor is noise, which does not grow with the number of items.
@@ -113,14 +113,14 @@ pub(super) fn judge(outcome: &mut Outcome, size: Size, [tenth, with_log, full]: 
             && full.is_some_and(|amount| amount <= limit);
         let target = format!("{target}; floor {}", cost.floor.text());
         let measured = describe([Some(cost.amount), with_log, full]);
-        outcome.judge(cost.what, target, measured, is_met);
+        outcome.check_target(cost.what, target, measured, is_met);
     }
     for (during, _) in &tenth.gaps {
         let gaps = [tenth, with_log, full].map(|costs| costs.gap_of(during));
         let is_met = gaps.iter().flatten().all(|gap| *gap <= size.bound(GAP_MAX));
         let what = format!("longest gap of a producer on another topic during {during}");
         let measured = describe(gaps.map(|gap| gap.map(Amount::Time)));
-        outcome.judge(what, "at most 1 s", measured, is_met);
+        outcome.check_target(what, "at most 1 s", measured, is_met);
     }
 }
 
@@ -142,7 +142,7 @@ mod tests {
             costs
         });
         let mut outcome = Outcome::default();
-        judge(&mut outcome, Size::Long, [&tenth, &with_log, &full]);
+        evaluate(&mut outcome, Size::Long, [&tenth, &with_log, &full]);
         outcome.is_met()
     }
 

@@ -113,7 +113,9 @@ impl Aged<'_> {
                 ..Default::default()
             };
             connection.call(&request, 2).await?;
-            self.cluster.known(topic, committed::SHARDS).await?;
+            self.cluster
+                .wait_for_topic(topic, committed::SHARDS)
+                .await?;
         }
         Ok(())
     }
@@ -175,12 +177,12 @@ impl Aged<'_> {
             let name = small_topic(number);
             create_replicated(&connection, &name, PARTITIONS_PER_TOPIC as i32).await?;
         }
-        let place = |number: u64| {
+        let partition_of = |number: u64| {
             let partition = (number % PARTITIONS_PER_TOPIC) as i32;
             (small_topic(number / PARTITIONS_PER_TOPIC), partition)
         };
         let request = move |number| {
-            let (topic, partition) = place(number);
+            let (topic, partition) = partition_of(number);
             Ok(produce_request(
                 &topic,
                 partition,
@@ -188,7 +190,7 @@ impl Aged<'_> {
             ))
         };
         let numbers = topics.start * PARTITIONS_PER_TOPIC..topics.end * PARTITIONS_PER_TOPIC;
-        let bulk = Bulk::pipelined(PRODUCE, 32, place);
+        let bulk = Bulk::pipelined(PRODUCE, 32, partition_of);
         bulk.send(&self.cluster, numbers, request).await
     }
 

@@ -210,7 +210,7 @@ impl Aged<'_> {
         view.is_ok_and(|view| {
             view.partitions
                 .values()
-                .all(|led| led.in_sync == led.replicas)
+                .all(|partition| partition.in_sync == partition.replicas)
         })
     }
 

@@ -24,27 +24,27 @@ pub(super) struct Bulk<P> {
     version: i16,
     connections_per_node: usize,
     in_flight: usize,
-    place: P,
+    partition_of: P,
 }
 
 impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
     /// Creates a sender for Produce requests, which a broker handles concurrently on one connection.
-    pub(super) const fn pipelined(version: i16, in_flight: usize, place: P) -> Self {
+    pub(super) const fn pipelined(version: i16, in_flight: usize, partition_of: P) -> Self {
         Self {
             version,
             connections_per_node: 1,
             in_flight,
-            place,
+            partition_of,
         }
     }
 
     /// Creates a sender for coordinator requests, which a broker handles one at a time per connection.
-    pub(super) const fn to_coordinators(version: i16, place: P) -> Self {
+    pub(super) const fn to_coordinators(version: i16, partition_of: P) -> Self {
         Self {
             version,
             connections_per_node: 64,
             in_flight: 2,
-            place,
+            partition_of,
         }
     }
 
@@ -61,7 +61,7 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
             let (view, count) = (current_view(cluster).await?, pending.len());
             let mut by_leader: BTreeMap<_, Vec<u64>> = BTreeMap::new();
             for number in pending {
-                let (topic, partition) = (self.place)(number);
+                let (topic, partition) = (self.partition_of)(number);
                 let leader = view.leader(&topic, partition);
                 by_leader.entry(leader).or_default().push(number);
             }
@@ -98,7 +98,7 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
 pub(super) async fn current_view(cluster: &Cluster) -> Result<View, Failure> {
     let begun = Instant::now();
     loop {
-        match View::ask(cluster.address(WITNESS)).await {
+        match View::request(cluster.address(WITNESS)).await {
             Err(_) if begun.elapsed() < GIVE_UP => tokio::time::sleep(RETRY_PAUSE).await,
             result => return result,
         }

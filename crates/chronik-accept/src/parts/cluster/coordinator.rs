@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use chronik_client::Connection;
 use chronik_protocol::{Str, generated as m};
 
-use super::another_than;
-use super::beside::Beside;
+use super::kafka_comparison::KafkaComparison;
+use super::other_node;
 use crate::cluster::{Cluster, View};
 use crate::committed::{
-    PARTITIONS, SHARDS, TOPIC, commit_all, count_right, name, one_of_each_shard, shard, until_right,
+    PARTITIONS, SHARDS, TOPIC, commit_all, count_correct_offsets, name, one_of_each_shard, shard,
+    wait_for_correct_offsets,
 };
 use crate::latencies::Latencies;
 use crate::load::connect;
@@ -35,50 +36,50 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn coordinator(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let (groups, runs) = size.pick((10_000, 10), (200, 1));
-    let beside = Beside::new(setup, size);
+    let comparison = KafkaComparison::new(setup, size);
     let make = |system| Cluster::of(setup, system, "coordinator");
     let mut coordinated = Vec::new();
-    for cluster in beside.clusters(make).await? {
+    for cluster in comparison.clusters(make).await? {
         coordinated.push(Coordinated::new(cluster, groups).await?);
     }
     let (mut loaded, mut killed) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
-    let mut right = [0, 0];
-    for (system, run) in beside.turns([runs, 3]) {
+    let mut correct = [0, 0];
+    for (system, run) in comparison.turns([runs, 3]) {
         let at = system as usize;
         // Waits before the kill, because the replicas that may take over catch up with the offsets slightly after the
         // commit.
         tokio::time::sleep(size.pick(Duration::from_secs(3), Duration::from_millis(500))).await;
-        let taken = coordinated[at].fail().await?;
-        progress(format_args!("coordinator: {system:?} {run}: {taken:?}"));
-        loaded[at].push(taken.right.saturating_sub(taken.named));
-        killed[at].push(taken.right);
-        right[at] += taken.offsets;
+        let failover = coordinated[at].fail().await?;
+        progress(format_args!("coordinator: {system:?} {run}: {failover:?}"));
+        loaded[at].push(failover.correct.saturating_sub(failover.named));
+        killed[at].push(failover.correct);
+        correct[at] += failover.offsets;
     }
     let ([loaded, kafka_loaded], [killed, kafka_killed]) = (loaded, killed);
     let (loaded, killed) = (Latencies::new(loaded)?, Latencies::new(killed)?);
     let offsets = groups * PARTITIONS.unsigned_abs() as usize;
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "`kill -9` of the coordinator of {offsets} offsets: from when another node is named in its place to the first right OffsetFetch of every partition of `__consumer_offsets`, p95 of {runs}"
         ),
         "below 1 s",
-        loaded.told(95),
+        loaded.summary(95),
         loaded.percentile(95) < size.bound(LOADED_MAX),
     );
-    beside.judge(&mut outcome, 95, &loaded, kafka_loaded)?;
-    outcome.figure("from the kill itself, p95", killed.told(95));
+    comparison.compare_times(&mut outcome, 95, &loaded, kafka_loaded)?;
+    outcome.figure("from the kill itself, p95", killed.summary(95));
     let kafka_runs = kafka_killed.len();
-    beside.judge(&mut outcome, 95, &killed, kafka_killed)?;
-    let [right, kafka_right] = right;
-    outcome.judge(
+    comparison.compare_times(&mut outcome, 95, &killed, kafka_killed)?;
+    let [correct, kafka_correct] = correct;
+    outcome.check_target(
         format!("offsets that are what was committed, after each of these {runs} runs"),
         "all",
-        format!("{right} of {}", offsets * runs),
-        right == offsets * runs,
+        format!("{correct} of {}", offsets * runs),
+        correct == offsets * runs,
     );
-    beside.figure(&mut outcome, kafka_runs, || {
-        format!("{kafka_right} of {}", offsets * kafka_runs)
+    comparison.figure(&mut outcome, kafka_runs, || {
+        format!("{kafka_correct} of {}", offsets * kafka_runs)
     })?;
     Ok(outcome)
 }
@@ -92,16 +93,16 @@ struct Coordinated {
     led: BTreeSet<i32>,
     groups: Vec<i32>,
     /// One group from each of the partitions in `led`.
-    asked: Vec<i32>,
+    sampled: Vec<i32>,
 }
 
 /// The measurements of one coordinator failover.
 #[derive(Clone, Copy, Debug)]
-struct Taken {
+struct Failover {
     /// The time from the kill until other nodes were named as the coordinators.
     named: Duration,
     /// The time from the kill until the new coordinators returned the correct offsets.
-    right: Duration,
+    correct: Duration,
     /// The number of fetched offsets that matched what was committed.
     offsets: usize,
 }
@@ -113,12 +114,12 @@ impl Coordinated {
         let client = connect(&cluster.bootstrap()).await?;
         // This first request creates `__consumer_offsets`.
         client.group_offsets(&name(0)).await?;
-        cluster.known(CONSUMER_OFFSETS, SHARDS).await?;
-        let views = cluster.whole().await?;
+        cluster.wait_for_topic(CONSUMER_OFFSETS, SHARDS).await?;
+        let views = cluster.wait_until_in_sync().await?;
         // The node to kill is not the controller, because the failover would otherwise have to wait for a controller
         // election.
         let controller = cluster.controller().await?;
-        let node = another_than(controller);
+        let node = other_node(controller);
         let is_led = |shard: &i32| views[0].leader(CONSUMER_OFFSETS, *shard) == Some(node);
         let led: BTreeSet<i32> = (0..SHARDS).filter(is_led).collect();
         if led.is_empty() {
@@ -126,10 +127,10 @@ impl Coordinated {
         }
         let groups = (0..).filter(|group| led.contains(&shard(*group)));
         let groups: Vec<i32> = groups.take(count).collect();
-        let asked = one_of_each_shard(&groups);
+        let sampled = one_of_each_shard(&groups);
         // Waits until the coordinator is ready: one that has just started may return a retriable error, which this
         // client retries.
-        for group in &asked {
+        for group in &sampled {
             client.group_offsets(&name(*group)).await?;
         }
         commit_all(cluster.address(node), &groups).await?;
@@ -138,22 +139,22 @@ impl Coordinated {
             node,
             led,
             groups,
-            asked,
+            sampled,
         })
     }
 
     /// Kills the coordinator and measures the failover. Then restarts the node and restores its leaderships.
-    async fn fail(&mut self) -> Result<Taken, Failure> {
-        let left = Connection::connect(self.cluster.address(another_than(self.node))).await?;
+    async fn fail(&mut self) -> Result<Failover, Failure> {
+        let survivor = Connection::connect(self.cluster.address(other_node(self.node))).await?;
         let begun = Instant::now();
         self.cluster.kill(self.node)?;
-        let successors = self.successors(&left, begun).await?;
+        let successors = self.successors(&survivor, begun).await?;
         let named = begun.elapsed();
-        until_right(&successors, begun).await?;
-        let right = begun.elapsed();
-        let offsets = self.count_right(&successors).await?;
+        wait_for_correct_offsets(&successors, begun).await?;
+        let correct = begun.elapsed();
+        let offsets = self.count_correct_offsets(&successors).await?;
         self.cluster.start(self.node)?;
-        self.cluster.whole().await?;
+        self.cluster.wait_until_in_sync().await?;
         let client = connect(&self.cluster.bootstrap()).await?;
         client.elect_leaders(false, None).await?;
         let leads = |view: &View, shard| view.leader(CONSUMER_OFFSETS, shard) == Some(self.node);
@@ -163,9 +164,9 @@ impl Coordinated {
                 views.iter().all(leads_again)
             })
             .await?;
-        Ok(Taken {
+        Ok(Failover {
             named,
-            right,
+            correct,
             offsets,
         })
     }
@@ -174,33 +175,35 @@ impl Coordinated {
     /// each group with the address of its new coordinator.
     async fn successors(
         &self,
-        left: &Connection,
+        survivor: &Connection,
         begun: Instant,
     ) -> Result<Vec<(i32, String)>, Failure> {
-        let keys = self.asked.iter().map(|group| Str::from(name(*group)));
+        let keys = self.sampled.iter().map(|group| Str::from(name(*group)));
         let request = m::FindCoordinatorRequest {
             coordinator_keys: keys.collect(),
             ..Default::default()
         };
         loop {
-            let response = left.call(&request, FIND_COORDINATOR).await?;
+            let response = survivor.call(&request, FIND_COORDINATOR).await?;
             let named = response.coordinators.iter();
             let named = named.filter(|c| c.error_code == 0 && c.node_id != self.node);
             let named: Vec<String> = named.map(|c| format!("{}:{}", c.host, c.port)).collect();
             // The response lists the coordinators in the order of the request's keys.
-            if named.len() == self.asked.len() {
-                return Ok(self.asked.iter().copied().zip(named).collect());
+            if named.len() == self.sampled.len() {
+                return Ok(self.sampled.iter().copied().zip(named).collect());
             }
             if begun.elapsed() > GIVE_UP {
-                let told = response.coordinators;
-                return Err(Failure::new(format!("no other coordinator: {told:?}")));
+                let coordinators_found = response.coordinators;
+                return Err(Failure::new(format!(
+                    "no other coordinator: {coordinators_found:?}"
+                )));
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Returns how many offsets of all groups the new coordinators return correctly.
-    async fn count_right(&self, successors: &[(i32, String)]) -> Result<usize, Failure> {
+    async fn count_correct_offsets(&self, successors: &[(i32, String)]) -> Result<usize, Failure> {
         let of_shard = successors.iter().map(|(group, node)| (shard(*group), node));
         let of_shard: BTreeMap<i32, &String> = of_shard.collect();
         let mut by_node: BTreeMap<&String, Vec<i32>> = BTreeMap::new();
@@ -208,10 +211,10 @@ impl Coordinated {
             let node = of_shard[&shard(*group)];
             by_node.entry(node).or_default().push(*group);
         }
-        let mut right = 0;
+        let mut correct = 0;
         for (node, groups) in by_node {
-            right += count_right(node, &groups).await?.unsigned_abs() as usize;
+            correct += count_correct_offsets(node, &groups).await?.unsigned_abs() as usize;
         }
-        Ok(right)
+        Ok(correct)
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut outcome = Outcome::default();
-    let has_kcat = tools::is_there("kcat", "-V");
+    let has_kcat = tools::is_installed("kcat", "-V");
     let (Some(client), Some(kafka), true) = (Librdkafka::of(setup), &setup.kafka, has_kcat) else {
         outcome.skip(setup, "cost", "librdkafka, kcat or Kafka is missing")?;
         return Ok(outcome);
@@ -50,7 +50,7 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut is_level = false;
     for (cluster, rounds) in clusters.iter_mut().zip(warmups) {
         cluster.start_all()?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         is_level = warm(cluster, producers[0], rounds, records).await?;
     }
     if !is_level {
@@ -89,7 +89,7 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         pairs(|cost| cost.mb_per_s).report(&mut outcome, format!("{name}: MB/s"), Some(SPEED));
     }
     disturbed.report(&mut outcome);
-    Ok(outcome.unjudged_if_short(size))
+    Ok(outcome.without_verdicts_if_short(size))
 }
 
 /// Writes warm-up rounds until the CPU per GB stops changing. Returns whether it did so within `rounds`.
@@ -118,7 +118,7 @@ struct Cost {
 }
 
 #[derive(Deserialize)]
-struct Said {
+struct ClientReport {
     bytes: f64,
     mb_per_s: f64,
 }
@@ -139,7 +139,7 @@ impl Producer<'_> {
         }
     }
 
-    fn write(self, at: &str, topic: &str, records: u32) -> Result<Said, Failure> {
+    fn write(self, at: &str, topic: &str, records: u32) -> Result<ClientReport, Failure> {
         let count = records.to_string();
         let runner = match self {
             Self::Librdkafka(client) => {
@@ -149,7 +149,7 @@ impl Producer<'_> {
             }
             Self::Java(runner) => runner,
         };
-        Ok(Said {
+        Ok(ClientReport {
             bytes: f64::from(records) * 1024.0,
             mb_per_s: kafka::perf_test(runner, at, topic, records.into())?,
         })
@@ -159,7 +159,7 @@ impl Producer<'_> {
         if let Self::Librdkafka(client) = self {
             let (place, count) = (["--bootstrap", at, "--topic", topic], records.to_string());
             let words = [&["consume", "--records", &count][..], &place].concat();
-            return client.run::<Said>(&words).map(drop);
+            return client.run::<ClientReport>(&words).map(drop);
         }
         kafka::read_back_perf_test(at, topic, records.into())
     }
@@ -173,17 +173,17 @@ async fn produce(
     records: u32,
 ) -> Result<Cost, Failure> {
     cluster.create(topic, 16).await?;
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     let used = || cluster.pids().map(Cpu::of).collect::<Result<Vec<_>, _>>();
     let (at, before) = (cluster.bootstrap(), used()?);
-    let said = producer.write(&at, topic, records)?;
+    let client_report = producer.write(&at, topic, records)?;
     let after = used()?;
     let cpu = after.iter().zip(&before).map(|(now, then)| now.since(then));
     let cpu: std::time::Duration = cpu.sum();
     producer.read_back(&at, topic, records)?;
     connect(&at).await?.delete_topic(topic).await?;
     Ok(Cost {
-        cpu_per_gb: cpu.as_secs_f64() / (said.bytes / 1e9),
-        mb_per_s: said.mb_per_s,
+        cpu_per_gb: cpu.as_secs_f64() / (client_report.bytes / 1e9),
+        mb_per_s: client_report.mb_per_s,
     })
 }

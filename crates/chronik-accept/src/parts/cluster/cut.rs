@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::beside::Beside;
 use super::fault::{Fault, SOCKET_TIMEOUT_MS};
+use super::kafka_comparison::KafkaComparison;
 use super::read_back;
 use crate::cluster::{Cluster, System};
 use crate::latencies::Latencies;
@@ -27,20 +27,20 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         outcome.skip(setup, "cut", "librdkafka is not built")?;
         return Ok(outcome);
     };
-    let beside = Beside::new(setup, size);
+    let comparison = KafkaComparison::new(setup, size);
     let make = |system| match setup.own_network {
-        true => Cluster::linked(setup, system, "cut"),
+        true => Cluster::with_network_namespaces(setup, system, "cut"),
         false => Cluster::of(setup, system, "cut"),
     };
-    let mut clusters = beside.clusters(make).await?;
+    let mut clusters = comparison.clusters(make).await?;
     let runs = size.pick(if setup.quick { 8 } else { 20 }, 1);
-    let (mut gaps, mut judgements) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
-    for (system, run) in beside.turns([runs, 3]) {
+    let (mut gaps, mut history_checks) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    for (system, run) in comparison.turns([runs, 3]) {
         let at = system as usize;
         let cluster = &mut clusters[at];
         let failed = Fault::Silence.once(setup, &client, cluster, run).await?;
         gaps[at].push(failed.gap);
-        judgements[at].push(failed.judgement);
+        history_checks[at].push(failed.history_check);
     }
     let [ours, kafka] = gaps;
     let ours = Latencies::new(ours)?;
@@ -48,20 +48,20 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         true => "its link is cut",
         false => "SIGSTOP",
     };
-    outcome.judge(
+    outcome.check_target(
         format!(
             "gap after a partition's leader fell silent ({how}; every other one is also the controller), for a producer with `socket.timeout.ms={SOCKET_TIMEOUT_MS}`, p95 of {runs}"
         ),
         "below 3 s",
-        ours.told(95),
+        ours.summary(95),
         ours.percentile(95) < size.bound(GAP_MAX),
     );
     // Kafka's gap is only informational, because Kafka waits for its default session timeout of 9 s.
     let kafka = Latencies::new(kafka);
-    let kafka_runs = judgements[System::Kafka as usize].len();
-    beside.figure(&mut outcome, kafka_runs, || {
-        kafka.map_or_else(|e| e.to_string(), |kafka| kafka.told(95))
+    let kafka_runs = history_checks[System::Kafka as usize].len();
+    comparison.figure(&mut outcome, kafka_runs, || {
+        kafka.map_or_else(|e| e.to_string(), |kafka| kafka.summary(95))
     })?;
-    read_back(&mut outcome, beside, judgements)?;
+    read_back(&mut outcome, comparison, history_checks)?;
     Ok(outcome)
 }

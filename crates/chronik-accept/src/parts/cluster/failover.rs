@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::beside::Beside;
 use super::fault::Fault;
+use super::kafka_comparison::KafkaComparison;
 use super::read_back;
 use crate::cluster::Cluster;
 use crate::latencies::Latencies;
@@ -23,11 +23,11 @@ async fn failover(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         outcome.skip(setup, "failover", "librdkafka is not built")?;
         return Ok(outcome);
     };
-    let beside = Beside::new(setup, size);
+    let comparison = KafkaComparison::new(setup, size);
     let make = |system| Cluster::of(setup, system, "failover");
-    let mut clusters = beside.clusters(make).await?;
+    let mut clusters = comparison.clusters(make).await?;
     let runs = size.pick(20, 1);
-    let mut judgements = [Vec::new(), Vec::new()];
+    let mut history_checks = [Vec::new(), Vec::new()];
     for (fault, who) in [
         (Fault::Leader, "a partition's leader"),
         (
@@ -36,22 +36,22 @@ async fn failover(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ),
     ] {
         let mut gaps = [Vec::new(), Vec::new()];
-        for (system, run) in beside.turns([runs, 5]) {
+        for (system, run) in comparison.turns([runs, 5]) {
             let at = system as usize;
             let failed = fault.once(setup, &client, &mut clusters[at], run).await?;
             gaps[at].push(failed.gap);
-            judgements[at].push(failed.judgement);
+            history_checks[at].push(failed.history_check);
         }
         let [ours, kafka] = gaps;
         let ours = Latencies::new(ours)?;
-        outcome.judge(
+        outcome.check_target(
             format!("gap after `kill -9` of {who}, p95 of {runs}"),
             "below 1 s",
-            ours.told(95),
+            ours.summary(95),
             ours.percentile(95) < size.bound(GAP_MAX),
         );
-        beside.judge(&mut outcome, 95, &ours, kafka)?;
+        comparison.compare_times(&mut outcome, 95, &ours, kafka)?;
     }
-    read_back(&mut outcome, beside, judgements)?;
+    read_back(&mut outcome, comparison, history_checks)?;
     Ok(outcome)
 }

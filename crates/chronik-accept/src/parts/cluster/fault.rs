@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use chronik_verify::Workload;
 
-use super::note;
+use super::record_sends;
 use crate::cluster::Cluster;
-use crate::judge::{Judgement, judge};
+use crate::final_check::{HistoryCheck, check_history};
 use crate::librdkafka::{Librdkafka, Sender};
 use crate::parts::millis;
 use crate::setup::progress;
@@ -35,9 +35,9 @@ pub(super) enum Fault {
 }
 
 /// The measurements of one failure.
-pub(super) struct Failed {
+pub(super) struct FaultResult {
     pub(super) gap: Duration,
-    pub(super) judgement: Judgement,
+    pub(super) history_check: HistoryCheck,
 }
 
 impl Fault {
@@ -48,10 +48,10 @@ impl Fault {
         client: &Librdkafka,
         cluster: &mut Cluster,
         run: usize,
-    ) -> Result<Failed, Failure> {
+    ) -> Result<FaultResult, Failure> {
         let topic = &format!("{self:?}-{run}");
         cluster.create(topic, PARTITIONS).await?;
-        let views = cluster.whole().await?;
+        let views = cluster.wait_until_in_sync().await?;
         let controller = Some(cluster.controller().await?);
         let fits = |leader: Option<i32>| match self {
             Self::Leader => leader != controller,
@@ -67,12 +67,12 @@ impl Fault {
                 "no partition fits {self:?}, controller {controller:?}: {views:?}"
             ))
         })?;
-        let further: &[&str] = match self {
+        let extra_args: &[&str] = match self {
             Self::Silence => &["--socket-timeout-ms", SOCKET_TIMEOUT_MS],
             _ => &[],
         };
         let place = (topic.as_str(), partition);
-        let mut sender = Sender::start(client, &cluster.bootstrap(), place, 1, further)?;
+        let mut sender = Sender::start(client, &cluster.bootstrap(), place, 1, extra_args)?;
         // The wait varies between runs, so that the fault hits different points of librdkafka's once-a-second check of
         // its partitions.
         sender.progress(BEFORE + run * 77 % 200).await?;
@@ -87,24 +87,24 @@ impl Fault {
             Self::Silence => cluster.unsilence(leader)?,
             _ => cluster.start(leader)?,
         }
-        cluster.whole().await?;
-        let heard = sender.finish().await?;
+        cluster.wait_until_in_sync().await?;
+        let deliveries = sender.finish().await?;
         if self == Self::Silence {
             // The node is restarted, because a node that keeps dropping out without a restart steps aside for longer
             // each time.
             cluster.kill(leader)?;
             cluster.start(leader)?;
-            cluster.whole().await?;
+            cluster.wait_until_in_sync().await?;
         }
         let workload = Workload::new(topic, PARTITIONS);
-        note(&workload, 1, partition, &heard);
-        let gap = heard.gap(failed, over);
+        record_sends(&workload, 1, partition, &deliveries);
+        let gap = deliveries.gap(failed, over);
         let name = format!("{}-{topic}", cluster.name());
         progress(format_args!("{name}: {}", millis(gap)));
         let keep = setup.work.join(format!("{name}-history.jsonl"));
-        Ok(Failed {
+        Ok(FaultResult {
             gap,
-            judgement: judge(&cluster.bootstrap(), &workload, &keep).await?,
+            history_check: check_history(&cluster.bootstrap(), &workload, &keep).await?,
         })
     }
 }

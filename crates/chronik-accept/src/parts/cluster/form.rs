@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use chronik_client::Connection;
 
-use super::beside::Beside;
+use super::kafka_comparison::KafkaComparison;
 use crate::cluster::{Cluster, NODES, System, View};
 use crate::latencies::Latencies;
 use crate::parts::millis;
@@ -27,15 +27,15 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 async fn form(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
-    let beside = Beside::new(setup, size);
+    let comparison = KafkaComparison::new(setup, size);
     let times = size.pick(20, 2);
     let mut formed = [Vec::new(), Vec::new()];
     let mut again = [Vec::new(), Vec::new()];
-    for (system, time) in beside.turns([times, 5]) {
+    for (system, time) in comparison.turns([times, 5]) {
         let [first, later] = once(setup, system).await?;
-        let (told, told_later) = (millis(first), millis(later));
+        let (first_text, later_text) = (millis(first), millis(later));
         progress(format_args!(
-            "form: {system:?} {time}: {told}, again {told_later}"
+            "form: {system:?} {time}: {first_text}, again {later_text}"
         ));
         formed[system as usize].push(first);
         again[system as usize].push(later);
@@ -49,13 +49,13 @@ async fn form(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ("all three killed, start of the second", again),
     ] {
         let ours = Latencies::new(ours)?;
-        outcome.judge(
+        outcome.check_target(
             format!("{from} to the first produce with acks=all, median of {times}"),
             "below 2 s",
-            ours.told(50),
+            ours.summary(50),
             ours.percentile(50) < size.bound(MEDIAN_MAX),
         );
-        beside.judge(&mut outcome, 50, &ours, kafka)?;
+        comparison.compare_times(&mut outcome, 50, &ours, kafka)?;
     }
     Ok(outcome)
 }
@@ -67,7 +67,7 @@ async fn once(setup: &Setup, system: System) -> Result<[Duration; 2], Failure> {
     cluster.start_all()?;
     let formed = first_record(&cluster, "first", begun).await?;
 
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     NODES.into_iter().try_for_each(|id| cluster.kill(id))?;
     cluster.start(NODES[0])?;
     let begun = Instant::now();
@@ -97,8 +97,8 @@ async fn first_record(cluster: &Cluster, topic: &str, begun: Instant) -> Result<
 
 /// Connects to the leader of the topic, according to the first node's metadata.
 async fn leader(cluster: &Cluster, topic: &str) -> Result<Connection, Failure> {
-    let view = View::ask(cluster.address(NODES[0])).await?;
+    let view = View::request(cluster.address(NODES[0])).await?;
     let leader = view.leader(topic, 0);
-    let leader = leader.ok_or_else(|| Failure::new("nobody leads the topic"))?;
+    let leader = leader.ok_or_else(|| Failure::new("the topic has no leader"))?;
     Ok(Connection::connect(cluster.address(leader)).await?)
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::{client_for_operations, spread};
 use crate::cluster::Elastic;
 use crate::latencies::Latencies;
-use crate::librdkafka::{Heard, Librdkafka, Sender};
+use crate::librdkafka::{Deliveries, Librdkafka, Sender};
 use crate::load::{connect, in_time};
 use crate::parts::{is_within, times};
 use crate::setup::{block_on, progress};
@@ -97,24 +97,30 @@ async fn rebalance(
     let mut sender = Sender::spawn(client, &words(&load))?;
     sender.progress(1).await?;
     tokio::time::sleep(scale.warm_up).await;
-    let calm = Instant::now();
+    let baseline_start = Instant::now();
     tokio::time::sleep(scale.baseline).await;
 
     let begun = Instant::now();
     let moving = moving_to_new_node(&cli.json("cluster rebalance")?)?;
     let moves = moving.len();
     progress(format_args!("rebalance: {moves} replicas move"));
-    let copied = copied_until_in_sync(&cluster, &admin, moving);
+    let copied = bytes_replicated_until_in_sync(&cluster, &admin, moving);
     let bytes = in_time("the new replicas to join the ISR", copied).await??;
     let took = begun.elapsed();
     cli.complete("cluster moves")?;
     let ended = Instant::now();
-    let heard = sender.finish().await?;
+    let deliveries = sender.finish().await?;
 
-    judge_latency(&heard, size, scale, [calm, begun, ended], outcome)?;
+    evaluate_latency(
+        &deliveries,
+        size,
+        scale,
+        [baseline_start, begun, ended],
+        outcome,
+    )?;
     let rate = bytes as f64 / took.as_secs_f64();
     let deviation = rate / scale.throttle as f64 - 1.0;
-    outcome.judge(
+    outcome.check_target(
         format!("the rate at which node {NEW_NODE} received its {moves} replicas, by their files"),
         format!("within 15 % of {} MB/s", scale.throttle / 1_000_000),
         format!(
@@ -133,12 +139,12 @@ async fn rebalance(
     );
     spread::judge(&cluster, outcome).await?;
 
-    let records = backlog + (heard.acknowledged.len() + heard.failed.len()) as u64;
+    let records = backlog + (deliveries.acknowledged.len() + deliveries.failed.len()) as u64;
     let consume = format!("consume --bootstrap {at} --topic {TOPIC} --records {records}");
-    let problem = match heard.failed.first() {
+    let problem = match deliveries.failed.first() {
         Some((_, reason)) => Some(format!(
             "{} failed deliveries ({reason})",
-            heard.failed.len()
+            deliveries.failed.len()
         )),
         None => client
             .run::<Value>(&words(&consume))
@@ -146,7 +152,7 @@ async fn rebalance(
             .map(String::from),
     };
     let is_met = problem.is_none();
-    outcome.judge(
+    outcome.check_target(
         "read back after the move",
         "every record delivered, and stored once in its partition",
         problem.unwrap_or_else(|| format!("{records} of {records}")),
@@ -210,7 +216,7 @@ fn moving_to_new_node(plan: &Value) -> Result<BTreeSet<i32>, Failure> {
 
 /// Waits until the new node is in the ISR of all partitions in `moving`. Returns the total size of its logs, each
 /// measured when the node joined that partition's ISR.
-async fn copied_until_in_sync(
+async fn bytes_replicated_until_in_sync(
     cluster: &Elastic<'_>,
     client: &Client,
     mut moving: BTreeSet<i32>,
@@ -243,15 +249,15 @@ async fn copied_until_in_sync(
     Ok(bytes)
 }
 
-fn judge_latency(
-    heard: &Heard,
+fn evaluate_latency(
+    deliveries: &Deliveries,
     size: Size,
     scale: Scale,
-    [calm, begun, ended]: [Instant; 3],
+    [baseline_start, begun, ended]: [Instant; 3],
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
-    let before = Latencies::new(heard.latencies(calm, begun))?;
-    let during = Latencies::new(heard.latencies(begun, ended))?;
+    let before = Latencies::new(deliveries.latencies(baseline_start, begun))?;
+    let during = Latencies::new(deliveries.latencies(begun, ended))?;
     let percent = size.percentile();
     let (long, short) = (during.percentile(percent), before.percentile(percent));
     let rate = (RECORD_BYTES / scale.every_ms) as f64 / 1e3;
@@ -260,15 +266,19 @@ fn judge_latency(
             "produce p{percent} at {rate} MB/s to {} partitions with 3 replicas, in the {:.0?} before the move",
             scale.partitions, scale.baseline
         ),
-        before.told(percent),
+        before.summary(percent),
     );
-    outcome.judge(
+    outcome.check_target(
         format!(
             "produce p{percent} in the {:.1?} of the move",
             ended - begun
         ),
         "at most twice that before",
-        format!("{:.2} times: {}", times(long, short), during.told(percent)),
+        format!(
+            "{:.2} times: {}",
+            times(long, short),
+            during.summary(percent)
+        ),
         is_within(size, long, 2, short),
     );
     Ok(())

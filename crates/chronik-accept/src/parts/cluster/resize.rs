@@ -11,10 +11,10 @@ use chronik_client::GroupOffsets;
 use chronik_types::{Offset, PartitionId};
 use chronik_verify::Workload;
 
-use super::{client_for_operations, note, spread};
+use super::{client_for_operations, record_sends, spread};
 use crate::cluster::Elastic;
-use crate::judge::judge;
-use crate::librdkafka::{Follower, Heard, Librdkafka, Sender};
+use crate::final_check::check_history;
+use crate::librdkafka::{Deliveries, GroupConsumer, Librdkafka, Sender};
 use crate::load::{connect, in_time};
 use crate::parts::millis;
 use crate::setup::{block_on, progress};
@@ -77,7 +77,7 @@ async fn resize(
 struct Resize<'a> {
     /// One sender for each partition.
     senders: Vec<Sender>,
-    follower: Follower,
+    consumer: GroupConsumer,
     cluster: Elastic<'a>,
     /// When the clients had all started.
     begun: Instant,
@@ -100,7 +100,7 @@ impl<'a> Resize<'a> {
         let send = |p: i32| Sender::start(client, &at, (TOPIC, p), stream(p), &[]);
         let mut run = Self {
             senders: (0..PARTITIONS).map(send).collect::<Result<_, _>>()?,
-            follower: Follower::start(client, &at, TOPIC, GROUP)?,
+            consumer: GroupConsumer::start(client, &at, TOPIC, GROUP)?,
             cluster,
             begun: Instant::now(),
             steps: Vec::new(),
@@ -270,16 +270,16 @@ impl<'a> Resize<'a> {
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
         let workload = Workload::new(TOPIC, PARTITIONS);
-        let mut heard = Vec::new();
+        let mut deliveries = Vec::new();
         for (partition, sender) in (0..).zip(std::mem::take(&mut self.senders)) {
-            let one = sender.finish().await?;
-            note(&workload, stream(partition), partition, &one);
-            heard.push(one);
+            let sent = sender.finish().await?;
+            record_sends(&workload, stream(partition), partition, &sent);
+            deliveries.push(sent);
         }
-        let acknowledged: usize = heard.iter().map(|one| one.acknowledged.len()).sum();
-        let failed: Vec<_> = heard.iter().flat_map(|one| &one.failed).collect();
+        let acknowledged: usize = deliveries.iter().map(|sent| sent.acknowledged.len()).sum();
+        let failed: Vec<_> = deliveries.iter().flat_map(|sent| &sent.failed).collect();
         let first = failed.first().map(|(_, reason)| format!(" ({reason})"));
-        outcome.judge(
+        outcome.check_target(
             "failed deliveries during 1 → 3 → 5 → 3 → 1 nodes",
             "none",
             format!(
@@ -290,48 +290,51 @@ impl<'a> Resize<'a> {
             ),
             failed.is_empty(),
         );
-        self.judge_gaps(&heard, size, outcome);
+        self.evaluate_gaps(&deliveries, size, outcome);
 
-        let end = |one: &Heard| one.acknowledged.last().map_or(0, |last| last.offset + 1);
-        let ends: Vec<_> = heard.iter().map(|one| end(one).cast_signed()).collect();
+        let end = |sent: &Deliveries| sent.acknowledged.last().map_or(0, |last| last.offset + 1);
+        let ends: Vec<_> = deliveries
+            .iter()
+            .map(|sent| end(sent).cast_signed())
+            .collect();
         self.wait_for_commits(&ends).await?;
         let kept = format!(
             "kept over {} steps, and at the log ends afterwards",
             self.steps.len() - 1
         );
-        outcome.judge(
+        outcome.check_target(
             "committed offsets of an active and an idle group",
             "none lost or moved backward",
             self.lost.first().unwrap_or(&kept),
             self.lost.is_empty(),
         );
-        let followed = self.follower.finish(acknowledged)?;
-        let (read, errors) = (followed.records, &followed.errors);
-        outcome.judge(
+        let consumed = self.consumer.finish(acknowledged)?;
+        let (read, errors) = (consumed.records, &consumed.errors);
+        outcome.check_target(
             "records that the group read",
             "all, each once, without an error",
             format!(
                 "{read} of {acknowledged}, {} twice, errors {errors:?}",
-                followed.polled - read
+                consumed.polled - read
             ),
-            read == acknowledged && followed.polled == read && errors.is_empty(),
+            read == acknowledged && consumed.polled == read && errors.is_empty(),
         );
         let keep = setup.work.join("resize-history.jsonl");
-        let judgement = judge(&self.cluster.bootstrap(), &workload, &keep).await?;
-        outcome.judge(
+        let history_check = check_history(&self.cluster.bootstrap(), &workload, &keep).await?;
+        outcome.check_target(
             "read back from the last node",
             "nothing acknowledged is lost, moved or duplicated",
-            judgement.summary(),
-            judgement.broken.is_empty(),
+            history_check.summary(),
+            history_check.violations.is_empty(),
         );
         Ok(())
     }
 
-    fn judge_gaps(&self, heard: &[Heard], size: Size, outcome: &mut Outcome) {
+    fn evaluate_gaps(&self, deliveries: &[Deliveries], size: Size, outcome: &mut Outcome) {
         let mut from = self.begun;
         let mut gaps = Vec::new();
         for (name, to) in &self.steps {
-            let longest = heard.iter().map(|one| one.gap(from, *to)).max();
+            let longest = deliveries.iter().map(|sent| sent.gap(from, *to)).max();
             gaps.push((name.as_str(), longest.unwrap_or_default()));
             from = *to;
         }
@@ -341,7 +344,7 @@ impl<'a> Resize<'a> {
             .map(|(_, gap)| *gap)
             .max()
             .unwrap_or_default();
-        outcome.judge(
+        outcome.check_target(
             "the longest planned gap",
             "at most 1 s",
             millis(longest),

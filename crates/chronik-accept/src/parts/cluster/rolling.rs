@@ -7,10 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::beside::Beside;
+use super::kafka_comparison::KafkaComparison;
 use crate::cluster::{Cluster, NODES};
 use crate::latencies::Latencies;
-use crate::librdkafka::{Follower, Librdkafka, Sender};
+use crate::librdkafka::{GroupConsumer, Librdkafka, Sender};
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
@@ -30,9 +30,9 @@ async fn rolling(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         outcome.skip(setup, "rolling", "librdkafka is not built")?;
         return Ok(outcome);
     };
-    let beside = Beside::new(setup, size);
-    let mut rolled = [Rolled::default(), Rolled::default()];
-    for (system, _) in beside.turns([size.pick(7, 1), 2]) {
+    let comparison = KafkaComparison::new(setup, size);
+    let mut rolled = [RestartResults::default(), RestartResults::default()];
+    for (system, _) in comparison.turns([size.pick(7, 1), 2]) {
         let cluster = Cluster::of(setup, system, TOPIC)?;
         let rolled = &mut rolled[system as usize];
         rolled.add(cluster, &client).await?;
@@ -40,27 +40,27 @@ async fn rolling(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let [ours, kafka] = rolled;
     let restarts = ours.gaps.len();
-    outcome.judge(
+    outcome.check_target(
         format!("errors that clients saw over {restarts} restarts"),
         "none, and every record read",
-        ours.told(),
+        ours.summary(),
         ours.errors.is_empty() && ours.read == ours.acknowledged,
     );
-    beside.figure(&mut outcome, kafka.gaps.len(), || kafka.told())?;
+    comparison.figure(&mut outcome, kafka.gaps.len(), || kafka.summary())?;
     let gaps = Latencies::new(ours.gaps)?;
-    outcome.judge(
+    outcome.check_target(
         format!("the longest gap over a restart, p95 of {restarts}"),
         "below 1 s, also the worst",
-        gaps.told(95),
+        gaps.summary(95),
         gaps.percentile(100) < size.bound(WORST_MAX),
     );
-    beside.judge(&mut outcome, 95, &gaps, kafka.gaps)?;
+    comparison.compare_times(&mut outcome, 95, &gaps, kafka.gaps)?;
     Ok(outcome)
 }
 
 /// What the clients of one system saw.
 #[derive(Debug, Default)]
-struct Rolled {
+struct RestartResults {
     gaps: Vec<Duration>,
     errors: Vec<String>,
     disconnects: usize,
@@ -68,14 +68,14 @@ struct Rolled {
     read: usize,
 }
 
-impl Rolled {
+impl RestartResults {
     /// Describes the errors and how many records were read.
-    fn told(&self) -> String {
+    fn summary(&self) -> String {
         let (read, acknowledged) = (self.read, self.acknowledged);
         let first = self.errors.first().map(|e| format!(" ({e})"));
         let (errors, first) = (self.errors.len(), first.unwrap_or_default());
         format!(
-            "{errors}; {read} of {acknowledged} records read{first}; the consumer was told of {} lost connections",
+            "{errors}; {read} of {acknowledged} records read{first}; the consumer saw {} lost connections",
             self.disconnects
         )
     }
@@ -83,39 +83,45 @@ impl Rolled {
     /// Starts a cluster and restarts each of its nodes once.
     async fn add(&mut self, mut cluster: Cluster, client: &Librdkafka) -> Result<(), Failure> {
         cluster.start_all()?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         cluster.create(TOPIC, 3).await?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         let at = cluster.bootstrap();
         let send = |id: i32| Sender::start(client, &at, (TOPIC, id - 1), id.unsigned_abs(), &[]);
         let mut senders: Vec<Sender> = NODES.map(send).into_iter().collect::<Result<_, _>>()?;
-        let follower = Follower::start(client, &at, TOPIC, "followers")?;
+        let consumer = GroupConsumer::start(client, &at, TOPIC, "followers")?;
         let mut restarts = Vec::new();
         for id in NODES {
             progress_all(&mut senders).await?;
             let begun = Instant::now();
             cluster.terminate(id)?;
             cluster.start(id)?;
-            cluster.whole().await?;
+            cluster.wait_until_in_sync().await?;
             progress_all(&mut senders).await?;
             restarts.push((begun, Instant::now()));
         }
-        let mut heard = Vec::new();
+        let mut deliveries = Vec::new();
         for sender in senders {
-            heard.push(sender.finish().await?);
+            deliveries.push(sender.finish().await?);
         }
         for (from, to) in restarts {
-            let longest = heard.iter().map(|heard| heard.gap(from, to)).max();
+            let longest = deliveries
+                .iter()
+                .map(|deliveries| deliveries.gap(from, to))
+                .max();
             self.gaps.extend(longest);
         }
-        let acknowledged = heard.iter().map(|heard| heard.acknowledged.len()).sum();
-        let failed = heard.iter().flat_map(|heard| &heard.failed);
+        let acknowledged = deliveries
+            .iter()
+            .map(|deliveries| deliveries.acknowledged.len())
+            .sum();
+        let failed = deliveries.iter().flat_map(|deliveries| &deliveries.failed);
         self.errors.extend(failed.map(|(_, reason)| reason.clone()));
-        let followed = follower.finish(acknowledged)?;
-        self.errors.extend(followed.errors);
+        let consumed = consumer.finish(acknowledged)?;
+        self.errors.extend(consumed.errors);
         self.acknowledged += acknowledged;
-        self.disconnects += followed.disconnects;
-        self.read += followed.records;
+        self.disconnects += consumed.disconnects;
+        self.read += consumed.records;
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ pub(super) async fn judge(cluster: &Elastic<'_>, outcome: &mut Outcome) -> Resul
     let counts: BTreeMap<_, _> = counts.collect();
     let widest = counts.values().map(|counts| difference(counts)).max();
     let widest = widest.ok_or_else(|| Failure::new("the cluster has no topics"))?;
-    outcome.judge(
+    outcome.check_target(
         format!(
             "replica counts of each topic after a rebalance on {} nodes",
             nodes.len()

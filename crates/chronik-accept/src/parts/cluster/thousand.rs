@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use chronik_client::Connection;
 
-use super::beside::Beside;
+use super::kafka_comparison::KafkaComparison;
 use crate::cluster::{Cluster, NODES, View};
 use crate::latencies::Latencies;
 use crate::load::connect;
@@ -21,13 +21,13 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 
 async fn thousand(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let (partitions, times) = size.pick((1000, 20), (100, 2));
-    let beside = Beside::new(setup, size);
+    let comparison = KafkaComparison::new(setup, size);
     let make = |system| Cluster::of(setup, system, "thousand");
-    let clusters = beside.clusters(make).await?;
+    let clusters = comparison.clusters(make).await?;
     let (mut created, mut whole) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
-    for (system, time) in beside.turns([times, 5]) {
+    for (system, time) in comparison.turns([times, 5]) {
         let at = system as usize;
-        let taken = once(&clusters[at], &format!("many-{time}"), partitions).await?;
+        let taken = time_creation(&clusters[at], &format!("many-{time}"), partitions).await?;
         progress(format_args!("thousand: {system:?}: {}", millis(taken.0)));
         created[at].push(taken.0);
         whole[at].push(taken.1);
@@ -35,24 +35,24 @@ async fn thousand(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let ([created, kafka_created], [whole, kafka_whole]) = (created, whole);
     let (created, whole) = (Latencies::new(created)?, Latencies::new(whole)?);
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!("{partitions} partitions with 3 replicas made by one request, median of {times}"),
         "below 1 s",
-        created.told(50),
+        created.summary(50),
         created.percentile(50) < size.bound(CREATED_MAX),
     );
-    beside.judge(&mut outcome, 50, &created, kafka_created)?;
+    comparison.compare_times(&mut outcome, 50, &created, kafka_created)?;
     outcome.figure(
-        "until every node tells that all of their replicas are in sync",
-        whole.told(50),
+        "until every node reports that all of their replicas are in sync",
+        whole.summary(50),
     );
-    beside.judge(&mut outcome, 50, &whole, kafka_whole)?;
+    comparison.compare_times(&mut outcome, 50, &whole, kafka_whole)?;
     Ok(outcome)
 }
 
 /// Creates a topic and deletes it. Returns the time until the creation succeeded, and the time until all replicas were
 /// in sync.
-async fn once(
+async fn time_creation(
     cluster: &Cluster,
     topic: &str,
     partitions: i32,
@@ -61,7 +61,7 @@ async fn once(
     let begun = Instant::now();
     create_replicated(&connection, topic, partitions).await?;
     let created = begun.elapsed();
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     let whole = begun.elapsed();
     let client = connect(&cluster.bootstrap()).await?;
     client.delete_topic(topic).await?;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use super::beside::Beside;
-use crate::cluster::{Cluster, NODES, Phase, Watched, watch_over};
+use super::kafka_comparison::KafkaComparison;
+use crate::cluster::{Cluster, NODES, Phase, WatchResult, watch_metadata};
 use crate::load::connect;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
@@ -21,37 +21,46 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 async fn views(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
-    let beside = Beside::new(setup, size);
+    let comparison = KafkaComparison::new(setup, size);
     let make = |system| Cluster::of(setup, system, "views");
-    let mut clusters = beside.clusters(make).await?;
+    let mut clusters = comparison.clusters(make).await?;
     let rounds = size.pick(20, 1);
     let mut watched = [Vec::new(), Vec::new()];
-    for (system, round) in beside.turns([rounds, 3]) {
+    for (system, round) in comparison.turns([rounds, 3]) {
         let seen = watch_round(&mut clusters[system as usize], round, size).await?;
-        progress(format_args!("views: {system:?} {round}: {}", seen.told()));
+        progress(format_args!(
+            "views: {system:?} {round}: {}",
+            seen.summary()
+        ));
         watched[system as usize].push(seen);
     }
     let [ours, kafka] = watched;
-    let ours = Watched::total(ours);
+    let ours = WatchResult::total(ours);
     let first = ours.first.as_ref().map(|first| format!(": {first}"));
     let mut outcome = Outcome::default();
-    outcome.judge(
+    outcome.check_target(
         format!(
             "samples of all nodes more than 1 s after the last change in which they differ, {rounds} rounds of changes"
         ),
         "none",
-        ours.told() + &first.unwrap_or_default(),
+        ours.summary() + &first.unwrap_or_default(),
         ours.differing == 0 && ours.samples > 0,
     );
-    beside.figure(&mut outcome, kafka.len(), || Watched::total(kafka).told())?;
+    comparison.figure(&mut outcome, kafka.len(), || {
+        WatchResult::total(kafka).summary()
+    })?;
     Ok(outcome)
 }
 
 /// Polls all nodes while one node is killed, stopped and restarted, and a topic is created and deleted.
-async fn watch_round(cluster: &mut Cluster, round: usize, size: Size) -> Result<Watched, Failure> {
+async fn watch_round(
+    cluster: &mut Cluster,
+    round: usize,
+    size: Size,
+) -> Result<WatchResult, Failure> {
     let phase = watch::Sender::new(Phase::Busy);
     let addresses = NODES.map(|id| cluster.address(id).to_owned()).to_vec();
-    let watching = tokio::spawn(watch_over(addresses, phase.subscribe()));
+    let watching = tokio::spawn(watch_metadata(addresses, phase.subscribe()));
     let id = NODES[round % NODES.len()];
     let quiet = async || {
         let since = Instant::now();
@@ -79,7 +88,7 @@ async fn change(
     cluster.kill(id)?;
     quiet().await;
     cluster.start(id)?;
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     quiet().await;
     connect(&cluster.bootstrap())
         .await?
@@ -89,7 +98,7 @@ async fn change(
     cluster.terminate(id)?;
     quiet().await;
     cluster.start(id)?;
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     quiet().await;
     Ok(())
 }

@@ -24,14 +24,14 @@ pub(super) const CLIENT_CORE: &str = "1";
 /// The settings that differ from Kafka's defaults. A paused node must not lose its session, and the files of deleted
 /// topics must be gone before the next run. Neither setting affects a measurement. A new group waits less long for its
 /// members, which shortens the time between two runs.
-const KAFKA_SET: [&str; 3] = [
+const KAFKA_OVERRIDES: [&str; 3] = [
     "broker.session.timeout.ms=86400000",
     "log.segment.delete.delay.ms=100",
     "group.initial.rebalance.delay.ms=500",
 ];
 
 /// The settings that differ from Chronik's defaults: a new group has the same rebalance delay as in Kafka.
-const CHRONIK_SET: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "500")];
+const CHRONIK_OVERRIDES: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "500")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
@@ -89,7 +89,7 @@ impl Broker {
             &setup.work,
             is_pinned,
         );
-        let settings = CHRONIK_SET;
+        let settings = CHRONIK_OVERRIDES;
         for (setting, value) in &settings {
             launcher.setting(setting, value);
         }
@@ -126,7 +126,7 @@ impl Broker {
         let ports = Reserved::consecutive(3)?;
         let address = ports[0].address;
         let hosts = [address.ip().to_string()];
-        let mut set = KAFKA_SET.map(str::to_owned).to_vec();
+        let mut set = KAFKA_OVERRIDES.map(str::to_owned).to_vec();
         if let Some(tls) = tls {
             let listeners = format!(
                 "{},CONTROLLER://{}",
@@ -153,7 +153,7 @@ impl Broker {
         Ok(Self {
             system,
             node,
-            flags: format!("{}; {}", jvm.join(" "), KAFKA_SET.join(" ")),
+            flags: format!("{}; {}", jvm.join(" "), KAFKA_OVERRIDES.join(" ")),
             data_dir: dir.join("n1/data"),
             ports,
         })
@@ -186,7 +186,7 @@ fn client_listeners(ports: &[Reserved]) -> String {
 
 /// Waits until a node's metadata lists a broker.
 async fn until_registered(address: &str) {
-    while !View::ask(address)
+    while !View::request(address)
         .await
         .is_ok_and(|view| !view.brokers.is_empty())
     {

@@ -73,10 +73,10 @@ impl Session<'_> {
         pair: usize,
     ) -> Result<(), String> {
         let (plan, system, at) = (self.plan, broker.system.name(), broker.bootstrap());
-        for row in ROWS.iter().filter(|it| plan.measures_row(it.name)) {
+        for row in ROWS.iter().filter(|row| plan.measures_row(row.name)) {
             let topic = format!("{}-{pair}", row.name);
             let create = ["--records", "0", "--partitions", row.partitions];
-            self.say(broker, "produce", &topic, &create)?;
+            self.run_client(broker, "produce", &topic, &create)?;
             let figures = measure(volume, broker.pid(), || match row.client {
                 Some(flags) => self.write_row((system, &at), &topic, row, flags),
                 None => {
@@ -105,7 +105,7 @@ impl Session<'_> {
         let records = self.plan.records.to_string();
         let shape = ["--records", &records, "--partitions", row.partitions];
         let args = [&shape[..], flags, &["--create", "false"]].concat();
-        self.say_to(to, "produce", topic, &args)
+        self.run_client_at(to, "produce", topic, &args)
     }
 }
 
@@ -117,11 +117,11 @@ pub(super) fn measure(
     write: impl FnOnce() -> Result<Value, String>,
 ) -> Result<[(&'static str, f64); 3], String> {
     let before = volume.sync()?;
-    let (used, said) = measured_process(pid, write)?;
+    let (used, client_report) = measured_process(pid, write)?;
     let acknowledged = Instant::now();
     let written = volume.sync()? - before;
-    let seconds = number(&said, "seconds")? + acknowledged.elapsed().as_secs_f64();
-    let bytes = number(&said, "bytes")?;
+    let seconds = number(&client_report, "seconds")? + acknowledged.elapsed().as_secs_f64();
+    let bytes = number(&client_report, "bytes")?;
     Ok([
         ("mb_per_s", bytes / 1e6 / seconds),
         ("bytes_per_byte", written as f64 / bytes),
@@ -150,7 +150,7 @@ pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
         .into_iter()
         .reduce(f64::min)
     {
-        Check::at_least(0.59, 0.85).judge(
+        Check::at_least(0.59, 0.85).evaluate(
             outcome,
             format!("{}: the worst ratio", TWENTY.title),
             format!("{worst:.2}"),

@@ -6,7 +6,7 @@ use chronik_protocol::generated::CreateTopicsRequest;
 use chronik_types::ErrorCode;
 
 use super::capped::{TWENTY, WRITTEN, measure};
-use super::ratios::{middle, spread};
+use super::ratios::{median_or_nan, spread};
 use super::workload::Session;
 use crate::capped_volume::CappedVolume;
 use crate::cluster::{Cluster, System, index};
@@ -48,18 +48,18 @@ pub(super) fn run(
     let column = |figure| session.runs.column(ROW[0], ROW[1], figure);
     let (mut outcome, written) = (Outcome::default(), column("bytes_per_byte"));
     outcome.figure("MB/s", spread(&column("mb_per_s"), 0));
-    WRITTEN.judge(
+    WRITTEN.evaluate(
         &mut outcome,
         "bytes written per byte",
         spread(&written, 2),
-        middle(&written),
+        median_or_nan(&written),
     );
     outcome.figure("the follower's CPU-s/GB", spread(&column("cpu_per_gb"), 2));
     Ok(outcome)
 }
 
 async fn create(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
-    cluster.whole().await?;
+    cluster.wait_until_in_sync().await?;
     let request = CreateTopicsRequest {
         topics: vec![requests::assigned(topic, PARTITIONS, &[LEADER, FOLLOWER])],
         timeout_ms: 30_000,
@@ -67,6 +67,6 @@ async fn create(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
     };
     let connection = Connection::connect(cluster.address(LEADER)).await?;
     requests::create(&connection, &request, ErrorCode::is_retriable).await?;
-    cluster.known(topic, PARTITIONS).await?;
-    cluster.whole().await.map(drop)
+    cluster.wait_for_topic(topic, PARTITIONS).await?;
+    cluster.wait_until_in_sync().await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! End-to-end latency by percentile as SVG: one panel for each steady load, on logarithmic axes.
 
 use super::java_clients::PERCENTILES;
-use super::ratios::middle;
+use super::ratios::median_or_nan;
 use super::workload::Runs;
 
 const SYSTEMS: [(&str, &str); 2] = [
@@ -17,8 +17,12 @@ const BOTTOM: f64 = 280.0;
 /// Renders the latency plot. Each point is the median of the runs.
 pub(super) fn latency(runs: &Runs, loads: &[&str], kafka_version: &str) -> String {
     let curve = |load: &str, system| {
-        PERCENTILES
-            .map(|(percentile, figure)| (percentile, middle(&runs.column(load, system, figure))))
+        PERCENTILES.map(|(percentile, figure)| {
+            (
+                percentile,
+                median_or_nan(&runs.column(load, system, figure)),
+            )
+        })
     };
     let points = loads
         .iter()

@@ -31,11 +31,15 @@ impl Pairs {
         what: String,
         check: Option<Check>,
     ) {
-        let (ours, kafka, ratios) = (middle(&self.chronik), middle(&self.kafka), self.ratios());
+        let (ours, kafka, ratios) = (
+            median_or_nan(&self.chronik),
+            median_or_nan(&self.kafka),
+            self.ratios(),
+        );
         let text = format!("{ours:.2}; Kafka {kafka:.2}; ratio {}", spread(&ratios, 2));
         match check {
             _ if self.chronik.is_empty() => {}
-            Some(check) => check.judge(outcome, what, text, middle(&ratios)),
+            Some(check) => check.evaluate(outcome, what, text, median_or_nan(&ratios)),
             None => outcome.figure(what, text),
         }
     }
@@ -47,7 +51,7 @@ pub(super) fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
 }
 
 /// Returns the median, or NaN if nothing was measured, so that no target is met.
-pub(super) fn middle(values: &[f64]) -> f64 {
+pub(super) fn median_or_nan(values: &[f64]) -> f64 {
     match values {
         [] => f64::NAN,
         _ => median(&mut values.to_vec()),
@@ -59,7 +63,7 @@ pub(super) fn spread(values: &[f64], decimals: usize) -> String {
     let [low, high] = [f64::min, f64::max].map(|pick| values.iter().copied().fold(f64::NAN, pick));
     format!(
         "{:.decimals$} [{low:.decimals$}, {high:.decimals$}]",
-        middle(values)
+        median_or_nan(values)
     )
 }
 

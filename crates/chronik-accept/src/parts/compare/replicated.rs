@@ -2,7 +2,7 @@
 
 use super::java_clients::Clients;
 use super::secured::Secured;
-use super::steady::{Row, THREE_NODES, is_compiled, is_unsaturated, judge};
+use super::steady::{Row, THREE_NODES, final_check, is_compiled, is_unsaturated};
 use super::turns::{Disturbed, Turns};
 use super::workload::Runs;
 use super::{Plan, SECURED, plot};
@@ -35,7 +35,7 @@ impl Side {
             .then(|| Secured::configure(setup, system, &mut cluster))
             .transpose()?;
         cluster.start_all()?;
-        cluster.whole().await?;
+        cluster.wait_until_in_sync().await?;
         if let Some(secured) = &secured {
             secured.create_user(setup, &cluster)?;
         }
@@ -56,7 +56,7 @@ impl Side {
     ) -> Result<Vec<(&'static str, f64)>, Failure> {
         let (at, topic) = (self.cluster.bootstrap(), clients.new_topic());
         self.cluster.create(&topic, row.partitions.into()).await?;
-        self.cluster.whole().await?;
+        self.cluster.wait_until_in_sync().await?;
         let login = self
             .secured
             .as_ref()

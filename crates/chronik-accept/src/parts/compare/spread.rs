@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::broker::Broker;
 use super::java_clients::Clients;
-use super::ratios::{middle, ratios, spread};
+use super::ratios::{median_or_nan, ratios, spread};
 use super::steady::{BUSY_MAX, SPREAD};
 use super::turns::{Disturbed, Turns};
 use super::workload::Session;
@@ -39,7 +39,7 @@ pub(super) fn run(
         } else {
             plan.seconds
         };
-        session.say(
+        session.run_client(
             &broker,
             "produce",
             &topic,
@@ -74,14 +74,17 @@ pub(super) fn run(
     }
     let [free, capped] = columns("p99_ms");
     let times = ratios(&capped, &free);
-    P99_TIMES.judge(
+    P99_TIMES.evaluate(
         &mut outcome,
         "p99 to that without caps",
         spread(&times, 2),
-        middle(&times),
+        median_or_nan(&times),
     );
     disturbed.report(&mut outcome);
-    if columns("busy").iter().any(|busy| middle(busy) > BUSY_MAX) {
+    if columns("busy")
+        .iter()
+        .any(|busy| median_or_nan(busy) > BUSY_MAX)
+    {
         outcome.disclaim(&["the cores are saturated"]);
     }
     Ok(outcome)

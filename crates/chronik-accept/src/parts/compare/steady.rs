@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::broker::Broker;
 use super::java_clients::Clients;
-use super::ratios::{Pairs, middle, ratios, spread};
+use super::ratios::{Pairs, median_or_nan, ratios, spread};
 use super::workload::{Runs, Session};
 use crate::check::Check;
 use crate::{Failure, Outcome, disk};
@@ -228,7 +228,7 @@ impl Session<'_> {
         for row in rows.iter().filter(|row| plan.measures_row(row.name)) {
             let topic = clients.new_topic();
             let create = |topic, partitions: u32, records: u64| {
-                self.say(
+                self.run_client(
                     broker,
                     "produce",
                     topic,
@@ -271,7 +271,7 @@ pub(super) fn is_compiled(figures: &[(&str, f64)]) -> bool {
 pub(super) fn is_unsaturated(runs: &Runs, load: &str) -> bool {
     ["chronik", "kafka"]
         .iter()
-        .all(|system| middle(&runs.column(load, system, "busy")) <= BUSY_MAX)
+        .all(|system| median_or_nan(&runs.column(load, system, "busy")) <= BUSY_MAX)
 }
 
 /// Flushes the backlog to disk, so that its writeback does not affect the run. If `evicts` is set, also drops the
@@ -306,11 +306,11 @@ pub(super) fn judge(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
     }
     let growth = ratios(&cores(&WIDE), &cores(&NARROW));
     if !growth.is_empty() {
-        outcome.judge(
+        outcome.check_target(
             "CPU on 1,000 partitions to that on 12",
             "at most 1.5",
             spread(&growth, 2),
-            middle(&growth) <= 1.5,
+            median_or_nan(&growth) <= 1.5,
         );
     }
 }

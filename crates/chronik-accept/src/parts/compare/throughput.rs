@@ -4,7 +4,7 @@
 //! separate row.
 
 use super::broker::{Broker, System};
-use super::ratios::{Pairs, middle, ratios, spread};
+use super::ratios::{Pairs, median_or_nan, ratios, spread};
 use super::workload::{Runs, Session, load_figures, measured};
 use crate::Outcome;
 use crate::check::Check;
@@ -166,7 +166,7 @@ impl Session<'_> {
             broker.system == System::Chronik && COMPARED.iter().all(|c| c.name != workload.name)
         });
         let plan = self.plan;
-        let is_run = |it: &&Workload| plan.measures_row(it.name);
+        let is_run = |workload: &&Workload| plan.measures_row(workload.name);
         for workload in COMPARED.iter().chain(own).filter(is_run) {
             self.write_and_read_back(broker, workload, pair)?;
         }
@@ -209,15 +209,15 @@ impl Session<'_> {
         let args = self.arguments(workload, &config);
         let args: Vec<_> = args.iter().map(String::as_str).collect();
         self.fill()?;
-        let written = measured(broker, || self.say(broker, "produce", &topic, &args))?;
+        let written = measured(broker, || self.run_client(broker, "produce", &topic, &args))?;
         let read = measured(broker, || self.consume(broker, &topic, records))?;
         self.delete(broker, &topic, records * workload.record_bytes)?;
         let read = (workload.name == IDEMPOTENT.name).then_some((READ_BACK, read));
-        for (name, (used, said)) in [(workload.name, written)].into_iter().chain(read) {
+        for (name, (used, client_report)) in [(workload.name, written)].into_iter().chain(read) {
             self.runs.add(
                 [name, broker.system.name()],
                 pair,
-                &load_figures(&used, &said)?,
+                &load_figures(&used, &client_report)?,
             );
         }
         Ok(())
@@ -239,11 +239,11 @@ pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
         let growth = ratios(&cpu(after.name), &cpu(before.name));
         if !growth.is_empty() {
             let what = format!("growth of CPU per record with ten times the {what}");
-            outcome.judge(
+            outcome.check_target(
                 what,
                 "at most 2",
                 spread(&growth, 2),
-                middle(&growth) <= 2.0,
+                median_or_nan(&growth) <= 2.0,
             );
         }
     }

@@ -19,8 +19,13 @@ impl Session<'_> {
         let (mut rates, mut costs) = (Vec::new(), Vec::new());
         for round in 0..self.plan.warmup_rounds_max {
             let topic = format!("warm-up-{round}");
-            let (used, said) = measured(broker, || self.produce(broker, &topic, ROUND_RECORDS))?;
-            let (name, rate, cpu) = (broker.system.name(), number(&said, "mb_per_s")?, used.cpu);
+            let (used, client_report) =
+                measured(broker, || self.produce(broker, &topic, ROUND_RECORDS))?;
+            let (name, rate, cpu) = (
+                broker.system.name(),
+                number(&client_report, "mb_per_s")?,
+                used.cpu,
+            );
             progress(format!("warming {name}: {rate:.0} MB/s, {cpu:.2} CPU-s"));
             costs.push(cpu);
             self.consume(broker, &topic, ROUND_RECORDS)?;

@@ -96,7 +96,7 @@ impl<'a> Session<'a> {
         let records = records.to_string();
         let shape = ["--partitions", PARTITIONS, "--batch-bytes", BATCH_BYTES];
         let args = [&["--records", &records][..], &shape].concat();
-        self.say(broker, "produce", topic, &args)
+        self.run_client(broker, "produce", topic, &args)
     }
 
     pub(super) fn consume(
@@ -115,22 +115,23 @@ impl<'a> Session<'a> {
         topic: &str,
         records: u64,
     ) -> Result<Value, String> {
-        let said = self.say_to(from, "consume", topic, &["--records", &records.to_string()])?;
-        match number(&said, "records")? as u64 {
-            read if read == records => Ok(said),
+        let client_report =
+            self.run_client_at(from, "consume", topic, &["--records", &records.to_string()])?;
+        match number(&client_report, "records")? as u64 {
+            read if read == records => Ok(client_report),
             read => Err(format!("{read} of {records} records were read back")),
         }
     }
 
     /// Runs the client on its core, and returns the line of JSON that the client prints.
-    pub(super) fn say(
+    pub(super) fn run_client(
         &self,
         broker: &Broker,
         what: &str,
         topic: &str,
         args: &[&str],
     ) -> Result<Value, String> {
-        self.say_to(
+        self.run_client_at(
             (broker.system.name(), &broker.bootstrap()),
             what,
             topic,
@@ -139,7 +140,7 @@ impl<'a> Session<'a> {
     }
 
     /// Like `run_client`, for the system with this name and address.
-    pub(super) fn say_to(
+    pub(super) fn run_client_at(
         &self,
         (name, address): (&str, &str),
         what: &str,
@@ -208,45 +209,48 @@ pub(super) fn measured_process(
     work: impl FnOnce() -> Result<Value, String>,
 ) -> Result<(Used, Value), String> {
     let (before, read) = (Cpu::of(pid)?, BytesRead::of(pid)?);
-    let said = work()?;
+    let client_report = work()?;
     let after = Cpu::of(pid)?;
     let [user, kernel] = after
         .user_and_system_since(&before)
-        .map(|it| it.as_secs_f64());
+        .map(|time| time.as_secs_f64());
     let used = Used {
         cpu: after.since(&before).as_secs_f64(),
         user,
         kernel,
         disk_bytes: BytesRead::of(pid)?.from_disk - read.from_disk,
     };
-    Ok((used, said))
+    Ok((used, client_report))
 }
 
-pub(super) fn load_figures(used: &Used, said: &Value) -> Result<Vec<(&'static str, f64)>, String> {
-    let gb = gb(said)?;
+pub(super) fn load_figures(
+    used: &Used,
+    client_report: &Value,
+) -> Result<Vec<(&'static str, f64)>, String> {
+    let gb = gb(client_report)?;
     Ok(vec![
         ("cpu_per_gb", used.cpu / gb),
         ("user_per_gb", used.user / gb),
         ("kernel_per_gb", used.kernel / gb),
-        ("mb_per_s", number(said, "mb_per_s")?),
+        ("mb_per_s", number(client_report, "mb_per_s")?),
         // The share is rounded to hundredths, because a ratio between a few stray pages would be meaningless.
         (
             "disk_share",
             (used.disk_bytes as f64 / 1e7 / gb).round() / 100.0,
         ),
-        ("core_busy", used.cpu / number(said, "seconds")?),
+        ("core_busy", used.cpu / number(client_report, "seconds")?),
     ])
 }
 
-pub(super) fn number(said: &Value, name: &str) -> Result<f64, String> {
-    said[name]
+pub(super) fn number(client_report: &Value, name: &str) -> Result<f64, String> {
+    client_report[name]
         .as_f64()
-        .ok_or_else(|| format!("the client's report has no {name}: {said}"))
+        .ok_or_else(|| format!("the client's report has no {name}: {client_report}"))
 }
 
 /// Payload, in units of 10^9 bytes.
-fn gb(said: &Value) -> Result<f64, String> {
-    Ok(number(said, "bytes")? / 1e9)
+fn gb(client_report: &Value) -> Result<f64, String> {
+    Ok(number(client_report, "bytes")? / 1e9)
 }
 
 /// Returns the bytes of disk blocks used below a folder. Skips the journal, which may grow, and files that are deleted

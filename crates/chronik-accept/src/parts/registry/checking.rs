@@ -85,7 +85,7 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         let megabytes = (batches * BATCH_BYTES * topics[0].leaders.len()) as f64 / 1e6;
         let rate = megabytes / median(&mut elapsed[0]).as_secs_f64();
         let cpu = median(&mut ratios_after_warmup(&cpu[1], &cpu[0]));
-        outcome.judge(
+        outcome.check_target(
             format!("produce throughput with id checks, {load}, median of {pairs} pairs"),
             format!("at least {THROUGHPUT_MIN} of that without"),
             format!(
@@ -102,7 +102,9 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 /// Returns the ratio within each pair except the first, in ascending order.
 fn ratios_after_warmup(dividends: &[Duration], divisors: &[Duration]) -> Vec<f64> {
     let pairs = dividends.iter().zip(divisors).skip(1);
-    let mut ratios: Vec<f64> = pairs.map(|(one, other)| times(*one, *other)).collect();
+    let mut ratios: Vec<f64> = pairs
+        .map(|(dividend, other)| times(*dividend, *other))
+        .collect();
     ratios.sort_by(f64::total_cmp);
     ratios
 }
@@ -134,8 +136,8 @@ impl Topic {
         };
         let admin = connect(&cluster.bootstrap()).await?;
         admin.create_topic(&topic).await?;
-        cluster.known(&name, PARTITIONS).await?;
-        let views = cluster.whole().await?;
+        cluster.wait_for_topic(&name, PARTITIONS).await?;
+        let views = cluster.wait_until_in_sync().await?;
         let mut leaders = Vec::new();
         for partition in 0..PARTITIONS {
             let leader = views[0].leader(&name, partition);

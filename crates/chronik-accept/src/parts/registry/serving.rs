@@ -32,7 +32,7 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     for (node, name) in nodes {
         let times = look_up(&registry, node, lookups)?;
         let at = |percent| times.percentile(percent).as_secs_f64() * 1e3;
-        outcome.judge(
+        outcome.check_target(
             format!("lookup by id among {count} versions at {name}, p{percent} of {lookups}"),
             "within 2 ms",
             format!(
@@ -92,17 +92,17 @@ async fn fail_over(
         writes.push(begun.elapsed());
         progress(format_args!("serving: node {leader}: {}", millis(read)));
         registry.cluster.start(leader)?;
-        registry.cluster.whole().await?;
+        registry.cluster.wait_until_in_sync().await?;
         tokio::time::sleep(SETTLE).await;
     }
     let reads = Latencies::new(reads)?;
-    outcome.judge(
+    outcome.check_target(
         format!("from `kill -9` of the leader until both other nodes serve, median of {kills}"),
         "always within 2 s",
-        reads.told(50),
+        reads.summary(50),
         reads.percentile(100) <= size.bound(FAILOVER_MAX),
     );
-    let writes = Latencies::new(writes)?.told(50);
+    let writes = Latencies::new(writes)?.summary(50);
     outcome.figure("the same until a new schema is registered", writes);
     let what = "kills in which the leader was also the controller";
     outcome.figure(what, format!("{controllers} of {kills}"));

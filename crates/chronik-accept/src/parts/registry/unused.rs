@@ -36,7 +36,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     };
     let mut outcome = Outcome::default();
     let off = at_rest(setup, size, Kind::Off)?;
-    outcome.judge(
+    outcome.check_target(
         "VmRSS of an empty node with the registry off",
         EMPTY_TARGET,
         text(&off),
@@ -46,7 +46,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     outcome.figure("the same with the listener, before any request", text(&on));
     if setup.old_chronik.is_some() {
         let old = at_rest(setup, size, Kind::OldBinary)?;
-        outcome.judge(
+        outcome.check_target(
             "the same for the old binary",
             "with the registry off, at most 0.5 MiB more anonymous memory than this",
             text(&old),

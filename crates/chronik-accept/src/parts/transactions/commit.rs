@@ -105,11 +105,15 @@ fn add_latencies(
     committed: &[Vec<Committed>],
 ) -> Result<(), Failure> {
     let since = |start: fn(&Committed) -> Duration| -> Result<Vec<Latencies>, Failure> {
-        let latency = |one: &Committed| one.ended.saturating_sub(start(one));
+        let latency =
+            |transaction: &Committed| transaction.ended.saturating_sub(start(transaction));
         let latencies = |all: &Vec<Committed>| Latencies::new(all.iter().map(latency).collect());
         committed.iter().map(latencies).collect()
     };
-    let (whole, end_txn) = (since(|one| one.begun)?, since(|one| one.flushed)?);
+    let (whole, end_txn) = (
+        since(|transaction| transaction.begun)?,
+        since(|transaction| transaction.flushed)?,
+    );
     let (protocol, pause_ms, count) = (producers.protocol, producers.pause_ms, committed[0].len());
     for percent in [50, 99] {
         let what = format!(
@@ -120,7 +124,7 @@ fn add_latencies(
             format!("{whole} (EndTxn alone: {end_txn})")
         };
         match whole.get(1) {
-            Some(kafka) => outcome.judge(
+            Some(kafka) => outcome.check_target(
                 what,
                 format!("at most Kafka's {}", text(1)),
                 text(0),
@@ -145,7 +149,7 @@ fn add_rate(
     match committed.get(1) {
         Some(kafka) => {
             let target = format!("at least Kafka's {}", rate(kafka));
-            outcome.judge(what, target, rate(ours), ours.len() >= kafka.len());
+            outcome.check_target(what, target, rate(ours), ours.len() >= kafka.len());
         }
         None => outcome.figure(what, rate(ours)),
     }

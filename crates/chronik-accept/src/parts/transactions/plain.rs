@@ -61,7 +61,7 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             (middle, format!("{middle:.3} ({lowest:.2} to {highest:.2})"))
         };
         let (throughput, text) = ratios(|new, old| times(old.elapsed, new.elapsed));
-        outcome.judge(
+        outcome.check_target(
             format!(
                 "{operation}: throughput relative to the older binary, median of {pairs} pairs"
             ),

@@ -46,17 +46,17 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             let (node, time) = killed?;
             times.push(time);
             cluster.start(node)?;
-            cluster.whole().await?;
+            cluster.wait_until_in_sync().await?;
             let admin = connect(&cluster.bootstrap()).await?;
             admin.elect_leaders(false, None).await?;
         }
         let times = Latencies::new(times)?;
-        outcome.judge(
+        outcome.check_target(
             format!(
                 "protocol {protocol}: from `kill -9` of the coordinator to the next commit, median of {kills}"
             ),
             "always within 1.5 s",
-            times.told(50),
+            times.summary(50),
             times.percentile(100) <= size.bound(NEXT_COMMIT_MAX),
         );
     }

@@ -48,7 +48,7 @@ pub(super) struct Spare {
 
 /// Rolls the controller back to the old binary, which must read a metadata log that the new binary has written to, and
 /// then upgrades it again.
-pub(super) async fn go_back(
+pub(super) async fn roll_back_one_node(
     setup: &Setup,
     old: &Path,
     cluster: &mut Cluster,
@@ -60,7 +60,7 @@ pub(super) async fn go_back(
         judge_refusal(
             outcome,
             operation,
-            &all.refusal(operation)?,
+            &all.run_expecting_error(operation)?,
             "chronik cluster upgrade",
         );
     }
@@ -87,7 +87,12 @@ async fn check_held_back(
 ) -> Result<(), Failure> {
     let what = format!("cluster upgrade while node {id} {state}");
     let held_back = format!("held back by node {id}");
-    judge_refusal(outcome, &what, &cli.refusal("cluster upgrade")?, &held_back);
+    judge_refusal(
+        outcome,
+        &what,
+        &cli.run_expecting_error("cluster upgrade")?,
+        &held_back,
+    );
     let message = request_next_level(upgraded).await?.unwrap_or_default();
     let what = format!("UpdateFeatures while node {id} {state}");
     judge_refusal(outcome, &what, &message, &format!("{id} only supports"));
@@ -122,7 +127,7 @@ pub(super) async fn raise_level(
 ) -> Result<(), Failure> {
     let raised = cli(setup, cluster).json("cluster upgrade")?;
     let (before, after) = (&raised["level_before"], &raised["level"]);
-    outcome.judge(
+    outcome.check_target(
         "cluster upgrade with every node on the new binary",
         "raises the level, which has not risen by itself",
         format!("from {before} to {after}"),
@@ -167,7 +172,7 @@ pub(super) async fn drain(
     let left = partitions
         .filter(|p| p.replicas.contains(&NodeId::new(DRAINED)))
         .count();
-    outcome.judge(
+    outcome.check_target(
         format!("cluster drain {DRAINED} after the upgrade"),
         "moves every replica",
         format!("{moves} moves, {left} replicas left"),
@@ -218,7 +223,7 @@ pub(super) async fn refuse_old(
     let status = node.wait_exit()?;
     let last = node.log.lock().ok().and_then(|log| log.last().cloned());
     let last = last.unwrap_or_default();
-    outcome.judge(
+    outcome.check_target(
         "the old binary after the drain",
         "exits, and names its version as the reason",
         format!("{status}: {last}"),
@@ -262,5 +267,5 @@ pub(super) fn cli<'a>(setup: &'a Setup, cluster: &Cluster) -> Cli<'a> {
 
 fn judge_refusal(outcome: &mut Outcome, what: &str, message: &str, expected: &str) {
     let target = format!("refused with \"{expected}\"");
-    outcome.judge(what, target, message, message.contains(expected));
+    outcome.check_target(what, target, message, message.contains(expected));
 }

@@ -66,7 +66,9 @@ impl<'a> Checks<'a> {
         self.security.binary = setup.chronik();
         self.schemas = Some(Schemas::configure(cluster)?);
         for (count, id) in (1..).zip(NODES) {
-            self.schemas.iter_mut().for_each(|it| it.serving = count);
+            self.schemas
+                .iter_mut()
+                .for_each(|schemas| schemas.serving = count);
             let phase = format!("the registry on {count} of 3 nodes");
             self.after_restart(setup, cluster, (id, setup.chronik()), &phase, outcome)
                 .await?;
@@ -161,7 +163,7 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
 fn finalise(setup: &Setup, cluster: &Cluster, outcome: &mut Outcome) -> Result<(), Failure> {
     let raised = cli(setup, cluster).json("cluster upgrade")?;
     let (before, after) = (&raised["level_before"], &raised["level"]);
-    outcome.judge(
+    outcome.check_target(
         "cluster upgrade with every node on the new binary",
         "leaves the cluster at the newest level",
         format!("from {before} to {after}"),

@@ -91,7 +91,7 @@ fn letters(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::given::properties;
+    use crate::config_sources::properties;
 
     fn check(text: &str, has_address: bool) -> Result<Vec<String>, String> {
         super::check(&properties::parse(text), has_address)

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use chronik_io::text::decode_config;
 
+use crate::config_sources::properties;
 use crate::connection::secret;
-use crate::given::properties;
 use crate::text_file;
 
 type Properties = BTreeMap<String, String>;

@@ -103,7 +103,7 @@ async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
     if !(call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {
         return Ok(());
     }
-    let obstacle = chronik_deletions::trim_obstacle(&call.cluster.client, name).await?;
+    let obstacle = chronik_deletions::trim_rejection_reason(&call.cluster.client, name).await?;
     obstacle.map_or(Ok(()), |text| Err(ApiError::invalid(text)))
 }
 

@@ -182,7 +182,7 @@ impl Walk {
             for (at, header) in headers(&bytes) {
                 let position = self.position + at as u64;
                 let batch = bytes.slice(at..at + header.size);
-                if !header.checksum_fits(&batch) {
+                if !header.checksum_matches(&batch) {
                     return Err(source.corrupt(position, "batch checksum mismatch"));
                 }
                 if header.base_offset < self.end.max(source.base) {

@@ -177,7 +177,7 @@ impl State {
         for (at, header) in headers(&intact.batches) {
             is_valid &= header.base_offset >= next
                 && (allows_gaps || header.base_offset <= next.max(damage.offsets.start))
-                && header.checksum_fits(&intact.batches[at..at + header.size])
+                && header.checksum_matches(&intact.batches[at..at + header.size])
                 && Some(header.leader_epoch) >= epoch_min
                 && epoch_max.is_none_or(|max| header.leader_epoch <= max);
             (next, len) = (header.next_offset(), at + header.size);

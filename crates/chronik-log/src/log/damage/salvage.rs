@@ -1,4 +1,4 @@
-//! Drops a corrupt range that no replica can supply, on an operator's request (decision 0060).
+//! Drops a corrupt range that no replica can supply, on an operator's request (decision 0016).
 //!
 //! The range is filled with empty batches, which clients know from compaction, and with the markers that it held. So
 //! every other record keeps its offset, and the other replicas repair themselves from this one. Absent: after a crash

@@ -37,7 +37,7 @@ impl PartitionLog {
             let stopped = scan.batches(0, |_, header, bytes| {
                 let follows = header.base_offset >= end;
                 end = header.next_offset();
-                follows && header.checksum_fits(bytes)
+                follows && header.checksum_matches(bytes)
             })?;
             if stopped < scan.size {
                 return Ok(None);

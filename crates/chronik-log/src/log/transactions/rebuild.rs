@@ -74,7 +74,7 @@ impl Replay {
         self.has_transactions |= header.is_transactional();
         let is_in_order = header.base_offset >= self.next.max(segment.start)
             && header.next_offset() <= segment.end;
-        if is_in_order && (!header.is_control() || header.checksum_fits(bytes)) {
+        if is_in_order && (!header.is_control() || header.checksum_matches(bytes)) {
             self.next = header.next_offset();
         } else {
             self.note_corrupt(segment);

@@ -1,7 +1,7 @@
 //! Tests of a replica manager with real logs, to which metadata changes are applied one by one.
 
-mod copying;
-mod kept;
+mod replica_fetch;
+mod strays;
 mod throttles;
 
 use chronik_controller::{MetadataRecord, PartitionRegistration};

@@ -75,7 +75,7 @@ fn check_header(header: &BatchHeader, batch: &[u8], log_end: i64) -> Result<(), 
         && header.codec() == Ok(Codec::None)
         && offsets == 1
         && (header.count == 0 || ControlRecord::of_batch(batch).is_some());
-    if !header.checksum_fits(batch) {
+    if !header.checksum_matches(batch) {
         Err("its CRC is wrong")
     } else if header.base_offset < log_end.max(0) {
         Err("it begins before the end of the batch or log that it follows")

@@ -25,8 +25,8 @@ use tokio::time::sleep;
 
 use super::wire::{Failed, GroupWire, Joined, Position, SESSION};
 use crate::clients::{Clients, PARTITIONS, at, partitions};
+use crate::machine_fault::millis;
 use crate::recorder::Recorder;
-use crate::trouble::millis;
 
 const GROUPS: [&str; 2] = ["g-0", "g-1"];
 /// The members on each host, as pairs of a process id and a group index.
@@ -79,7 +79,7 @@ impl Groups {
     }
 
     /// Records in the history that no fault has hindered the groups since `since_ns`.
-    pub(crate) fn record_lives(recorder: &Recorder, since_ns: u64) {
+    pub(crate) fn record_undisturbed_since(recorder: &Recorder, since_ns: u64) {
         for group in GROUPS {
             let lives = Operation::GroupLives {
                 group: group.to_owned(),
@@ -103,7 +103,7 @@ impl Clients {
                 id: Str::default(),
                 before: None,
             };
-            members.spawn(member.live());
+            members.spawn(member.run());
         }
         members.join_all().await;
         Ok(())
@@ -158,23 +158,23 @@ struct Owned {
     from_ns: u64,
     positions: BTreeMap<i32, i64>,
     /// Whether the positions have been initialised from the group's committed offsets.
-    is_placed: bool,
+    has_positions: bool,
 }
 
 impl Member {
-    async fn live(mut self) {
+    async fn run(mut self) {
         let mut owned = None;
         while !self.clients.is_stopping() {
-            let lived = match GroupWire::connect(&self.clients.addresses, self.group).await {
-                Ok(wire) => self.speak(&wire, &mut owned).await,
+            let ended_with = match GroupWire::connect(&self.clients.addresses, self.group).await {
+                Ok(wire) => self.run_connection(&wire, &mut owned).await,
                 Err(failed) => Err(failed),
             };
-            if let Err(failed) = lived {
+            if let Err(failed) = ended_with {
                 self.note(format_args!("loses its coordinator: {failed}"));
                 sleep(millis(&self.rng, 20, 80)).await;
             }
         }
-        self.give_up(&mut owned);
+        self.release_partitions(&mut owned);
     }
 
     fn note(&self, event: std::fmt::Arguments<'_>) {
@@ -185,16 +185,20 @@ impl Member {
     }
 
     /// Takes part in one generation after another on one connection, until the connection fails.
-    async fn speak(&mut self, wire: &GroupWire, owned: &mut Option<Owned>) -> Result<(), Failed> {
+    async fn run_connection(
+        &mut self,
+        wire: &GroupWire,
+        owned: &mut Option<Owned>,
+    ) -> Result<(), Failed> {
         while !self.clients.is_stopping() {
             let result = self.generation(wire, owned).await;
-            let goes_on = match &result {
+            let keeps_partitions = match &result {
                 Ok(()) => false,
                 Err(Failed::Lost(_)) => self.rng.below(2) == 0,
                 Err(Failed::Refused(_)) => false,
             };
-            if !goes_on {
-                self.give_up(owned);
+            if !keeps_partitions {
+                self.release_partitions(owned);
             }
             match result {
                 Ok(()) => {}
@@ -223,13 +227,13 @@ impl Member {
         if owned.is_none() {
             let joined = wire.join(&mut self.id).await?;
             let own = owned.insert(self.sync(wire, &joined).await?);
-            self.hold(own);
+            self.publish_assignment(own);
             let generation = own.generation;
             self.commit_late(wire, generation).await?;
         }
         while let Some(own) = owned {
             // The offsets are also read here if the connection was lost before the member could fetch them.
-            if !own.is_placed {
+            if !own.has_positions {
                 self.read_back(wire, own).await?;
             }
             if self.clients.is_stopping() {
@@ -248,7 +252,7 @@ impl Member {
             }
             let alive = wire.heartbeat(&self.id, own.generation).await;
             if alive.is_ok() {
-                self.hold(own);
+                self.publish_assignment(own);
             }
             // Like real clients, the member may commit once more before it rejoins.
             if self.rng.below(3) > 0 {
@@ -280,12 +284,12 @@ impl Member {
             asked_ns,
             from_ns: self.clients.recorder.stamp(),
             positions,
-            is_placed: false,
+            has_positions: false,
         })
     }
 
     /// Publishes the member's assignment to the scenario driver.
-    fn hold(&self, own: &Owned) {
+    fn publish_assignment(&self, own: &Owned) {
         let held = Held {
             group: self.group,
             generation: own.generation,
@@ -295,7 +299,7 @@ impl Member {
         self.clients.groups.held().insert(self.process, held);
     }
 
-    fn give_up(&mut self, owned: &mut Option<Owned>) {
+    fn release_partitions(&mut self, owned: &mut Option<Owned>) {
         let Some(own) = owned.take() else { return };
         self.clients.groups.held().remove(&self.process);
         let partitions = own.positions.keys();
@@ -304,7 +308,9 @@ impl Member {
             generation: own.generation.unsigned_abs(),
             member: own.member.to_string(),
             from_ns: own.from_ns,
-            partitions: partitions.map(|partition| place(*partition)).collect(),
+            partitions: partitions
+                .map(|partition| topic_partition(*partition))
+                .collect(),
         };
         let recorder = &self.clients.recorder;
         recorder.ended(self.process, own.asked_ns, Outcome::Ok, operation);
@@ -315,20 +321,20 @@ impl Member {
     async fn read_back(&self, wire: &GroupWire, own: &mut Owned) -> Result<(), Failed> {
         let partitions: Vec<i32> = own.positions.keys().copied().collect();
         if partitions.is_empty() {
-            own.is_placed = true;
+            own.has_positions = true;
             return Ok(());
         }
         let invoked = self.clients.recorder.stamp();
         let committed = wire.committed(&partitions).await?;
-        let asker = (self.group, Some(own.generation.unsigned_abs()));
+        let requester = (self.group, Some(own.generation.unsigned_abs()));
         let recorder = &self.clients.recorder;
-        record_committed(recorder, self.process, invoked, asker, &committed);
+        record_committed(recorder, self.process, invoked, requester, &committed);
         for (partition, offset) in committed {
             let offset = offset.and_then(|offset| i64::try_from(offset).ok());
             let position = own.positions.entry(partition).or_default();
             *position = (*position).max(offset.unwrap_or(0));
         }
-        own.is_placed = true;
+        own.has_positions = true;
         Ok(())
     }
 
@@ -358,7 +364,7 @@ impl Member {
         for position in positions {
             let operation = Operation::CommitOffset {
                 group: self.group.to_owned(),
-                at: place(position.partition),
+                at: topic_partition(position.partition),
                 offset: position.offset.unsigned_abs(),
                 generation: Some(own.generation.unsigned_abs()),
                 reset: false,
@@ -393,19 +399,19 @@ impl Member {
 /// Returns a member's assignment. The partitions rotate by one member in every generation.
 fn assignment(member: &Str, joined: &Joined) -> Bytes {
     let members = joined.members.iter().flatten().count();
-    let place = joined
+    let member_index = joined
         .members
         .iter()
         .flatten()
         .position(|each| each == member);
     let generation = usize::try_from(joined.generation).unwrap_or(0);
-    let mine = (0_u8..)
-        .take(partitions().count())
-        .filter(|partition| Some((usize::from(*partition) + generation) % members.max(1)) == place);
+    let mine = (0_u8..).take(partitions().count()).filter(|partition| {
+        Some((usize::from(*partition) + generation) % members.max(1)) == member_index
+    });
     mine.collect()
 }
 
-fn place(partition: i32) -> TopicPartition {
+fn topic_partition(partition: i32) -> TopicPartition {
     at(PartitionId::new(partition))
 }
 
@@ -414,14 +420,14 @@ fn record_committed(
     recorder: &Recorder,
     process: u32,
     invoked: u64,
-    asker: (&str, Option<u32>),
+    requester: (&str, Option<u32>),
     committed: &[(i32, Option<u64>)],
 ) {
     for (partition, offset) in committed {
         let operation = Operation::FetchOffset {
-            group: asker.0.to_owned(),
-            at: place(*partition),
-            generation: asker.1,
+            group: requester.0.to_owned(),
+            at: topic_partition(*partition),
+            generation: requester.1,
             offset: *offset,
         };
         recorder.ended(process, invoked, Outcome::Ok, operation);

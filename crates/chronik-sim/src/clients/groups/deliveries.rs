@@ -117,7 +117,7 @@ impl Deliveries {
 impl fmt::Display for Deliveries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let records = self.records.values();
-        let exhausted = records.filter(|it| it.count >= DELIVERY_COUNT_LIMIT);
+        let exhausted = records.filter(|history| history.count >= DELIVERY_COUNT_LIMIT);
         write!(
             f,
             "share group: {} records delivered, {} confirmed, {} at the delivery limit, {} fetches with an unknown outcome",

@@ -17,7 +17,7 @@ use super::protocol::{Heartbeat, HeartbeatResponse, Partitions, Protocol};
 use super::share_session::ShareSession;
 use super::wire::{Failed, GroupWire};
 use super::{GroupClients, HEARTBEAT_INTERVAL, SESSION, now};
-use crate::trouble::{coin, millis};
+use crate::machine_fault::{coin, millis};
 
 const LEAVE_EPOCH: i32 = -1;
 
@@ -176,7 +176,7 @@ impl Member {
         self.epoch = epoch;
         let address = self.wire.as_ref().map(|wire| wire.connection().addr());
         let mut addresses = clients.addresses.iter();
-        let coordinator = addresses.position(|it| Some(it.as_str()) == address);
+        let coordinator = addresses.position(|candidate| Some(candidate.as_str()) == address);
         let mut observed = self.groups.observed();
         if self.protocol == Protocol::Share {
             observed.share_coordinator = coordinator;

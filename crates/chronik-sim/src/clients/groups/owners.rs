@@ -62,13 +62,18 @@ impl Owners {
     pub(super) fn owned_by(&self, protocol: Protocol, member: &Str, now: Duration) -> Partitions {
         let lease = self.0.get(&(protocol, member.clone()));
         let lease = lease.filter(|lease| lease.until > now);
-        lease.map(|it| it.partitions.clone()).unwrap_or_default()
+        lease
+            .map(|lease| lease.partitions.clone())
+            .unwrap_or_default()
     }
 
     /// The partitions that have an owner in the group.
     pub(super) fn owned(&self, protocol: Protocol, now: Duration) -> Partitions {
         let leases = self.0.iter();
         let leases = leases.filter(|((group, _), lease)| *group == protocol && lease.until > now);
-        leases.flat_map(|(_, it)| &it.partitions).copied().collect()
+        leases
+            .flat_map(|(_, lease)| &lease.partitions)
+            .copied()
+            .collect()
     }
 }

@@ -63,20 +63,30 @@ impl Protocol {
         let (error, epoch, assignment) = match self {
             Self::Consumer => {
                 let response = wire.call(&beat.of_consumer(), 1).await?;
-                let topics = response.assignment.map(|it| it.topic_partitions);
-                let all = topics.map(|all| all.into_iter().flat_map(|it| it.partitions).collect());
+                let topics = response
+                    .assignment
+                    .map(|assignment| assignment.topic_partitions);
+                let all =
+                    topics.map(|all| all.into_iter().flat_map(|topic| topic.partitions).collect());
                 (response.error_code, response.member_epoch, all)
             }
             Self::Streams => {
                 let response = wire.call(&beat.of_streams(), 0).await?;
                 let tasks = response.active_tasks;
-                let all = tasks.map(|all| all.into_iter().flat_map(|it| it.partitions).collect());
+                let all = tasks.map(|all| {
+                    all.into_iter()
+                        .flat_map(|task_ids| task_ids.partitions)
+                        .collect()
+                });
                 (response.error_code, response.member_epoch, all)
             }
             Self::Share => {
                 let response = wire.call(&beat.of_share(), 1).await?;
-                let topics = response.assignment.map(|it| it.topic_partitions);
-                let all = topics.map(|all| all.into_iter().flat_map(|it| it.partitions).collect());
+                let topics = response
+                    .assignment
+                    .map(|assignment| assignment.topic_partitions);
+                let all =
+                    topics.map(|all| all.into_iter().flat_map(|topic| topic.partitions).collect());
                 (response.error_code, response.member_epoch, all)
             }
         };
@@ -93,14 +103,26 @@ impl Protocol {
                 ..Default::default()
             };
             let group = wire.call(&request, 0).await?.groups.pop();
-            group.map(|it| (it.error_code, it.group_state, it.members.len()))
+            group.map(|described| {
+                (
+                    described.error_code,
+                    described.group_state,
+                    described.members.len(),
+                )
+            })
         } else {
             let request = m::ConsumerGroupDescribeRequest {
                 group_ids,
                 ..Default::default()
             };
             let group = wire.call(&request, 1).await?.groups.pop();
-            group.map(|it| (it.error_code, it.group_state, it.members.len()))
+            group.map(|described| {
+                (
+                    described.error_code,
+                    described.group_state,
+                    described.members.len(),
+                )
+            })
         };
         let (error, state, members) = found.ok_or(Failed::Refused(ErrorCode::GroupIdNotFound))?;
         refused(error)?;
@@ -194,13 +216,17 @@ pub(super) async fn describe_topic(connection: &Connection) -> Result<(Uuid, Par
     let topic = topic.ok_or(Failed::Refused(ErrorCode::UnknownTopicOrPartition))?;
     refused(topic.error_code)?;
     let mut brokers = response.brokers.iter();
-    let own = brokers.find(|it| format!("{}:{}", it.host, it.port) == connection.addr());
-    let own = own.map(|it| it.node_id);
+    let own =
+        brokers.find(|broker| format!("{}:{}", broker.host, broker.port) == connection.addr());
+    let own = own.map(|broker| broker.node_id);
     let led = topic
         .partitions
         .iter()
-        .filter(|it| Some(it.leader_id) == own);
-    Ok((topic.topic_id, led.map(|it| it.partition_index).collect()))
+        .filter(|partition| Some(partition.leader_id) == own);
+    Ok((
+        topic.topic_id,
+        led.map(|partition| partition.partition_index).collect(),
+    ))
 }
 
 /// The share group's start offset of each partition that has one.
@@ -214,7 +240,7 @@ pub(super) async fn start_offsets(wire: &GroupWire) -> Result<Vec<(i32, i64)>, F
     let mut offsets = Vec::new();
     for group in wire.call(&request, 0).await?.groups {
         refused(group.error_code)?;
-        for partition in group.topics.into_iter().flat_map(|it| it.partitions) {
+        for partition in group.topics.into_iter().flat_map(|topic| topic.partitions) {
             refused(partition.error_code)?;
             offsets.push((partition.partition_index, partition.start_offset));
         }

@@ -22,7 +22,7 @@ use super::protocol::{Partitions, Protocol, describe_topic};
 use super::wire::{Failed, refused};
 use super::{GroupClients, now};
 use crate::clients::{TOPIC, value_of};
-use crate::trouble::{coin, millis};
+use crate::machine_fault::{coin, millis};
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -149,7 +149,11 @@ impl ShareSession {
         let response = connection.call(&request, 2).await.map_err(Failed::Lost)?;
         refused(response.error_code)?;
         self.epoch += 1;
-        for partition in response.responses.iter().flat_map(|it| &it.partitions) {
+        for partition in response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+        {
             self.confirm(&sent, partition.partition_index, partition.error_code);
         }
         Ok(())
@@ -165,7 +169,8 @@ impl ShareSession {
         let request = self.fetch_request(&wanted, &sent);
         self.partitions = wanted;
         let response = connection.call(&request, 2).await.map_err(Failed::Lost);
-        let response = response.and_then(|it| refused(it.error_code).map(|()| it));
+        let response = response
+            .and_then(|fetch_response| refused(fetch_response.error_code).map(|()| fetch_response));
         let response = response.inspect_err(|_| {
             let deliveries = &mut self.groups.observed().deliveries;
             for partition in &self.partitions {
@@ -174,7 +179,11 @@ impl ShareSession {
         })?;
         self.epoch += 1;
         let mut has_failed = false;
-        for data in response.responses.iter().flat_map(|it| &it.partitions) {
+        for data in response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+        {
             let partition = data.partition_index;
             self.confirm(&sent, partition, data.acknowledge_error_code);
             if let Err(failed) = refused(data.error_code) {
@@ -300,7 +309,10 @@ fn finishing(types: &BTreeMap<i64, i8>) -> impl Iterator<Item = i64> {
 fn batches(types: &BTreeMap<i64, i8>) -> Vec<fetch::AcknowledgementBatch> {
     let mut batches: Vec<fetch::AcknowledgementBatch> = Vec::new();
     for (&offset, &kind) in types {
-        match batches.last_mut().filter(|it| it.last_offset + 1 == offset) {
+        match batches
+            .last_mut()
+            .filter(|last_batch| last_batch.last_offset + 1 == offset)
+        {
             Some(batch) => {
                 batch.last_offset = offset;
                 batch.acknowledge_types.push(kind);
@@ -322,8 +334,8 @@ fn intact_offsets(bytes: &Bytes) -> BTreeSet<i64> {
         let batch = bytes.slice(at..at + header.size());
         let records = RecordIter::new(&batch, usize::MAX).into_iter().flatten();
         let records = records.map_while(Result::ok);
-        let intact = records.filter(|it| it.value.as_ref().and_then(value_of).is_some());
-        offsets.extend(intact.map(|it| it.offset));
+        let intact = records.filter(|record| record.value.as_ref().and_then(value_of).is_some());
+        offsets.extend(intact.map(|record| record.offset));
     }
     offsets
 }

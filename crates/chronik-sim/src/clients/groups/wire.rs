@@ -99,17 +99,17 @@ impl GroupWire {
         };
         let connection = Connection::connect_with(address, options.clone()).await;
         let connection = connection.map_err(Failed::Lost)?;
-        let asked = Self { connection, group };
+        let bootstrap = Self { connection, group };
         let request = m::FindCoordinatorRequest {
             coordinator_keys: vec![group.into()],
             ..Default::default()
         };
-        let found = asked.call(&request, 6).await?.coordinators;
+        let found = bootstrap.call(&request, 6).await?.coordinators;
         let found = found.first().ok_or(Failed::Refused(ErrorCode::None))?;
         refused(found.error_code)?;
         let coordinator = format!("{}:{}", found.host, found.port);
         if coordinator == address {
-            return Ok(asked);
+            return Ok(bootstrap);
         }
         let connection = Connection::connect_with(&coordinator, options).await;
         let connection = connection.map_err(Failed::Lost)?;
@@ -125,8 +125,8 @@ impl GroupWire {
         request: &R,
         version: i16,
     ) -> Result<R::Response, Failed> {
-        let answer = self.connection.call(request, version).await;
-        answer.map_err(Failed::Lost)
+        let response = self.connection.call(request, version).await;
+        response.map_err(Failed::Lost)
     }
 
     /// Joins the group. A member without an id first obtains one, which is stored in `member`.

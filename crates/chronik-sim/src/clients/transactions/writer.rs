@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{FIRST, TRANSACTION_TIMEOUT, TRANSACTIONAL_ID_PREFIX, TransactionClients};
+use crate::machine_fault::{coin, millis};
 use crate::recorder::Recorder;
-use crate::trouble::{coin, millis};
 
 pub(super) struct TransactionWriter {
     shared: TransactionClients,

@@ -9,7 +9,7 @@ use chronik_types::{LeaderEpoch, Offset, PartitionId, TRANSACTION_STATE};
 use super::stalls::{Stalls, Target};
 use crate::clients::TransactionClients;
 use crate::cluster_scenario::compacted;
-use crate::trouble::{coin, millis, pick};
+use crate::machine_fault::{coin, millis, pick};
 use crate::world::{Stuck, World};
 
 /// How long a fault waits for its trigger condition.
@@ -30,7 +30,7 @@ const RANDOM_STALLS: [(Target, u64); 3] = [
 const COORDINATOR_STALLS: [(Target, u64); 2] =
     [(Target::Verification, 150), (Target::Replication, 150)];
 
-pub(super) fn strike(world: &mut World<'_>, clients: &TransactionClients) -> Result<(), Stuck> {
+pub(super) fn inject(world: &mut World<'_>, clients: &TransactionClients) -> Result<(), Stuck> {
     until_records_flow(world)?;
     match world.rng.below(4) {
         0 | 1 => {

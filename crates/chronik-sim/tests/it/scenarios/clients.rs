@@ -12,12 +12,12 @@ use chronik_protocol::{BatchBuilder, Codec};
 use chronik_types::{NodeId, Offset, PartitionId, ProducerId, TopicId};
 use tokio::task::JoinSet;
 
-use super::{ALL, FIRST, RECENT, connect, in_any_order, make, on_three, read, write};
+use super::{ALL, FIRST, RECENT, connect, ensure_topic, in_any_order, on_three, read, write};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 #[test]
-fn s06_many_clients_ask_all_nodes_for_a_missing_topic_and_write_to_the_same_one() {
+fn s06_concurrent_auto_creation_through_all_nodes_creates_one_topic() {
     const CLIENTS: usize = 12;
     on_three(1..=5, |nodes| {
         nodes.start_all()?;
@@ -29,13 +29,13 @@ fn s06_many_clients_ask_all_nodes_for_a_missing_topic_and_write_to_the_same_one(
             }
             writers.join_all().await
         };
-        let topics = nodes.ask("not every client can write", written)?;
+        let topics = nodes.run_client("not every client can write", written)?;
         let topics: BTreeSet<_> = topics.into_iter().collect();
         assert_eq!(topics.len(), 1, "one topic");
 
         let addresses = nodes.addresses();
         let stored = async move { read(connect(&addresses).await, "made").await };
-        let mut stored = nodes.ask("the topic cannot be read", stored)?;
+        let mut stored = nodes.run_client("the topic cannot be read", stored)?;
         let mut wanted: Vec<_> = (0..CLIENTS).map(|n| Bytes::from(n.to_string())).collect();
         stored.sort_unstable();
         wanted.sort_unstable();
@@ -65,9 +65,9 @@ const GROUPS: i64 = 4;
 const RETENTION: (&str, &str) = ("retention.ms", "86400001");
 
 /// Sets a topic config, commits offsets and gets a producer id, all through one node.
-async fn keep(address: String) -> ProducerId {
+async fn store_state(address: String) -> ProducerId {
     let client = connect(&[address]).await;
-    make(&client, "kept", 3).await;
+    ensure_topic(&client, "kept", 3).await;
     let (name, value) = RETENTION;
     let change = ConfigChange::Set(name.to_owned(), value.to_owned());
     let changed = client.alter_topic_configs("kept", &[change]).await;
@@ -80,7 +80,7 @@ async fn keep(address: String) -> ProducerId {
 }
 
 /// Checks the topic config and the offsets through another node, and gets a new producer id.
-async fn find(address: String) -> ProducerId {
+async fn verify_state(address: String) -> ProducerId {
     let client = connect(&[address]).await;
     let configs = client.describe_topic_configs("kept").await.unwrap();
     let retention = configs.iter().find(|config| config.name == RETENTION.0);
@@ -93,18 +93,22 @@ async fn find(address: String) -> ProducerId {
 }
 
 #[test]
-fn s09_configurations_offsets_and_producer_ids_are_found_after_the_node_that_was_asked() {
+fn s09_configs_offsets_and_producer_ids_survive_the_loss_of_the_node_that_set_them() {
     on_three(1..=3, |nodes| {
         nodes.start_all()?;
         let [asked, others @ ..] = in_any_order(nodes);
-        let first = nodes.ask("not everything can be set", keep(nodes.address(asked)))?;
-        let image = nodes.until_whole()?;
+        let first = nodes.run_client(
+            "not everything can be set",
+            store_state(nodes.address(asked)),
+        )?;
+        let image = nodes.until_healthy()?;
         let offsets = image.topic(OFFSETS_TOPIC).unwrap();
         assert!(offsets.partitions().all(|(_, state)| state.isr.len() == 3));
         nodes.kill(asked);
         let mut producers = BTreeSet::from([first]);
         for node in others {
-            let next = nodes.ask("not everything is found", find(nodes.address(node)))?;
+            let next =
+                nodes.run_client("not everything is found", verify_state(nodes.address(node)))?;
             assert!(producers.insert(next), "{next:?} is given twice");
         }
         Ok(())
@@ -127,11 +131,13 @@ fn s10_every_node_is_killed_in_turn_and_clients_go_on_without_it() {
         for node in in_any_order(nodes) {
             nodes.until_written(20)?;
             nodes.kill(node);
-            nodes.until_all_show("nobody takes over", |image| are_led_without(image, node))?;
+            nodes.until_all_show("no other node becomes leader", |image| {
+                are_led_without(image, node)
+            })?;
             // Wait for more records than can have been in flight at the kill.
             nodes.until_written(50)?;
             nodes.start(node);
-            nodes.until_whole()?;
+            nodes.until_healthy()?;
         }
         nodes.until_groups_are_stable()?;
         nodes.end_clients()
@@ -139,7 +145,7 @@ fn s10_every_node_is_killed_in_turn_and_clients_go_on_without_it() {
 }
 
 #[test]
-fn s11_members_that_ask_different_nodes_are_one_group_and_outlive_its_coordinator() {
+fn s11_members_on_different_nodes_form_one_group_that_survives_a_coordinator_failover() {
     on_three(1..=3, |nodes| {
         nodes.start_all()?;
         nodes.make_topic()?;
@@ -147,16 +153,16 @@ fn s11_members_that_ask_different_nodes_are_one_group_and_outlive_its_coordinato
         nodes.until_groups_are_stable()?;
         // The members commit offsets meanwhile.
         nodes.run_for(Duration::from_secs(1))?;
-        let image = nodes.until_whole()?;
+        let image = nodes.until_healthy()?;
         let offsets = image.topic(OFFSETS_TOPIC).unwrap();
         let coordinator = offsets.partition(FIRST).unwrap().leader.unwrap();
         nodes.kill(coordinator);
-        nodes.until_all_show("nobody takes over", |image| {
+        nodes.until_all_show("no other node becomes leader", |image| {
             are_led_without(image, coordinator)
         })?;
         nodes.until_groups_are_stable()?;
         nodes.start(coordinator);
-        nodes.until_whole()?;
+        nodes.until_healthy()?;
         nodes.end_clients()
     });
 }
@@ -166,7 +172,7 @@ type Api = (i16, i16, i16);
 
 /// Sends every version of ApiVersions and Metadata to a node, and asserts that the responses agree. Returns the
 /// supported APIs, the number of brokers and the topic's leader.
-async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
+async fn query_in_each_version(address: String) -> (Vec<Api>, (usize, i32)) {
     let connection = Connection::connect(&address).await.unwrap();
     let (mut served, mut led) = (BTreeSet::new(), BTreeSet::new());
     for version in 0..=5 {
@@ -175,8 +181,8 @@ async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
             client_software_version: "1".into(),
             ..Default::default()
         };
-        let answer = connection.call(&request, version).await.unwrap();
-        let apis = answer.api_keys.iter();
+        let response = connection.call(&request, version).await.unwrap();
+        let apis = response.api_keys.iter();
         let apis = apis.map(|api| (api.api_key, api.min_version, api.max_version));
         served.insert(apis.collect::<Vec<Api>>());
     }
@@ -189,9 +195,9 @@ async fn introduce(address: String) -> (Vec<Api>, (usize, i32)) {
             allow_auto_topic_creation: true,
             ..Default::default()
         };
-        let answer = connection.call(&request, version).await.unwrap();
-        let leader = answer.topics[0].partitions[0].leader_id;
-        led.insert((answer.brokers.len(), leader));
+        let response = connection.call(&request, version).await.unwrap();
+        let leader = response.topics[0].partitions[0].leader_id;
+        led.insert((response.brokers.len(), leader));
     }
     assert_eq!((served.len(), led.len()), (1, 1), "versions differ");
     (served.pop_first().unwrap(), led.pop_first().unwrap())
@@ -219,34 +225,37 @@ async fn write_in_each_version(address: String) {
             }],
             ..Default::default()
         };
-        let answer = connection.call(&request, version).await.unwrap();
-        let code = answer.responses[0].partition_responses[0].error_code;
+        let response = connection.call(&request, version).await.unwrap();
+        let code = response.responses[0].partition_responses[0].error_code;
         assert_eq!(code, 0, "version {version}");
     }
 }
 
 #[test]
-fn s12_clients_of_every_age_are_told_the_same_by_every_node_and_write_what_new_ones_read() {
+fn s12_every_api_version_gets_the_same_metadata_and_old_produce_versions_are_readable() {
     on_three(1..=3, |nodes| {
         nodes.start_all()?;
         let addresses = nodes.addresses();
-        let made = async move { make(&connect(&addresses).await, "aged", 1).await };
-        nodes.ask("the topic is not made", made)?;
-        nodes.until_whole()?;
-        let mut said = Vec::new();
+        let made = async move { ensure_topic(&connect(&addresses).await, "aged", 1).await };
+        nodes.run_client("the topic is not made", made)?;
+        nodes.until_healthy()?;
+        let mut results = Vec::new();
         for node in ALL {
-            let said_by_one = introduce(nodes.address(node));
-            said.push(nodes.ask("a node does not answer", said_by_one)?);
+            let query = query_in_each_version(nodes.address(node));
+            results.push(nodes.run_client("a node does not respond", query)?);
         }
-        assert!(said.iter().all(|one| *one == said[0]), "{said:?}");
-        let (_, (brokers, leader)) = said[0];
+        assert!(
+            results.iter().all(|other| *other == results[0]),
+            "{results:?}"
+        );
+        let (_, (brokers, leader)) = results[0];
         assert_eq!(brokers, 3);
 
         let written = write_in_each_version(nodes.address(NodeId::new(leader)));
-        nodes.ask("an old client cannot write", written)?;
+        nodes.run_client("an old client cannot write", written)?;
         let addresses = nodes.addresses();
         let stored = async move { read(connect(&addresses).await, "aged").await };
-        let stored = nodes.ask("a new client cannot read", stored)?;
+        let stored = nodes.run_client("a new client cannot read", stored)?;
         let wanted = (3..=12).map(|version| version.to_string());
         assert!(stored.into_iter().eq(wanted), "a record is missing");
         Ok(())

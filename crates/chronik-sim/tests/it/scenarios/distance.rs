@@ -9,38 +9,38 @@ use chronik_types::Offset;
 use tokio::time::Instant;
 use tracing::Level;
 
-use super::{ALL, FIRST, connect, make, on_three, run, write};
+use super::{ALL, FIRST, connect, ensure_topic, on_three, run, write};
 
 fn make_and_write(nodes: &mut Nodes<'_, '_>, topic: &'static str) -> Result<(), Stuck> {
     let addresses = nodes.addresses();
-    nodes.ask("nothing is decided", async move {
+    nodes.run_client("the topic is not created and written", async move {
         let client = connect(&addresses).await;
-        make(&client, topic, 1).await;
+        ensure_topic(&client, topic, 1).await;
         write(client, topic, "first".to_owned()).await;
     })
 }
 
 #[test]
-fn a_controller_that_is_too_far_from_both_others_makes_way_for_one_of_them() {
+fn a_controller_with_a_long_round_trip_to_both_other_voters_hands_over() {
     on_three(1..=4, |nodes| {
         nodes.start_all()?;
         let far = nodes.controller()?;
-        nodes.move_away(far, Duration::from_millis(250));
+        nodes.set_round_trip(far, Duration::from_millis(250));
         nodes.run_for(Duration::from_secs(5))?;
         assert_ne!(nodes.controller()?, far);
         make_and_write(nodes, "near")?;
-        nodes.until_whole().map(drop)
+        nodes.until_healthy().map(drop)
     });
 }
 
 #[test]
-fn voters_on_three_continents_form_a_cluster_and_replace_a_controller_if_they_are_told_how_far() {
+fn distant_voters_form_a_cluster_and_fail_over_if_the_round_trip_is_configured() {
     // These seeds have the default session timeout.
     for seed in crate::seeds(1, [4, 8, 12]) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.set("chronik.quorum.round.trip.max.ms", "250");
             for node in ALL {
-                nodes.move_away(node, Duration::from_millis(220));
+                nodes.set_round_trip(node, Duration::from_millis(220));
             }
             nodes.start_all()?;
             make_and_write(nodes, "before")?;
@@ -48,7 +48,7 @@ fn voters_on_three_continents_form_a_cluster_and_replace_a_controller_if_they_ar
             nodes.kill(lost);
             make_and_write(nodes, "after")?;
             nodes.start(lost);
-            nodes.until_whole().map(drop)
+            nodes.until_healthy().map(drop)
         });
         assert!(!report.log.text().contains("leader_unanswered"));
     }
@@ -65,21 +65,21 @@ fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
         nodes.set("chronik.quorum.round.trip.max.ms", "250");
         nodes.start_all()?;
         let addresses = nodes.addresses();
-        nodes.ask("the offsets are not committed", async move {
+        nodes.run_client("the offsets are not committed", async move {
             let client = connect(&addresses).await;
-            make(&client, "input", 1).await;
+            ensure_topic(&client, "input", 1).await;
             // Only a cluster that has used transactions confirms its metadata for stable offsets.
             client.fence_producer("application").await.unwrap();
             for group in groups() {
                 client.set_group_offsets(&group, &offsets()).await.unwrap();
             }
         })?;
-        nodes.until_whole()?;
+        nodes.until_healthy()?;
         let controller = nodes.controller()?;
         let far = ALL.into_iter().find(|node| *node != controller).unwrap();
-        nodes.move_away(far, ROUND_TRIP);
+        nodes.set_round_trip(far, ROUND_TRIP);
         let addresses = [nodes.address(controller)];
-        let slowest = nodes.ask("the offsets are not returned", async move {
+        let slowest = nodes.run_client("the offsets are not returned", async move {
             let (client, mut slowest) = (connect(&addresses).await, Duration::ZERO);
             for group in groups() {
                 let begun = Instant::now();
@@ -97,7 +97,7 @@ fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
 
 /// The controller's heartbeats must continue, because they detect a voter that returns with an old copy of its disk.
 #[test]
-fn a_controller_whose_voters_are_down_does_not_fall_silent() {
+fn a_controller_keeps_sending_heartbeats_while_the_other_voters_are_down() {
     let report = run(1, 3, Level::INFO, |nodes| {
         nodes.start_all()?;
         let controller = nodes.controller()?;

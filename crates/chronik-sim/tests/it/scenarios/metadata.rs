@@ -14,31 +14,31 @@ use chronik_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 use tracing::Level;
 
 use super::{
-    ALL, FIRST, all_tell, are_in_sync, connect, field, host, in_any_order, make, on_three, run,
-    tell,
+    ALL, FIRST, are_in_sync, connect, ensure_topic, fetch_metadata, field, host, in_any_order,
+    on_three, run, until_metadata_agrees,
 };
 
 #[test]
-fn s02_a_broker_registers_once_in_each_life_also_while_the_controller_is_replaced() {
+fn s02_a_broker_registers_once_per_incarnation_even_during_a_controller_failover() {
     for seed in crate::seeds(1, 1..=5) {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.start_all()?;
             for _ in 0..2 {
                 let controller = nodes.controller()?;
-                let comes = in_any_order(nodes).into_iter().find(|n| *n != controller);
-                let comes = comes.unwrap();
-                nodes.kill(comes);
-                nodes.start(comes);
+                let restarted = in_any_order(nodes).into_iter().find(|n| *n != controller);
+                let restarted = restarted.unwrap();
+                nodes.kill(restarted);
+                nodes.start(restarted);
                 let wait = Duration::from_millis(nodes.draw(150));
                 nodes.run_for(wait)?;
                 nodes.kill(controller);
-                nodes.until_serves(comes)?;
+                nodes.until_serves(restarted)?;
                 nodes.start(controller);
                 nodes.until_ready()?;
             }
-            let told = all_tell(nodes.addresses(), |told| told.brokers.len() == 3);
-            let told = nodes.ask("not all nodes find all brokers", told)?;
-            let found = told.brokers.into_values().map(|broker| broker.addr);
+            let view = until_metadata_agrees(nodes.addresses(), |view| view.brokers.len() == 3);
+            let view = nodes.run_client("not all nodes find all brokers", view)?;
+            let found = view.brokers.into_values().map(|broker| broker.addr);
             assert_eq!(found.collect::<Vec<_>>(), nodes.addresses());
             Ok(())
         });
@@ -47,43 +47,50 @@ fn s02_a_broker_registers_once_in_each_life_also_while_the_controller_is_replace
         let registered: Vec<_> = registered
             .map(|line| (host(line), field(line, "incarnation").unwrap()))
             .collect();
-        let lives: BTreeSet<_> = registered.iter().collect();
+        let incarnations: BTreeSet<_> = registered.iter().collect();
         assert_eq!(registered.len(), 3 + 2 * 2, "seed {seed}: {registered:?}");
-        assert_eq!(lives.len(), registered.len(), "seed {seed}: {registered:?}");
+        assert_eq!(
+            incarnations.len(),
+            registered.len(),
+            "seed {seed}: {registered:?}"
+        );
     }
 }
 
 #[test]
-fn s03_every_node_tells_the_same_and_who_is_behind_and_claims_no_change_without_the_others() {
+fn s03_nodes_return_the_same_metadata_report_lag_and_refuse_changes_without_a_quorum() {
     on_three(1..=3, |nodes| {
         nodes.start_all()?;
         for (node, name) in ALL.into_iter().zip(["first", "second", "third"]) {
             let address = nodes.address(node);
             let made = async move {
                 let client = connect(&[address]).await;
-                make(&client, name, 2).await;
+                ensure_topic(&client, name, 2).await;
                 client.all_topics().await.unwrap().contains_key(name)
             };
-            let is_told = nodes.ask("a topic is not made", made)?;
-            assert!(is_told, "node {node} does not tell what it has made");
+            let is_listed = nodes.run_client("a topic is not made", made)?;
+            assert!(
+                is_listed,
+                "node {node} does not list the topic that it created"
+            );
         }
-        let told = all_tell(nodes.addresses(), |told| are_in_sync(told, 3));
-        let told = nodes.ask("the nodes do not tell the same", told)?;
-        assert_eq!(told.topics.len(), 3);
-        assert_eq!(told.controller, Some(nodes.controller()?));
+        let view = until_metadata_agrees(nodes.addresses(), |view| are_in_sync(view, 3));
+        let view = nodes.run_client("the nodes return different metadata", view)?;
+        assert_eq!(view.topics.len(), 3);
+        assert_eq!(view.controller, Some(nodes.controller()?));
 
         let [gone, other, last] = in_any_order(nodes);
         nodes.kill(gone);
         let two = [other, last].map(|node| nodes.address(node));
-        let told = all_tell(two.into(), |told| are_in_sync(told, 2));
-        nodes.ask("two nodes do not tell the same", told)?;
+        let view = until_metadata_agrees(two.into(), |view| are_in_sync(view, 2));
+        nodes.run_client("two nodes return different metadata", view)?;
         let address = nodes.address(other);
         let quorum = async move {
             let client = connect(&[address]).await;
-            make(&client, "fourth", 1).await;
+            ensure_topic(&client, "fourth", 1).await;
             client.describe_quorum().await.unwrap()
         };
-        let quorum = nodes.ask("nobody tells of the quorum", quorum)?;
+        let quorum = nodes.run_client("DescribeQuorum gets no response", quorum)?;
         let behind = quorum.replicas.iter();
         let behind = behind.filter(|replica| replica.end < Some(quorum.high_watermark));
         let behind: Vec<_> = behind.map(|replica| replica.node).collect();
@@ -94,8 +101,9 @@ fn s03_every_node_tells_the_same_and_who_is_behind_and_claims_no_change_without_
             image.topic("fourth").is_some()
         })?;
         nodes.kill(other);
-        let alone = alone(nodes.address(last));
-        let (topics, refusal) = nodes.ask("the last node does not answer", alone)?;
+        let list_and_create_topic = list_and_create_topic(nodes.address(last));
+        let (topics, refusal) =
+            nodes.run_client("the last node does not respond", list_and_create_topic)?;
         assert_eq!(topics, ["first", "fourth", "second", "third"]);
         assert!(refusal.is_retriable(), "{refusal:?}");
         Ok(())
@@ -103,8 +111,8 @@ fn s03_every_node_tells_the_same_and_who_is_behind_and_claims_no_change_without_
 }
 
 /// Returns the topics that a node lists, and its error code for a request to create another topic.
-async fn alone(address: String) -> (Vec<String>, ErrorCode) {
-    let told = tell(address.clone()).await.unwrap();
+async fn list_and_create_topic(address: String) -> (Vec<String>, ErrorCode) {
+    let view = fetch_metadata(address.clone()).await.unwrap();
     let connection = Connection::connect(&address).await.unwrap();
     let request = m::CreateTopicsRequest {
         topics: vec![m::create_topics_request::CreatableTopic {
@@ -116,17 +124,17 @@ async fn alone(address: String) -> (Vec<String>, ErrorCode) {
         timeout_ms: 500,
         ..Default::default()
     };
-    let answer = connection.call(&request, 7).await.unwrap();
-    let code = ErrorCode::from_code(answer.topics[0].error_code);
-    (told.topics.into_keys().collect(), code.unwrap())
+    let response = connection.call(&request, 7).await.unwrap();
+    let code = ErrorCode::from_code(response.topics[0].error_code);
+    (view.topics.into_keys().collect(), code.unwrap())
 }
 
 /// The topic id and replicas of each partition. Leaders are left out, because they may change with a restart.
-fn placed(image: &MetadataImage) -> Vec<(TopicId, Vec<NodeId>)> {
+fn assignments(image: &MetadataImage) -> Vec<(TopicId, Vec<NodeId>)> {
     let of_topic = |topic: &TopicImage| {
         let partitions = topic.partitions();
-        let placed = partitions.map(|(_, state)| (topic.id, state.replicas.clone()));
-        placed.collect::<Vec<_>>()
+        let assignments = partitions.map(|(_, state)| (topic.id, state.replicas.clone()));
+        assignments.collect::<Vec<_>>()
     };
     image.topics().flat_map(of_topic).collect()
 }
@@ -141,9 +149,9 @@ fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same
         let report = run(seed, 3, Level::TRACE, |nodes| {
             nodes.start_all()?;
             let addresses = nodes.addresses();
-            let made = async move { make(&connect(&addresses).await, "traced", 2).await };
-            nodes.ask("the topic is not made", made)?;
-            let before = nodes.until_whole()?;
+            let made = async move { ensure_topic(&connect(&addresses).await, "traced", 2).await };
+            nodes.run_client("the topic is not made", made)?;
+            let before = nodes.until_healthy()?;
             nodes.note(MADE);
             // Wait for the syncs, because followers may apply an entry before they have synced it.
             nodes.run_for(Duration::from_millis(500))?;
@@ -151,13 +159,13 @@ fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same
                 nodes.kill(node);
             }
             nodes.start_all()?;
-            let after = nodes.until_whole()?;
-            assert_eq!(placed(&after), placed(&before));
+            let after = nodes.until_healthy()?;
+            assert_eq!(assignments(&after), assignments(&before));
             Ok(())
         });
         let (before, after) = report.log.text().split_once(MADE).unwrap();
-        let (life, _) = after.split_once("is down: killed").unwrap();
-        assert_steps(before, life);
+        let (until_kill, _) = after.split_once("is down: killed").unwrap();
+        assert_steps(before, until_kill);
     }
 }
 
@@ -195,12 +203,12 @@ fn assert_steps(before: &str, after: &str) {
 }
 
 #[test]
-fn s04_a_step_that_stalls_is_an_error_with_its_name_and_the_cluster_goes_on_afterwards() {
+fn s04_a_stalled_step_is_logged_by_name_and_the_cluster_recovers() {
     let report = run(1, 3, Level::INFO, |nodes| {
         nodes.start_all()?;
         let addresses = nodes.addresses();
-        let made = async move { make(&connect(&addresses).await, "early", 1).await };
-        nodes.ask("the topic is not made", made)?;
+        let made = async move { ensure_topic(&connect(&addresses).await, "early", 1).await };
+        nodes.run_client("the topic is not made", made)?;
         let addresses = nodes.addresses();
         nodes.begin(async move {
             let topic = NewTopic {
@@ -212,7 +220,7 @@ fn s04_a_step_that_stalls_is_an_error_with_its_name_and_the_cluster_goes_on_afte
         });
         // A proposal times out after 30 s.
         nodes.with_fault("metadata", Fault::HungSync, Duration::from_secs(35))?;
-        nodes.until_whole()?;
+        nodes.until_healthy()?;
         Ok(())
     });
     let mut lines = report.log.text().lines();
@@ -221,14 +229,14 @@ fn s04_a_step_that_stalls_is_an_error_with_its_name_and_the_cluster_goes_on_afte
 }
 
 /// Waits until the topic's only partition meets the condition on all running nodes, and returns its state.
-fn led(
+fn until_partition(
     nodes: &mut Nodes<'_, '_>,
     otherwise: &str,
-    is_so: impl Fn(&PartitionRegistration) -> bool,
+    condition: impl Fn(&PartitionRegistration) -> bool,
 ) -> Result<PartitionRegistration, Stuck> {
     let state = |image: &MetadataImage| image.topic("led")?.partition(FIRST).cloned();
     let image = nodes.until_all_show(otherwise, |image| {
-        state(image).is_some_and(|state| is_so(&state))
+        state(image).is_some_and(|state| condition(&state))
     })?;
     Ok(state(&image).unwrap())
 }
@@ -243,39 +251,46 @@ fn s08_replicas_leader_and_isr_are_the_same_everywhere_and_fenced_by_epoch() {
     on_three(1..=3, |nodes| {
         nodes.start_all()?;
         let addresses = nodes.addresses();
-        let made = async move { make(&connect(&addresses).await, "led", 1).await };
-        nodes.ask("the topic is not made", made)?;
-        let before = led(nodes, "the partition is not in sync", is_settled)?;
+        let made = async move { ensure_topic(&connect(&addresses).await, "led", 1).await };
+        nodes.run_client("the topic is not made", made)?;
+        let before = until_partition(nodes, "the partition is not in sync", is_settled)?;
         let gone = before.leader.unwrap();
         nodes.kill(gone);
-        let after = led(nodes, "nobody takes over", |state| {
+        let after = until_partition(nodes, "no other node becomes leader", |state| {
             state.leader.is_some_and(|leader| leader != gone) && !state.isr.contains(&gone)
         })?;
         assert_eq!(after.replicas, before.replicas);
         assert!(after.leader_epoch > before.leader_epoch, "{after:?}");
 
         nodes.start(gone);
-        let again = led(nodes, "it does not lead again", is_settled)?;
+        let again = until_partition(
+            nodes,
+            "the preferred replica does not lead again",
+            is_settled,
+        )?;
         assert_eq!(again.replicas, before.replicas);
         assert!(again.leader_epoch > after.leader_epoch, "{again:?}");
         // Every replica rejects a fetch whose leader epoch is older or newer than the current epoch.
         let (old, now) = (after.leader_epoch, again.leader_epoch);
         for node in ALL {
             let address = nodes.address(node);
-            let told = async move {
+            let codes = async move {
                 let connection = Connection::connect(&address).await.unwrap();
-                let mut told = Vec::new();
+                let mut codes = Vec::new();
                 for epoch in [old, now, now.next()] {
-                    told.push(fetch(&connection, Some(epoch), 0).await);
+                    codes.push(fetch(&connection, Some(epoch), 0).await);
                 }
-                told
+                codes
             };
             let wanted = [
                 ErrorCode::FencedLeaderEpoch,
                 ErrorCode::None,
                 ErrorCode::UnknownLeaderEpoch,
             ];
-            assert_eq!(nodes.ask("a replica does not answer", told)?, wanted);
+            assert_eq!(
+                nodes.run_client("a replica does not respond", codes)?,
+                wanted
+            );
         }
         Ok(())
     });
@@ -286,25 +301,28 @@ fn a_leader_without_the_controller_does_not_call_a_later_offset_out_of_range() {
     on_three(1..=2, |nodes| {
         nodes.start_all()?;
         let addresses = nodes.addresses();
-        let made = async move { make(&connect(&addresses).await, "led", 1).await };
-        nodes.ask("the topic is not made", made)?;
-        let leader = led(nodes, "the partition is not in sync", is_settled)?.leader;
+        let made = async move { ensure_topic(&connect(&addresses).await, "led", 1).await };
+        nodes.run_client("the topic is not made", made)?;
+        let leader = until_partition(nodes, "the partition is not in sync", is_settled)?.leader;
         let address = nodes.address(leader.unwrap());
         let fetch_from = |offset| {
             let address = address.clone();
             async move { fetch(&Connection::connect(&address).await.unwrap(), None, offset).await }
         };
-        let code = nodes.ask("no response", fetch_from(50))?;
+        let code = nodes.run_client("no response", fetch_from(50))?;
         assert_eq!(code, ErrorCode::OffsetOutOfRange);
 
         let others = || ALL.into_iter().filter(|node| Some(*node) != leader);
         others().for_each(|node| nodes.kill(node));
         nodes.run_for(Duration::from_secs(2))?;
-        let code = nodes.ask("no response", fetch_from(50))?;
+        let code = nodes.run_client("no response", fetch_from(50))?;
         assert_eq!(code, ErrorCode::NotLeaderOrFollower);
-        assert_eq!(nodes.ask("no response", fetch_from(0))?, ErrorCode::None);
+        assert_eq!(
+            nodes.run_client("no response", fetch_from(0))?,
+            ErrorCode::None
+        );
         others().for_each(|node| nodes.start(node));
-        nodes.until_whole().map(drop)
+        nodes.until_healthy().map(drop)
     });
 }
 
@@ -325,6 +343,6 @@ async fn fetch(connection: &Connection, epoch: Option<LeaderEpoch>, offset: i64)
         }],
         ..Default::default()
     };
-    let answer = connection.call(&request, 11).await.unwrap();
-    ErrorCode::from_code(answer.responses[0].partitions[0].error_code).unwrap()
+    let response = connection.call(&request, 11).await.unwrap();
+    ErrorCode::from_code(response.responses[0].partitions[0].error_code).unwrap()
 }

@@ -116,14 +116,18 @@ fn s15_one_node_grows_to_three_and_five_and_shrinks_back_without_a_failed_delive
         accept(nodes, Operation::Configure(RATE, "1024"))?;
         accept(nodes, replication_factor(3))?;
         let address = nodes.address(ALL[1]);
-        let described = nodes.ask("the moves are not described", async move {
+        let described = nodes.run_client("the moves are not described", async move {
             let request = DescribeOperationsRequest {
                 include_moves: true,
             };
             let connection = Connection::connect(&address).await.unwrap();
             connection.call(&request, 0).await.unwrap()
         })?;
-        let causes: Vec<_> = described.moves.iter().map(|one| &*one.cause).collect();
+        let causes: Vec<_> = described
+            .moves
+            .iter()
+            .map(|planned| &*planned.cause)
+            .collect();
         assert!(causes.contains(&"replication-factor"), "{described:?}");
         accept(nodes, Operation::Configure(RATE, "0"))?;
         assert_eq!(complete(nodes)?, (3, 3));
@@ -135,7 +139,7 @@ fn s15_one_node_grows_to_three_and_five_and_shrinks_back_without_a_failed_delive
         accept(nodes, Operation::AddVoter(FIFTH))?;
         accept(nodes, Operation::Rebalance)?;
         assert_eq!(complete(nodes)?, (5, 5));
-        let image = nodes.until_whole()?;
+        let image = nodes.until_healthy()?;
         assert_eq!(replica_counts(&image), [1, 2, 2, 2, 2]);
 
         // The first node to be removed is dead. Each further node is the controller when it is removed.
@@ -179,12 +183,15 @@ fn a_control_connection_that_lost_a_request_is_replaced_within_seconds() {
         let mut others = ALL.into_iter().filter(|node| *node != controller);
         let between = [others.next().unwrap(), others.next().unwrap()];
         let address = nodes.address(between[0]);
-        assert_eq!(nodes.ask("no plan", plan_rebalance(address.clone()))?, 0);
+        assert_eq!(
+            nodes.run_client("no plan", plan_rebalance(address.clone()))?,
+            0
+        );
         let lost = plan_rebalance(address.clone());
         nodes.begin(async { assert_eq!(lost.await, ErrorCode::RequestTimedOut.code()) });
         nodes.silence(between, Duration::from_secs(1))?;
         nodes.run_for(Duration::from_secs(8))?;
-        assert_eq!(nodes.ask("no plan", plan_rebalance(address))?, 0);
+        assert_eq!(nodes.run_client("no plan", plan_rebalance(address))?, 0);
         Ok(())
     });
 }

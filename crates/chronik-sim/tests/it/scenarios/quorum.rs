@@ -13,13 +13,13 @@ use chronik_sim::Stuck;
 use chronik_sim::steered::Nodes;
 use tracing::Level;
 
-use super::{ALL, connect, in_any_order, make, read, run, write};
+use super::{ALL, connect, ensure_topic, in_any_order, read, run, write};
 
 fn write_to(nodes: &mut Nodes<'_, '_>, value: &'static str) -> Result<(), Stuck> {
     let addresses = nodes.addresses();
-    nodes.ask("nothing is written", async move {
+    nodes.run_client("nothing is written", async move {
         let client = connect(&addresses).await;
-        make(&client, "kept", 1).await;
+        ensure_topic(&client, "kept", 1).await;
         write(client, "kept", value.to_owned()).await;
     })
 }
@@ -38,7 +38,7 @@ fn a_frozen_node_is_fenced_within_two_seconds_and_not_within_one() {
                 nodes.freeze(frozen.unwrap(), Duration::from_millis(millis))?;
                 nodes.note("thawed");
                 nodes.run_for(Duration::from_secs(2))?;
-                nodes.until_whole().map(drop)
+                nodes.until_healthy().map(drop)
             });
             let log = report.log.text();
             let (before, after) = log.split_once("thawed").unwrap();
@@ -97,11 +97,11 @@ fn a_lost_majority_is_recovered_and_the_old_voters_are_refused() {
         let report = run(seed, 3, Level::INFO, |nodes| {
             nodes.start_all()?;
             write_to(nodes, "before")?;
-            nodes.until_whole()?;
+            nodes.until_healthy()?;
             let [survivor, lost @ ..] = in_any_order(nodes);
             lost.iter().for_each(|node| nodes.kill(*node));
             let address = nodes.address(survivor);
-            let response = nodes.ask("the recovery does not end", async move {
+            let response = nodes.run_client("the recovery does not end", async move {
                 let request = RecoverQuorumRequest {
                     validate_only: false,
                     timeout_ms: 10_000,
@@ -121,7 +121,7 @@ fn a_lost_majority_is_recovered_and_the_old_voters_are_refused() {
                 image.recoveries().count() == 1 && kept.any(|(_, state)| state.isr.len() == 3)
             })?;
             let addresses = nodes.addresses();
-            let values = nodes.ask("nothing is read", async move {
+            let values = nodes.run_client("nothing is read", async move {
                 read(connect(&addresses).await, "kept").await
             })?;
             assert_eq!(values, ["before", "after"]);

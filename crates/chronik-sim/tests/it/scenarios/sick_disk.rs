@@ -9,7 +9,7 @@ use chronik_sim::steered::{Nodes, with_defaults};
 use chronik_types::{DiskFault, NodeId};
 use tracing::Level;
 
-use super::{ALL, connect, make, run, write};
+use super::{ALL, connect, ensure_topic, run, write};
 
 const LIMIT: Duration = Duration::from_secs(15);
 
@@ -24,7 +24,7 @@ fn start_under_load(nodes: &mut Nodes<'_, '_>) -> Result<NodeId, Stuck> {
     nodes.make_topic()?;
     nodes.start_clients();
     nodes.until_written(20)?;
-    nodes.until_whole()?;
+    nodes.until_healthy()?;
     nodes.controller()
 }
 
@@ -37,25 +37,25 @@ fn steps_aside(files: &str, fault: Fault, cause: DiskFault) {
     for seed in crate::seeds(2, 1..=10) {
         let report = run(with_defaults(seed), 3, Level::INFO, |nodes| {
             let controller = start_under_load(nodes)?;
-            let sick = ALL
+            let faulty = ALL
                 .into_iter()
                 .find(|node| (*node == controller) == (seed % 2 == 0))
                 .unwrap();
-            let (began, injected) = (nodes.elapsed(), nodes.disk(sick).inject(files, fault));
+            let (began, injected) = (nodes.elapsed(), nodes.disk(faulty).inject(files, fault));
             let image = nodes.until_any_shows("the node does not step aside", |image| {
-                is_in_no_isr(image, sick) && image.broker(sick).unwrap().disk_fault.is_some()
+                is_in_no_isr(image, faulty) && image.broker(faulty).unwrap().disk_fault.is_some()
             })?;
             assert!(
                 nodes.elapsed() - began < LIMIT,
                 "{:?}",
                 nodes.elapsed() - began
             );
-            assert_eq!(image.broker(sick).unwrap().disk_fault, Some(cause));
+            assert_eq!(image.broker(faulty).unwrap().disk_fault, Some(cause));
             nodes.until_written(20)?;
             nodes.run_for(LIMIT)?;
-            assert_ne!(nodes.controller()?, sick);
-            nodes.disk(sick).heal(injected);
-            nodes.until_whole()?;
+            assert_ne!(nodes.controller()?, faulty);
+            nodes.disk(faulty).heal(injected);
+            nodes.until_healthy()?;
             nodes.end_clients()
         });
         for event in ["event=\"disk_fault\"", "event=\"disk_recovered\""] {
@@ -94,12 +94,12 @@ fn a_node_that_gets_no_metadata_reports_that_its_disk_has_recovered() {
         nodes.start_all()?;
         nodes.make_topic()?;
         let controller = nodes.controller()?;
-        let sick = ALL.into_iter().find(|node| *node != controller).unwrap();
-        let has_fault = |image: &MetadataImage| image.broker(sick).unwrap().disk_fault.is_some();
-        nodes.close_port(controller, sick);
-        let injected = nodes.disk(sick).inject("*/disk-probe", Fault::ReadError);
+        let faulty = ALL.into_iter().find(|node| *node != controller).unwrap();
+        let has_fault = |image: &MetadataImage| image.broker(faulty).unwrap().disk_fault.is_some();
+        nodes.close_port(controller, faulty);
+        let injected = nodes.disk(faulty).inject("*/disk-probe", Fault::ReadError);
         let reported = nodes.until_any_shows("the fault is not reported", has_fault)?;
-        nodes.disk(sick).heal(injected);
+        nodes.disk(faulty).heal(injected);
         nodes.until_any_shows("the recovery is not reported", |image| {
             image.applied() > reported.applied() && !has_fault(image)
         })?;
@@ -114,12 +114,12 @@ fn a_node_that_gets_no_metadata_reports_that_its_disk_has_recovered() {
 fn nothing_moves_when_all_disks_are_slow() {
     run(with_defaults(1), 3, Level::INFO, |nodes| {
         start_under_load(nodes)?;
-        let before = nodes.until_whole()?;
+        let before = nodes.until_healthy()?;
         for (node, millis) in ALL.into_iter().zip([2000, 1500, 1000]) {
             nodes.disk(node).inject("*", slow(millis));
         }
         nodes.run_for(LIMIT * 2)?;
-        let after = nodes.until_whole()?;
+        let after = nodes.until_healthy()?;
         assert!(
             before
                 .topics()
@@ -137,25 +137,25 @@ fn nothing_moves_when_all_disks_are_slow() {
 fn a_slow_node_is_in_an_isr_only_while_min_insync_replicas_needs_it() {
     run(with_defaults(1), 3, Level::INFO, |nodes| {
         nodes.start_all()?;
-        let [sick, other, _] = ALL;
-        nodes.disk(sick).inject("*", slow(300));
+        let [faulty, other, _] = ALL;
+        nodes.disk(faulty).inject("*", slow(300));
         nodes.run_for(LIMIT)?;
         let addresses = nodes.addresses();
-        nodes.ask("the topic is not created", async move {
-            make(&connect(&addresses).await, "later", 3).await
+        nodes.run_client("the topic is not created", async move {
+            ensure_topic(&connect(&addresses).await, "later", 3).await
         })?;
         nodes.until_all_show("the node stays in a new ISR", |image| {
-            is_in_no_isr(image, sick)
+            is_in_no_isr(image, faulty)
         })?;
         nodes.kill(other);
         let addresses = nodes.addresses();
-        nodes.ask("two nodes acknowledge nothing", async move {
+        nodes.run_client("two nodes acknowledge nothing", async move {
             write(connect(&addresses).await, "later", "a".to_owned()).await
         })?;
         nodes.start(other);
         nodes
             .until_all_show("the node stays in the ISR", |image| {
-                is_in_no_isr(image, sick)
+                is_in_no_isr(image, faulty)
             })
             .map(drop)
     });

@@ -109,7 +109,7 @@ impl Script {
 }
 
 #[test]
-fn a_group_without_fault_is_silent() {
+fn a_correct_group_has_no_anomaly() {
     script()
         .fetch(None)
         .own("a", 1, &[0, 1])
@@ -146,7 +146,7 @@ fn a_committed_offset_that_is_gone_went_back() {
 }
 
 #[test]
-fn what_was_read_once_never_goes_back_even_if_nobody_acknowledged_it() {
+fn a_fetched_offset_must_not_go_back_even_if_its_commit_was_not_acknowledged() {
     script()
         .commit(1, 5)
         .commit_as(Outcome::Unknown, Some(1), 7)
@@ -158,7 +158,7 @@ fn what_was_read_once_never_goes_back_even_if_nobody_acknowledged_it() {
 }
 
 #[test]
-fn a_commit_under_way_while_an_answer_is_given_accuses_nobody() {
+fn a_commit_that_is_concurrent_with_a_fetch_is_no_anomaly() {
     script()
         .commit(1, 5)
         .commit(1, 7)
@@ -202,7 +202,7 @@ fn a_commit_of_unknown_outcome_may_land_late_but_not_in_a_later_generation() {
 }
 
 #[test]
-fn an_offset_that_nobody_committed_or_whose_commit_failed_is_named() {
+fn a_fetched_offset_without_a_successful_commit_is_reported() {
     script()
         .commit_as(Outcome::Fail, Some(1), 4)
         .fetch(Some(4))
@@ -218,7 +218,7 @@ fn a_commit_in_a_generation_that_has_ended_is_stale() {
         .own("b", 2, &[0])
         .commit(1, 4)
         .finds(expect![[r#"
-            stale commit: g took one of generation 1 (entry 2) after 2 was known (entry 1)
+            stale commit: g accepted a commit of generation 1 (entry 2) after 2 was known (entry 1)
         "#]]);
     script()
         .own("a", 1, &[0])
@@ -266,7 +266,7 @@ fn a_group_without_offsets_may_be_deleted_and_start_again_with_new_members() {
 }
 
 #[test]
-fn a_generation_goes_back_only_if_it_was_asked_for_after_a_later_one_was_known() {
+fn an_older_generation_is_an_anomaly_only_if_the_join_began_after_a_later_one() {
     script()
         .own("a", 3, &[0])
         .commit(3, 4)
@@ -280,7 +280,7 @@ fn a_generation_goes_back_only_if_it_was_asked_for_after_a_later_one_was_known()
 }
 
 #[test]
-fn a_live_group_that_owns_everything_only_before_or_in_pieces_is_stalled() {
+fn a_live_group_is_stalled_unless_one_generation_owns_all_partitions_in_the_period() {
     let stalled = expect![[r#"
         stalled group: g did not become stable (entry 2)
     "#]];

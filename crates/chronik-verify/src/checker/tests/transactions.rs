@@ -33,7 +33,9 @@ impl Script {
             offset: 1,
         };
         let operations = [transform, send, commit].into_iter();
-        operations.fold(self, |script, one| script.push(5, Outcome::Ok, one))
+        operations.fold(self, |script, operation| {
+            script.push(5, Outcome::Ok, operation)
+        })
     }
 
     fn read_outputs(self, offsets: &[u64]) -> Self {
@@ -113,7 +115,7 @@ fn read_committed_never_returns_an_aborted_value_and_read_uncommitted_may() {
 }
 
 #[test]
-fn read_committed_passes_by_what_was_aborted_or_may_have_been() {
+fn read_committed_may_skip_aborted_and_possibly_aborted_records() {
     script()
         .in_transaction(5, 10, 0)
         .end(5, false, Outcome::Ok)

@@ -20,7 +20,8 @@ async fn a_regular_expression_and_a_description_leave_out_hidden_topics() {
     };
     let of_admin = admin.succeed(&join("app-admin"), 1).await;
     let of_client = client.call(&join("app-client"), 1).await;
-    let topics = [of_admin, of_client].map(|it| it.assignment.unwrap().topic_partitions.len());
+    let topics =
+        [of_admin, of_client].map(|response| response.assignment.unwrap().topic_partitions.len());
     assert_eq!(topics, [2, 1]);
 
     let describe = m::ConsumerGroupDescribeRequest {
@@ -42,7 +43,7 @@ async fn a_regular_expression_and_a_description_leave_out_hidden_topics() {
         shown
             .assigned_partitions
             .iter()
-            .map(|it| &*it.topic)
+            .map(|assigned| &*assigned.topic)
             .eq([TOPIC])
     );
 }

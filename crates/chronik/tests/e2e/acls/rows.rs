@@ -143,7 +143,7 @@ fn records(t: &mut Table, fixture: &Fixture) {
     let transaction = any(&[(ResourceType::TransactionalId, Write)]);
     t.add(9, &[transaction, topic(Write)], produce);
     let latest = with!(list_offsets_request::ListOffsetsPartition { timestamp: -1 });
-    let asked = with!(list_offsets_request::ListOffsetsTopic {
+    let requested = with!(list_offsets_request::ListOffsetsTopic {
         name: TOPIC.into(),
         partitions: vec![latest]
     });
@@ -152,10 +152,10 @@ fn records(t: &mut Table, fixture: &Fixture) {
         &[topic(Describe)],
         with!(ListOffsetsRequest {
             replica_id: -1,
-            topics: vec![asked]
+            topics: vec![requested]
         }),
     );
-    let asked = with!(offset_for_leader_epoch_request::OffsetForLeaderTopic {
+    let requested = with!(offset_for_leader_epoch_request::OffsetForLeaderTopic {
         topic: TOPIC.into(),
         partitions: vec![Default::default()]
     });
@@ -164,7 +164,7 @@ fn records(t: &mut Table, fixture: &Fixture) {
         4,
         &[check],
         with!(OffsetForLeaderEpochRequest {
-            topics: vec![asked]
+            topics: vec![requested]
         }),
     );
     let check = any(&[(Topic, Write), (Cluster, IdempotentWrite)]);
@@ -175,7 +175,7 @@ fn records(t: &mut Table, fixture: &Fixture) {
             transactional_id: None
         }),
     );
-    let asked = with!(describe_producers_request::TopicRequest {
+    let requested = with!(describe_producers_request::TopicRequest {
         name: TOPIC.into(),
         partition_indexes: vec![0]
     });
@@ -183,7 +183,7 @@ fn records(t: &mut Table, fixture: &Fixture) {
         0,
         &[topic(Read)],
         with!(DescribeProducersRequest {
-            topics: vec![asked]
+            topics: vec![requested]
         }),
     );
     t.add(
@@ -378,7 +378,7 @@ fn groups(t: &mut Table, fixture: &Fixture) {
             groups: vec![group]
         })
     };
-    let asked = with!(offset_fetch_request::OffsetFetchRequestTopics {
+    let requested = with!(offset_fetch_request::OffsetFetchRequestTopics {
         name: TOPIC.into(),
         topic_id: fixture.topic_id,
         partition_indexes: vec![0]
@@ -387,14 +387,14 @@ fn groups(t: &mut Table, fixture: &Fixture) {
         t.add(
             version,
             &[group(Describe), topic(Describe)],
-            fetch(Some(vec![asked.clone()])),
+            fetch(Some(vec![requested.clone()])),
         );
     }
     let checks = [group(Describe), hidden(&[(Topic, Describe)])];
     t.add_listing(8, &checks, fetch(None), |all| {
         !all.groups[0].topics.is_empty()
     });
-    let asked = with!(offset_delete_request::OffsetDeleteRequestTopic {
+    let requested = with!(offset_delete_request::OffsetDeleteRequestTopic {
         name: UNREAD.into(),
         partitions: vec![Default::default()]
     });
@@ -403,7 +403,7 @@ fn groups(t: &mut Table, fixture: &Fixture) {
         &[group(Delete), topic(Read)],
         with!(OffsetDeleteRequest {
             group_id: id(),
-            topics: vec![asked]
+            topics: vec![requested]
         }),
     );
     t.add(
@@ -451,7 +451,7 @@ fn configs(t: &mut Table) {
     ];
     for (kind, code, name, config) in resources {
         let keys = Some(vec![config.0.into()]);
-        let asked = with!(describe_configs_request::DescribeConfigsResource {
+        let requested = with!(describe_configs_request::DescribeConfigsResource {
             resource_type: code,
             resource_name: name.into(),
             configuration_keys: keys
@@ -460,14 +460,14 @@ fn configs(t: &mut Table) {
             4,
             &[any(&[(kind, DescribeConfigs)])],
             with!(DescribeConfigsRequest {
-                resources: vec![asked]
+                resources: vec![requested]
             }),
         );
         let may_alter = [any(&[(kind, AlterConfigs)])];
         t.add(1, &may_alter, alter_config(code, name, config, true));
         // AlterConfigs does not change loggers.
         if code != 8 {
-            let asked = with!(alter_configs_request::AlterConfigsResource {
+            let requested = with!(alter_configs_request::AlterConfigsResource {
                 resource_type: code,
                 resource_name: name.into()
             });
@@ -475,7 +475,7 @@ fn configs(t: &mut Table) {
                 2,
                 &may_alter,
                 with!(AlterConfigsRequest {
-                    resources: vec![asked],
+                    resources: vec![requested],
                     validate_only: true
                 }),
             );

@@ -42,7 +42,7 @@ impl Site {
 }
 
 #[tokio::test]
-async fn either_copy_serves_and_a_running_cluster_replaces_a_damaged_one() {
+async fn a_restore_works_from_either_copy_and_a_running_cluster_replaces_a_damaged_copy() {
     for suffix in ["", "-copy"] {
         let site = Site::with_old_record().await;
         site.damage(&FOLDERS, suffix);

@@ -60,8 +60,8 @@ impl Site {
 fn damaged(result: &Value) -> Vec<PathBuf> {
     let objects = result["damaged"].as_array().unwrap().iter();
     let mut paths: Vec<PathBuf> = objects
-        .map(|it| {
-            it["object"]
+        .map(|object| {
+            object["object"]
                 .as_str()
                 .unwrap()
                 .trim_start_matches("file://")
@@ -111,7 +111,7 @@ fn damaged_chunks_cost_only_their_offsets_and_leave_topics_that_take_writes() {
     assert_eq!(damaged(&restored), hit);
     let lost = restored["damaged"].as_array().unwrap().iter();
     let lost: Vec<_> = lost
-        .map(|it| json!([it["first_lost_offset"], it["last_lost_offset"]]))
+        .map(|object| json!([object["first_lost_offset"], object["last_lost_offset"]]))
         .collect();
     assert_eq!(json!(lost), json!([[0, 0], [2, 2], [4, 4]]));
     let warnings = restored["warnings"].to_string();
@@ -154,10 +154,12 @@ async fn one_wrong_bit_in_a_large_chunk_costs_one_block() {
     let offsets = site
         .target
         .run("consume orders --from-beginning --format %o\\n", "");
-    let offsets: Vec<i64> = offsets.lines().map(|it| it.parse().unwrap()).collect();
+    let offsets: Vec<i64> = offsets.lines().map(|line| line.parse().unwrap()).collect();
     assert_eq!(
         offsets,
-        (0..40).filter(|it| !lost.contains(it)).collect::<Vec<_>>()
+        (0..40)
+            .filter(|offset| !lost.contains(offset))
+            .collect::<Vec<_>>()
     );
 }
 
@@ -192,7 +194,7 @@ fn a_damaged_manifest_loses_no_chunk_with_or_without_an_older_one() {
 }
 
 #[tokio::test]
-async fn a_damaged_catalog_index_or_snapshot_is_named_and_the_previous_one_serves() {
+async fn a_damaged_catalog_index_or_snapshot_is_reported_and_the_previous_version_is_used() {
     let site = site();
     let client = connect(&site.source).await;
     site.fill("orders", "a\nb\n");
@@ -213,10 +215,13 @@ async fn a_damaged_catalog_index_or_snapshot_is_named_and_the_previous_one_serve
         ("/groups/", "orders"),
     ] {
         let mut objects = files(&site.store, folder);
-        objects.retain(|path| path.extension().is_none_or(|it| it != "partial"));
+        objects.retain(|path| {
+            path.extension()
+                .is_none_or(|extension| extension != "partial")
+        });
         let object = objects
             .into_iter()
-            .max_by_key(|it| it.metadata().unwrap().modified().unwrap())
+            .max_by_key(|path| path.metadata().unwrap().modified().unwrap())
             .unwrap();
         std::fs::remove_dir_all(
             object
@@ -316,7 +321,7 @@ fn a_new_cluster_without_topics_passes_the_check_before_its_nodes_have_written()
 }
 
 #[test]
-fn a_copy_without_indexes_and_manifests_fails_the_check_and_its_chunks_return() {
+fn a_store_without_indexes_and_manifests_fails_verification_but_its_chunks_are_restored() {
     let site = site();
     site.fill_slowly("orders", &["a", "b"]);
     let manifests = site.objects("orders", "manifests");

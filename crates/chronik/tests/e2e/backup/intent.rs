@@ -26,7 +26,7 @@ fn now() -> i64 {
 }
 
 #[test]
-fn a_name_with_several_topics_is_listed_and_needs_an_id() {
+fn topics_that_share_a_name_are_all_listed_and_must_be_restored_by_id() {
     let site = hourly();
     site.fill("kept", "k\n");
     for lines in ["a\nb\nc\nd\n", "replacement\n"] {
@@ -36,12 +36,12 @@ fn a_name_with_several_topics_is_listed_and_needs_an_id() {
     site.backed_up();
     let listed = site.inspect("list").json(0);
     let topics = listed["clusters"][0]["topics"].as_array().unwrap();
-    let brief = |it: &Value| {
+    let brief = |topic: &Value| {
         json!([
-            it["topic"],
-            it["offsets"],
-            it["generations"],
-            it["deleted_ms"].is_i64()
+            topic["topic"],
+            topic["offsets"],
+            topic["generations"],
+            topic["deleted_ms"].is_i64()
         ])
     };
     let expected = json!([
@@ -56,7 +56,8 @@ fn a_name_with_several_topics_is_listed_and_needs_an_id() {
     assert!(
         topics
             .iter()
-            .all(|it| it["earliest_ms"].as_i64().unwrap() <= it["as_of_ms"].as_i64().unwrap())
+            .all(|topic| topic["earliest_ms"].as_i64().unwrap()
+                <= topic["as_of_ms"].as_i64().unwrap())
     );
     let ids = [1, 2].map(|at| topics[at]["topic_id"].as_str().unwrap());
 
@@ -70,11 +71,11 @@ fn a_name_with_several_topics_is_listed_and_needs_an_id() {
 }
 
 #[test]
-fn a_wait_and_a_clean_stop_upload_at_once_and_a_restore_says_up_to_when() {
+fn status_wait_and_a_clean_stop_upload_at_once_and_a_restore_reports_the_backup_time() {
     let site = hourly();
     site.fill("orders", "a\n");
-    let (code, said) = site.source.command(&["remote", "status", "--wait", "60s"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = site.source.command(&["remote", "status", "--wait", "60s"]);
+    assert_eq!(code, Some(0), "{printed}");
     site.restore("orders --as first");
     assert_eq!(read(&site.target, "first"), "0=a");
     site.source.run("produce orders", "b\n");
@@ -109,12 +110,12 @@ fn a_store_that_fails_delays_a_deletion_only_briefly_and_with_a_warning() {
     site.backed_up();
     std::fs::rename(&site.store, site.dir.path().join("aside")).unwrap();
     site.source.run("produce orders", "b\n");
-    let (code, said) = site
-        .source
-        .command(&["topic", "delete", "orders", "--backup-wait", "10m"]);
+    let (code, printed) =
+        site.source
+            .command(&["topic", "delete", "orders", "--backup-wait", "10m"]);
     assert!(
-        code == Some(0) && said.contains("may lack the last records: node 1: "),
-        "{said}"
+        code == Some(0) && printed.contains("may lack the last records: node 1: "),
+        "{printed}"
     );
     assert_eq!(site.source.terminate(), Some(0));
 }

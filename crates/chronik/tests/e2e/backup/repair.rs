@@ -2,8 +2,8 @@
 //! lacks. The records are read with librdkafka.
 
 use super::*;
+use crate::faulty_disk::{self, cut, log_command};
 use crate::kcat;
-use crate::sick_disk::{self, cut, log_command};
 
 /// A stopped node with 4,500 records in five segments, and a store that has all of them.
 struct Stopped {
@@ -27,7 +27,7 @@ impl Stopped {
             node.run("remote status --wait 40s", "");
         }
         assert_eq!(node.terminate(), Some(0));
-        let segments = sick_disk::files(&data.join("t-0"), "log");
+        let segments = faulty_disk::files(&data.join("t-0"), "log");
         assert_eq!(segments.len(), 5);
         Self {
             data,
@@ -84,8 +84,11 @@ fn no_salvage_drops_records_while_the_store_is_unavailable() {
     stopped.delete_old_segments();
     let node = stopped.without_store(|| {
         let node = stopped.start();
-        let (code, said) = node.command(&["topic", "salvage", "t", "--yes"]);
-        assert!(code == Some(1) && !said.contains("are dropped"), "{said}");
+        let (code, printed) = node.command(&["topic", "salvage", "t", "--yes"]);
+        assert!(
+            code == Some(1) && !printed.contains("are dropped"),
+            "{printed}"
+        );
         node
     });
     kcat::assert_holds(&node.kafka, "t", 0..4500);
@@ -143,7 +146,7 @@ fn after_the_salvage_of_a_stopped_node_no_uploaded_record_loses_its_offset() {
 }
 
 #[test]
-fn a_damaged_block_in_the_store_gives_no_offset_of_a_salvaged_log_to_a_new_record() {
+fn a_salvaged_log_reuses_no_offset_even_if_a_block_in_the_store_is_damaged() {
     if !kcat::is_installed("a salvaged log and a damaged store") {
         return;
     }
@@ -204,7 +207,7 @@ async fn transactions_keep_their_outcomes_when_a_salvaged_log_and_the_store_both
     node.run("remote status --wait 40s", "");
     assert_eq!(node.terminate(), Some(0));
 
-    cut(&sick_disk::files(&data.join("t-0"), "log")[0], 100_000);
+    cut(&faulty_disk::files(&data.join("t-0"), "log")[0], 100_000);
     assert_eq!(log_command("salvage", &data).0, 0);
     for chunk in files(&store, "/0/chunks/") {
         let mut bytes = std::fs::read(&chunk).unwrap();

@@ -73,10 +73,10 @@ fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwr
         dir.path().display()
     );
     let open = Node::start(&dir.path().join("open"));
-    let (code, said) = open.command(&restore.split(' ').collect::<Vec<_>>());
+    let (code, printed) = open.command(&restore.split(' ').collect::<Vec<_>>());
     assert!(
-        code == Some(1) && said.contains("the target has no authorizer"),
-        "{said}"
+        code == Some(1) && printed.contains("the target has no authorizer"),
+        "{printed}"
     );
     assert!(!open.run("topic list", "").contains("salaries"));
     open.run(&format!("{restore} --no-security"), "");
@@ -125,7 +125,7 @@ fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwr
 }
 
 #[test]
-fn the_registry_returns_with_its_ids_and_gives_out_none_of_the_lost_ones() {
+fn a_restored_registry_keeps_its_ids_and_reuses_no_id_that_may_have_been_lost() {
     let mut site = Site::new();
     let url = format!(
         "chronik.remote.url=file://{}/registry",

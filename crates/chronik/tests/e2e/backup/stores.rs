@@ -12,18 +12,18 @@ use crate::node::{Node, data_dir};
 #[track_caller]
 fn until_problem(node: &Node, text: &str) {
     until(text, || {
-        let (code, said) = node.command(&["cluster", "status"]);
-        code == Some(1) && said.contains(text)
+        let (code, printed) = node.command(&["cluster", "status"]);
+        code == Some(1) && printed.contains(text)
     });
-    let (code, said) = node.command(&["remote", "status"]);
+    let (code, printed) = node.command(&["remote", "status"]);
     assert!(
-        code == Some(1) && said.contains("problem: the backup of node 1"),
-        "{said}"
+        code == Some(1) && printed.contains("problem: the backup of node 1"),
+        "{printed}"
     );
 }
 
 #[test]
-fn a_full_store_is_a_problem_until_it_has_room() {
+fn a_full_store_is_a_problem_until_it_has_free_space() {
     let Some(disk) = Filesystem::tmpfs("a full store", 16 * MIB) else {
         return;
     };
@@ -165,13 +165,13 @@ fn a_new_leader_supersedes_a_corrupt_manifest() {
 }
 
 #[test]
-fn a_node_without_a_store_says_so_and_has_no_metrics_of_one() {
+fn a_node_without_a_store_reports_that_and_has_no_remote_metrics() {
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let (code, said) = node.command(&["remote", "status"]);
+    let (code, printed) = node.command(&["remote", "status"]);
     assert!(
-        code == Some(1) && said.contains("set chronik.remote.url"),
-        "{said}"
+        code == Some(1) && printed.contains("set chronik.remote.url"),
+        "{printed}"
     );
     assert!(!node.get("/metrics").contains("chronik_remote_"));
 }

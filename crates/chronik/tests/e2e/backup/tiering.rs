@@ -63,7 +63,7 @@ impl Site {
 
 async fn listed(client: &Client, spec: OffsetSpec) -> Option<(i64, Option<Timestamp>)> {
     let found = client.list_offsets("orders", &[(FIRST, spec)]).await;
-    found.unwrap()[&FIRST].map(|it| (it.offset.get(), it.timestamp))
+    found.unwrap()[&FIRST].map(|listed| (listed.offset.get(), listed.timestamp))
 }
 
 /// Sends ListOffsets with a special timestamp that [`OffsetSpec`] does not support.
@@ -156,7 +156,7 @@ async fn evicted_records_are_found_by_offset_and_time_also_after_a_restart_and_i
 }
 
 #[test]
-fn trims_retention_and_turning_it_off_delete_evicted_records_for_good() {
+fn trimming_retention_and_disabling_tiering_delete_evicted_records_permanently() {
     let mut site = Site::tiered();
     site.source.run("topic trim orders --offset 1", "");
     site.restart_with(&site.store.clone());
@@ -241,7 +241,7 @@ async fn a_topic_that_is_compacted_and_tiered_again_returns_no_removed_value() {
 }
 
 #[tokio::test]
-async fn a_damaged_or_replaced_store_holds_consumers_up_until_it_is_mended() {
+async fn a_damaged_or_replaced_store_blocks_consumers_until_it_is_repaired() {
     let mut site = Site::tiered();
     let (store, chunk) = (site.store.clone(), files(&site.store, "/chunks/").remove(0));
     let intact = std::fs::read(&chunk).unwrap();
@@ -292,8 +292,8 @@ async fn a_fetch_that_finds_local_records_waits_for_the_evicted_ones_too() {
     request
         .topics
         .extend(wire::fetch_request("orders", 0, 1 << 20).topics);
-    for (asked, name) in request.topics.iter_mut().zip(["plain", "orders"]) {
-        asked.topic_id = topics[name].id.unwrap().get();
+    for (requested, name) in request.topics.iter_mut().zip(["plain", "orders"]) {
+        requested.topic_id = topics[name].id.unwrap().get();
     }
     let connection = client.connection(&site.source.kafka).await.unwrap();
     let began = Instant::now();
@@ -306,10 +306,10 @@ async fn a_fetch_that_finds_local_records_waits_for_the_evicted_ones_too() {
 #[test]
 fn a_migration_copies_and_verifies_evicted_records() {
     let site = Site::tiered();
-    for (step, said) in [("copy --once", "orders"), ("verify", "3")] {
+    for (step, expected) in [("copy --once", "orders"), ("verify", "3")] {
         let line = format!("migrate {step} orders --from {} --json", site.source.kafka);
         let output = site.target.run(&line, "");
-        assert!(output.contains(said), "{output}");
+        assert!(output.contains(expected), "{output}");
     }
     assert_eq!(read(&site.target, "orders"), "0=a 1=b 2=c");
 }

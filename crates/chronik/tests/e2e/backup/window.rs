@@ -47,7 +47,7 @@ fn deleted_records_and_topics_leave_the_store_after_the_window() {
             && (count("/chunks/"), count("/manifests/"), count("/catalog/")) == (1, 1, 1)
     });
     let chunk = std::fs::read(&files(&site.store, "/chunks/")[0]).unwrap();
-    assert!(!chunk.windows(6).any(|it| it == b"secret"));
+    assert!(!chunk.windows(6).any(|window| window == b"secret"));
     site.fails("gone", "gone was deleted at");
     site.fails(
         &format!("orders --at {then}"),
@@ -70,7 +70,7 @@ fn a_sweep_has_a_missing_chunk_uploaded_again() {
 }
 
 #[test]
-fn a_topic_that_a_rollback_of_the_disk_has_lost_is_never_deleted() {
+fn a_topic_lost_in_a_disk_rollback_is_never_deleted_from_the_store() {
     let mut site = site(1_000);
     let (data, copy) = (site.dir.path().join("source"), site.dir.path().join("copy"));
     site.fill("deleted", "a\n");

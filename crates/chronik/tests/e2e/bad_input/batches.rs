@@ -23,14 +23,14 @@ const COUNT_AT: usize = 57;
 const RECORDS_AT: usize = 61;
 
 /// A valid batch with `bytes` written at position `at`, and with the CRC recomputed.
-fn with(at: usize, bytes: &[u8]) -> Bytes {
+fn with_bytes_at(at: usize, bytes: &[u8]) -> Bytes {
     let mut batch = batch(Codec::None, b"value").to_vec();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
-    sealed(batch)
+    with_crc(batch)
 }
 
 /// Recomputes the CRC of a batch.
-fn sealed(mut batch: Vec<u8>) -> Bytes {
+fn with_crc(mut batch: Vec<u8>) -> Bytes {
     let crc = crc_fast::crc32_iscsi(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
     batch.into()
@@ -43,7 +43,7 @@ fn with_records(attributes: u8, records: &[u8]) -> Bytes {
     batch[ATTRIBUTES_AT + 1] = attributes;
     let length = i32::try_from(batch.len() - LENGTH_AT - 4).unwrap();
     batch[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
-    sealed(batch)
+    with_crc(batch)
 }
 
 /// The invalid batches, each with a name and the error code that Kafka 4.3.1 returned for it. -1 is
@@ -54,18 +54,18 @@ fn hostile() -> Vec<(&'static str, Bytes, i16)> {
     let mut wrong_crc = good.to_vec();
     wrong_crc[CRC_AT] ^= 1;
     let count = |count: i32| {
-        let mut batch = with(COUNT_AT, &count.to_be_bytes()).to_vec();
+        let mut batch = with_bytes_at(COUNT_AT, &count.to_be_bytes()).to_vec();
         let last = count.wrapping_sub(1).to_be_bytes();
         batch[LAST_OFFSET_DELTA_AT..LAST_OFFSET_DELTA_AT + 4].copy_from_slice(&last);
-        sealed(batch)
+        with_crc(batch)
     };
-    let length = |length: i32| with(LENGTH_AT, &length.to_be_bytes());
+    let length = |length: i32| with_bytes_at(LENGTH_AT, &length.to_be_bytes());
     vec![
         ("no bytes", Bytes::new(), 87),
-        ("magic 0", with(MAGIC_AT, &[0]), 87),
-        ("magic 1", with(MAGIC_AT, &[1]), 87),
-        ("magic 3", with(MAGIC_AT, &[3]), 2),
-        ("magic -1", with(MAGIC_AT, &[0xff]), 2),
+        ("magic 0", with_bytes_at(MAGIC_AT, &[0]), 87),
+        ("magic 1", with_bytes_at(MAGIC_AT, &[1]), 87),
+        ("magic 3", with_bytes_at(MAGIC_AT, &[3]), 2),
+        ("magic -1", with_bytes_at(MAGIC_AT, &[0xff]), 2),
         ("wrong crc", wrong_crc.into(), 2),
         ("cut off", good.slice(..good.len() - 3), 87),
         ("cut off in its header", good.slice(..20), 87),
@@ -79,7 +79,7 @@ fn hostile() -> Vec<(&'static str, Bytes, i16)> {
         ("count 2^31-1", count(i32::MAX), 87),
         (
             "last offset delta 5",
-            with(LAST_OFFSET_DELTA_AT, &[0, 0, 0, 5]),
+            with_bytes_at(LAST_OFFSET_DELTA_AT, &[0, 0, 0, 5]),
             87,
         ),
         ("two batches", [&good[..], &good].concat().into(), 87),
@@ -88,26 +88,34 @@ fn hostile() -> Vec<(&'static str, Bytes, i16)> {
             [&good[..], &[0; 5]].concat().into(),
             0,
         ),
-        ("base offset 9", with(0, &9_i64.to_be_bytes()), 87),
-        ("codec 5", with(ATTRIBUTES_AT, &[0, 5]), -1),
-        ("control batch", with(ATTRIBUTES_AT, &[0, 0x20]), 87),
+        ("base offset 9", with_bytes_at(0, &9_i64.to_be_bytes()), 87),
+        ("codec 5", with_bytes_at(ATTRIBUTES_AT, &[0, 5]), -1),
         (
-            "producer without sequence",
-            with(PRODUCER_ID_AT, &5_i64.to_be_bytes()),
+            "control batch",
+            with_bytes_at(ATTRIBUTES_AT, &[0, 0x20]),
             87,
         ),
-        ("a record's length lies", with(RECORDS_AT, &[0x7f]), 87),
+        (
+            "producer without sequence",
+            with_bytes_at(PRODUCER_ID_AT, &5_i64.to_be_bytes()),
+            87,
+        ),
+        (
+            "wrong record length",
+            with_bytes_at(RECORDS_AT, &[0x7f]),
+            87,
+        ),
         (
             "bytes after the record",
             with_records(0, &[&records[..], &[0, 0]].concat()),
             87,
         ),
-        ("gzip that is none", with_records(1, b"garbage!!!"), -1),
+        ("invalid gzip data", with_records(1, b"garbage!!!"), -1),
     ]
 }
 
 #[tokio::test]
-async fn hostile_batches_get_kafkas_answer_and_what_is_stored_stays_readable() {
+async fn invalid_batches_get_kafkas_error_codes_and_stored_records_stay_readable() {
     let dir = data_dir();
     let node = start(&dir, "");
     let connection = Connection::connect(&node.kafka).await.unwrap();
@@ -146,9 +154,9 @@ async fn hostile_batches_get_kafkas_answer_and_what_is_stored_stays_readable() {
         codec 5: INVALID_RECORD (Kafka: UNKNOWN_SERVER_ERROR)
         control batch: INVALID_RECORD
         producer without sequence: INVALID_RECORD
-        a record's length lies: INVALID_RECORD
+        wrong record length: INVALID_RECORD
         bytes after the record: INVALID_RECORD
-        gzip that is none: INVALID_RECORD (Kafka: UNKNOWN_SERVER_ERROR)
+        invalid gzip data: INVALID_RECORD (Kafka: UNKNOWN_SERVER_ERROR)
     "#]]
     .assert_eq(&table);
 

@@ -75,8 +75,8 @@ async fn malformed_frames_close_their_connection_and_nothing_else() {
     let mut node = start(&dir, "");
     let mut table = String::new();
     for (what, bytes) in hostile() {
-        let answer = send(&node.kafka, &bytes);
-        assert!(answer.is_empty(), "{what} was answered: {answer:?}");
+        let received = send(&node.kafka, &bytes);
+        assert!(received.is_empty(), "{what} was answered: {received:?}");
         let line = node.wait_for_line("event=\"connection_refused\"");
         let reason = line.split_once("closing a client connection: ").unwrap().1;
         let reason = reason.split(" event=").next().unwrap();
@@ -111,7 +111,7 @@ async fn malformed_frames_close_their_connection_and_nothing_else() {
 }
 
 #[test]
-fn a_frame_cut_off_by_its_client_is_not_answered_and_the_next_client_is() {
+fn a_truncated_frame_gets_no_response_and_the_next_client_is_served() {
     let dir = data_dir();
     let node = start(&dir, "");
     let whole = frame(&header(18, 0));
@@ -119,15 +119,18 @@ fn a_frame_cut_off_by_its_client_is_not_answered_and_the_next_client_is() {
         let mut socket = connect(&node.kafka);
         socket.write_all(&whole[..cut]).unwrap();
         socket.shutdown(Shutdown::Write).unwrap();
-        let mut answer = Vec::new();
-        socket.read_to_end(&mut answer).unwrap();
-        assert!(answer.is_empty(), "{cut} bytes were answered: {answer:?}");
+        let mut received = Vec::new();
+        socket.read_to_end(&mut received).unwrap();
+        assert!(
+            received.is_empty(),
+            "{cut} bytes were answered: {received:?}"
+        );
     }
     let mut socket = connect(&node.kafka);
     socket.write_all(&whole).unwrap();
-    let mut answer = [0; 8];
-    socket.read_exact(&mut answer).unwrap();
-    assert_eq!(answer[4..], 7_i32.to_be_bytes());
+    let mut received = [0; 8];
+    socket.read_exact(&mut received).unwrap();
+    assert_eq!(received[4..], 7_i32.to_be_bytes());
 }
 
 #[test]
@@ -138,17 +141,17 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_zero() {
     let mut body = header(18, 77);
     body.push(0);
     socket.write_all(&frame(&body)).unwrap();
-    let mut answer = [0; 14];
-    socket.read_exact(&mut answer).unwrap();
-    assert_eq!(answer[4..8], 7_i32.to_be_bytes());
-    assert_eq!(answer[8..10], 35_i16.to_be_bytes());
-    assert_eq!(answer[10..14], 1_i32.to_be_bytes());
+    let mut received = [0; 14];
+    socket.read_exact(&mut received).unwrap();
+    assert_eq!(received[4..8], 7_i32.to_be_bytes());
+    assert_eq!(received[8..10], 35_i16.to_be_bytes());
+    assert_eq!(received[10..14], 1_i32.to_be_bytes());
 }
 
 /// A parked fetch does not read from its socket. Without this limit, the connection and the memory charged for it would
 /// outlive a client that has gone away.
 #[tokio::test]
-async fn a_fetch_that_would_wait_for_weeks_is_answered_when_its_connection_counts_as_idle() {
+async fn a_fetch_that_would_wait_for_weeks_returns_at_the_idle_timeout() {
     let dir = data_dir();
     let node = start(&dir, "\"connections.max.idle.ms\" = 500");
     let connection = Connection::connect(&node.kafka).await.unwrap();

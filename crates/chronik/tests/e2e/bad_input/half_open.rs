@@ -14,7 +14,7 @@ const CONNECTIONS: usize = 7_000;
 const BURST: usize = 500;
 
 #[tokio::test]
-async fn seven_thousand_half_open_connections_are_cheap_and_end_and_a_new_client_is_served() {
+async fn seven_thousand_half_open_connections_use_little_memory_time_out_and_block_no_client() {
     raise_open_files();
     let dir = data_dir();
     let node = Node::start(dir.path());
@@ -56,14 +56,14 @@ fn a_burst_of_connections_fits_into_the_listen_backlog() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     node.signal(rustix::process::Signal::STOP);
-    node.until_still();
+    node.until_paused();
     let address = node.kafka.parse().unwrap();
     let connected = (0..BURST).map_while(|_| TcpStream::connect_timeout(&address, READ_MAX).ok());
     assert_eq!(connected.count(), BURST);
 }
 
 #[test]
-fn stalled_http_clients_make_way_for_a_health_check() {
+fn stalled_http_clients_are_disconnected_to_admit_a_health_check() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let stalled: Vec<TcpStream> = (0..200).map(|_| connect(&node.http)).collect();

@@ -12,7 +12,7 @@ use crate::wire::{assert_serves, connect, frame};
 
 const FRAMES: usize = 20_000;
 /// The number of frames per connection. The first malformed frame closes the connection.
-const FRAMES_EACH: usize = 25;
+const FRAMES_PER_CONNECTION: usize = 25;
 
 /// A small, fast random number generator that gives the same numbers on every platform (xorshift64*).
 struct Random(u64);
@@ -88,8 +88,8 @@ fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
 /// Shuts down the write side of the socket, and waits until the node has processed everything that was sent.
 fn finish(socket: &mut TcpStream) {
     let _ = socket.shutdown(Shutdown::Write);
-    let mut answers = Vec::new();
-    if let Err(error) = socket.read_to_end(&mut answers) {
+    let mut responses = Vec::new();
+    if let Err(error) = socket.read_to_end(&mut responses) {
         assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{error}");
     }
 }
@@ -106,7 +106,7 @@ async fn twenty_thousand_mutated_requests_leave_the_node_serving_within_its_memo
     let mut sent = 0;
     while sent < FRAMES {
         let mut socket = connect(&node.kafka);
-        for _ in 0..FRAMES_EACH {
+        for _ in 0..FRAMES_PER_CONNECTION {
             let request = &requests[random.below(requests.len())];
             let other = &requests[random.below(requests.len())];
             sent += 1;

@@ -59,7 +59,7 @@ fn fetch(topic: &str, max_bytes: i32) -> Bytes {
 /// The response pool has space for only 22 copied responses of this size. A consumer must not have to wait until each
 /// earlier client has been served and then disconnected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replies_nobody_reads_keep_no_other_consumer_waiting() {
+async fn unread_responses_do_not_block_other_consumers() {
     const CLIENTS: usize = 120;
     let dir = data_dir();
     let node = start_with_budget(&dir, 4 * BUDGET, "");
@@ -136,7 +136,7 @@ async fn a_client_that_does_not_read_is_disconnected_at_the_idle_timeout() {
 /// A response other than Fetch has no memory reservation of its own. While it is unread, it is charged to the
 /// connections' pool.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unread_replies_of_any_api_are_charged_and_new_clients_are_served() {
+async fn unread_responses_of_any_api_are_charged_and_new_clients_are_served() {
     let dir = data_dir();
     let node = start_with_budget(&dir, BUDGET, "");
     // The request is small, so that no request waits for memory, which would disconnect the clients sooner.

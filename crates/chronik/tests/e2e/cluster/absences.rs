@@ -8,7 +8,7 @@ use chronik_client::{
 };
 use chronik_types::{IsolationLevel, PartitionId, Timestamp, TransactionVersion};
 
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, in_time, pause, topic};
 use crate::transactions::producer;
 use crate::wire::recent;
 
@@ -17,7 +17,7 @@ transaction.state.log.num.partitions = 1
 leader.imbalance.check.interval.seconds = 1
 chronik.journal.file.bytes = 2097152
 ";
-const GIVE_UP: [&str; 4] = [
+const SHORTEN_ABSENCE_LIMIT: [&str; 4] = [
     "config",
     "set",
     "--cluster",
@@ -57,9 +57,11 @@ impl Absence {
             ..topic(TOPIC, 1)
         };
         client.create_topic(&new).await.unwrap();
-        let is_whole = |told: &Told| told.in_sync(replicas.into());
-        let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], is_whole).await;
-        let nodes = told.partitions.values().flat_map(|p| &p.replicas);
+        let has_full_isr = |view: &MetadataView| view.in_sync(replicas.into());
+        let view = cluster
+            .until_metadata_agrees(&[1, 2, 3], &[TOPIC], has_full_isr)
+            .await;
+        let nodes = view.partitions.values().flat_map(|p| &p.replicas);
         let mut present: Vec<_> = nodes.map(|id| usize::try_from(*id).unwrap()).collect();
         let absent = present.remove(0);
 
@@ -114,12 +116,14 @@ impl Absence {
         in_time("the tombstone is removed", removed).await;
     }
 
-    async fn until_absent_leads(&self, asked: &[usize], in_sync: usize) {
-        let leads = |told: &Told| {
-            let mut leaders = told.partitions.values().map(|p| usize::try_from(p.leader));
-            told.in_sync(in_sync) && leaders.all(|leader| leader == Ok(self.absent))
+    async fn until_absent_leads(&self, nodes: &[usize], in_sync: usize) {
+        let leads = |view: &MetadataView| {
+            let mut leaders = view.partitions.values().map(|p| usize::try_from(p.leader));
+            view.in_sync(in_sync) && leaders.all(|leader| leader == Ok(self.absent))
         };
-        self.cluster.until_all_tell(asked, &[TOPIC], leads).await;
+        self.cluster
+            .until_metadata_agrees(nodes, &[TOPIC], leads)
+            .await;
     }
 
     /// Reads the topic from the leader as a `read_committed` consumer.
@@ -185,20 +189,23 @@ async fn a_replica_that_returns_after_the_delete_retention_has_no_aborted_or_del
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_returns_after_the_absence_limit_is_rebuilt() {
     let mut test = Absence::begin(3, &[]).await;
-    let (code, output) = test.cluster.node(test.present[0]).command(&GIVE_UP);
+    let (code, output) = test
+        .cluster
+        .node(test.present[0])
+        .command(&SHORTEN_ABSENCE_LIMIT);
     test.compact().await;
     test.until_tombstone_is_removed().await;
     test.cluster.restart(test.absent);
     test.until_absent_leads(&[1, 2, 3], 3).await;
     assert_eq!(test.live_keys().await, ["filler", "kept"]);
     assert_eq!(code, Some(0), "{output}");
-    let rebuilt = test.cluster.until_told(test.absent, "replica_rebuilt");
+    let rebuilt = test.cluster.until_logged(test.absent, "replica_rebuilt");
     rebuilt.await;
     assert_eq!(test.old_logs(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_becomes_the_last_copy_during_its_rebuild_leads_with_its_old_log() {
+async fn a_replica_that_becomes_the_only_one_during_its_rebuild_leads_with_its_old_log() {
     let configs = [
         ("unclean.leader.election.enable", "true"),
         ("leader.replication.throttled.replicas", "*"),
@@ -207,7 +214,9 @@ async fn a_replica_that_becomes_the_last_copy_during_its_rebuild_leads_with_its_
     // For a second after its election, a leader waits for returning followers and does not throttle them.
     let election_is_old = tokio::time::sleep(std::time::Duration::from_millis(1100));
     let (absent, leader) = (test.absent, test.present[0]);
-    test.cluster.node(leader).run(&GIVE_UP.join(" "), "");
+    test.cluster
+        .node(leader)
+        .run(&SHORTEN_ABSENCE_LIMIT.join(" "), "");
     test.compact().await;
     test.until_tombstone_is_removed().await;
     let throttle = format!("config set --broker {leader} leader.replication.throttled.rate=1");
@@ -215,7 +224,9 @@ async fn a_replica_that_becomes_the_last_copy_during_its_rebuild_leads_with_its_
     election_is_old.await;
 
     test.cluster.restart(absent);
-    test.cluster.until_told(absent, "replica_rebuilding").await;
+    test.cluster
+        .until_logged(absent, "replica_rebuilding")
+        .await;
     test.cluster.kill(absent);
     test.cluster.restart(absent);
     assert_eq!(test.old_logs(), 1);
@@ -228,7 +239,7 @@ async fn a_replica_that_becomes_the_last_copy_during_its_rebuild_leads_with_its_
     test.cluster.kill(leader);
     let others = test.cluster.others(leader);
     test.until_absent_leads(&others, 1).await;
-    test.cluster.until_told(absent, "old_log_restored").await;
+    test.cluster.until_logged(absent, "old_log_restored").await;
     assert_eq!(test.live_keys().await, ["deleted", "kept"]);
     assert_eq!(test.old_logs(), 0);
 }

@@ -23,7 +23,7 @@ fn chronik(args: &[&str], environment: &[(&str, &str)]) -> (Option<i32>, String)
 }
 
 #[test]
-fn with_an_empty_address_nobody_is_asked_and_one_line_says_how_to_name_one() {
+fn an_empty_address_fails_with_one_line_that_says_how_to_set_it() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");
     std::fs::write(&file, "node.id = 1\n").unwrap();
@@ -43,7 +43,7 @@ fn with_an_empty_address_nobody_is_asked_and_one_line_says_how_to_name_one() {
 }
 
 #[test]
-fn a_flag_counts_before_the_environment_and_that_before_a_nodes_file() {
+fn a_flag_overrides_the_environment_which_overrides_the_config_file() {
     let data = data_dir();
     let node = Node::start(data.path());
     let reserved = Reserved::new().unwrap();

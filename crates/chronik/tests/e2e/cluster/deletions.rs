@@ -6,7 +6,7 @@ use chronik_protocol::generated as m;
 use chronik_types::ErrorCode;
 use rustix::process::Signal;
 
-use super::{Cluster, Told, in_time, pause};
+use super::{Cluster, MetadataView, in_time, pause};
 use crate::wire;
 
 const TOPIC: &str = "trimmed";
@@ -58,11 +58,13 @@ async fn success_of_a_deletion_waits_for_slow_replicas_and_other_partitions_do_n
     // The long session timeout keeps the paused broker from being fenced.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let leader = cluster.controller(1).await;
-    let [still, other] = cluster.others(leader);
+    let [paused, other] = cluster.others(leader);
     let connection = cluster.connect(leader).await;
-    create(&connection, TOPIC, [[leader, still], [leader, other]]).await;
-    let whole = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    create(&connection, TOPIC, [[leader, paused], [leader, other]]).await;
+    let has_full_isr = |view: &MetadataView| view.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], has_full_isr)
+        .await;
     for partition in 0..2 {
         let records = wire::batch(Codec::None, b"to be deleted");
         let request = wire::produce_request(TOPIC, partition, records);
@@ -70,8 +72,8 @@ async fn success_of_a_deletion_waits_for_slow_replicas_and_other_partitions_do_n
         let answer = &response.responses[0].partition_responses[0];
         assert_eq!(answer.error_code, 0, "{answer:?}");
     }
-    cluster.node(still).signal(Signal::STOP);
-    cluster.node(still).until_still();
+    cluster.node(paused).signal(Signal::STOP);
+    cluster.node(paused).until_paused();
 
     // A retry must time out too, because the paused replica has still not deleted the records.
     for _ in 0..2 {
@@ -84,7 +86,7 @@ async fn success_of_a_deletion_waits_for_slow_replicas_and_other_partitions_do_n
     let both = wire::delete_request(&[(TOPIC, 0), (TOPIC, 1)], 600_000);
     let answer = connection.send(&both, 2);
     until_deleted_on(&cluster.connect(other).await).await;
-    cluster.node(still).signal(Signal::CONT);
-    let response = in_time("an answer", answer).await.unwrap();
+    cluster.node(paused).signal(Signal::CONT);
+    let response = in_time("a response", answer).await.unwrap();
     assert_eq!(wire::deleted(&response), [(0, 1); 2]);
 }

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Cluster, pause};
 
 /// The nodes that logged each event.
-type Told = BTreeMap<String, BTreeSet<usize>>;
+type NodesByEvent = BTreeMap<String, BTreeSet<usize>>;
 
 /// Events that any fault can cause on a busy machine, where an operation runs late and is retried. A node that has not
 /// joined the cluster yet also refuses clients.
-const LATE: [&str; 11] = [
+const TIMING_EVENTS: [&str; 11] = [
     "broker_stepped_aside",
     "controller_stepping_aside",
     "disk_fault",
@@ -25,53 +25,54 @@ const LATE: [&str; 11] = [
 
 impl Cluster {
     /// Returns the events of the log lines that `is_relevant` accepts.
-    fn logged(&self, is_meant: impl Fn(&str) -> bool) -> Told {
-        let mut told = Told::new();
+    fn logged(&self, is_relevant: impl Fn(&str) -> bool) -> NodesByEvent {
+        let mut events = NodesByEvent::new();
         for (id, log) in &self.nodes.logs {
-            for line in log.lock().unwrap().iter().filter(|line| is_meant(line)) {
+            for line in log.lock().unwrap().iter().filter(|line| is_relevant(line)) {
                 if let Some(event) = event(line) {
-                    told.entry(event.to_owned()).or_default().insert(*id);
+                    events.entry(event.to_owned()).or_default().insert(*id);
                 }
             }
         }
-        told
+        events
     }
 
     /// Waits until each `expected` event has been logged by its nodes. Then checks that no other node logged it, and
     /// that no other warning or error was logged, except the events in `allowed`.
-    pub(super) async fn assert_told(&self, expected: &[(&str, &[usize])], may: &[&str]) {
+    pub(super) async fn assert_events(&self, expected: &[(&str, &[usize])], allowed: &[&str]) {
         let wanted = expected.iter().map(|(event, nodes)| {
             let nodes = nodes.iter().copied().collect::<BTreeSet<_>>();
             ((*event).to_owned(), nodes)
         });
-        let wanted: Told = wanted.filter(|(_, nodes)| !nodes.is_empty()).collect();
+        let wanted: NodesByEvent = wanted.filter(|(_, nodes)| !nodes.is_empty()).collect();
         let is_named = |event: &str| expected.iter().any(|(name, _)| *name == event);
-        let is_meant = |line: &str| {
+        let is_relevant = |line: &str| {
             // Nodes in network namespaces listen without authentication on addresses other than loopback, so
             // `open_listener` is ignored.
             let is_bad = matches!(level(line), Some("WARN" | "ERROR"))
                 && event(line) != Some("open_listener")
                 && !crate::node::is_about_temporary_data(line);
             event(line).is_some_and(|event| {
-                is_named(event) || (is_bad && !LATE.contains(&event) && !may.contains(&event))
+                is_named(event)
+                    || (is_bad && !TIMING_EVENTS.contains(&event) && !allowed.contains(&event))
             })
         };
         let all = async {
-            let has_all = |told: &Told| {
+            let has_all = |events: &NodesByEvent| {
                 let mut all = wanted.iter();
-                all.all(|(event, nodes)| told.get(event).is_some_and(|by| by.is_superset(nodes)))
+                all.all(|(event, nodes)| events.get(event).is_some_and(|by| by.is_superset(nodes)))
             };
-            while !has_all(&self.logged(is_meant)) {
+            while !has_all(&self.logged(is_relevant)) {
                 pause().await;
             }
         };
         // After a timeout, the assertion below shows which events are missing.
         let _ = tokio::time::timeout(super::DEADLINE, all).await;
-        let told = self.logged(is_meant);
+        let events = self.logged(is_relevant);
         assert!(
-            told == wanted,
-            "told {told:#?}, not {wanted:#?}\n{}",
-            self.bad_lines()
+            events == wanted,
+            "logged {events:#?}, not {wanted:#?}\n{}",
+            self.non_info_lines()
         );
     }
 
@@ -81,22 +82,22 @@ impl Cluster {
     }
 
     /// Waits until a node has logged a line with this text.
-    pub(super) async fn until_told(&self, id: usize, text: &str) {
-        let told = async {
+    pub(super) async fn until_logged(&self, id: usize, text: &str) {
+        let found = async {
             while !self.has_logged(id, text) {
                 pause().await;
             }
         };
-        let told = tokio::time::timeout(super::DEADLINE, told).await;
+        let found = tokio::time::timeout(super::DEADLINE, found).await;
         assert!(
-            told.is_ok(),
+            found.is_ok(),
             "node {id} did not log {text:?} in time\n{}",
-            self.bad_lines()
+            self.non_info_lines()
         );
     }
 
     /// Returns the log lines whose level is not INFO, for the message of a failed test.
-    fn bad_lines(&self) -> String {
+    fn non_info_lines(&self) -> String {
         let mut text = String::new();
         for (id, log) in &self.nodes.logs {
             let log = log.lock().unwrap();
@@ -120,7 +121,7 @@ fn stopping_all_nodes_at_once_logs_no_raw_openraft_errors() {
         }
         assert_eq!(nodes.map(crate::node::Node::ended), [Some(0); 3]);
     }
-    let lines = cluster.bad_lines();
+    let lines = cluster.non_info_lines();
     assert!(lines.lines().all(|line| event(line).is_some()), "{lines}");
 }
 

@@ -8,27 +8,27 @@ mod advice;
 mod backup;
 mod clocks;
 mod corrupt;
+mod disk_faults;
 mod disks;
-mod double;
+mod duplicate_node;
 mod emptied;
 mod epoch_checkpoint;
 mod flipped_bits;
-mod forgetful;
 mod found_again;
 mod full_volumes;
 mod majority;
 mod mistakes;
 mod network;
 mod offline_logs;
+mod partial_loss;
 mod power;
 mod processes;
 mod recovery;
 mod rot;
-mod sick;
-mod strangers;
+mod unauthenticated;
 
 use super::load::{Load, TOPIC};
-use super::{Cluster, Told};
+use super::{Cluster, MetadataView};
 
 /// Settings with few `__consumer_offsets` partitions, and small journal files that are quick to create.
 pub(super) const SMALL: &str = "offsets.topic.num.partitions = 3
@@ -37,18 +37,20 @@ chronik.journal.files.max = 4
 ";
 
 /// Returns [`SMALL`] plus a broker session timeout that is short enough for a test to wait for.
-fn impatient() -> String {
+fn short_sessions() -> String {
     format!("{SMALL}broker.session.timeout.ms = 2000\nbroker.heartbeat.interval.ms = 200\n")
 }
 
 /// Waits until the other two nodes have taken over all partitions from `gone`, and the load makes progress again.
-async fn replaced(cluster: &Cluster, load: &Load, gone: usize) {
+async fn until_failed_over(cluster: &Cluster, load: &Load, gone: usize) {
     let is_gone = |id: &i32| usize::try_from(*id) == Ok(gone);
-    let without = |told: &Told| {
+    let without = |told: &MetadataView| {
         let mut partitions = told.partitions.values();
         partitions.all(|p| p.leader > 0 && !p.isr.iter().any(is_gone))
     };
     let others = cluster.others(gone);
-    cluster.until_all_tell(&others, &[TOPIC], without).await;
-    load.goes_on().await;
+    cluster
+        .until_metadata_agrees(&others, &[TOPIC], without)
+        .await;
+    load.until_all_partitions_advance().await;
 }

@@ -10,9 +10,9 @@ use chronik_client::NewTopic;
 use chronik_protocol::Codec;
 use chronik_protocol::generated as m;
 
-use super::page::in_a_sentence;
+use super::page::inline_command;
 use super::status::{chronik, said};
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, in_time, pause, topic};
 use crate::filesystem::skip;
 use crate::node::{Node, Reserved, data_dir};
 use crate::wire::{batch, produce, read_all};
@@ -81,10 +81,10 @@ fn join(cluster: &Cluster, dir: &Path, internal: &Reserved) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_joined_and_left_is_forgotten_and_a_voter_is_not() {
+async fn a_node_that_joined_and_left_can_be_unregistered_but_a_voter_cannot() {
     let Some(libs) = kafka_libs() else {
         let why = "Kafka's tools are not installed (`cargo xtask setup`)";
-        return skip("a node that is forgotten", why);
+        return skip("unregistering a node", why);
     };
     let cluster = Cluster::start();
     let (dir, internal) = (data_dir(), Reserved::new().unwrap());
@@ -92,7 +92,7 @@ async fn a_node_that_joined_and_left_is_forgotten_and_a_voter_is_not() {
     assert_eq!(joined.terminate(), Some(0));
 
     until_registered(&cluster, &[1, 2, 3, 4]).await;
-    let command = in_a_sentence("kafka-cluster unregister");
+    let command = inline_command("kafka-cluster unregister");
     let command = command.replace("127.0.0.1:9092", &cluster.address(1));
     let (is_done, text) = kafka_cluster(&libs, &command);
     assert!(is_done, "{text}");
@@ -105,7 +105,7 @@ async fn a_node_that_joined_and_left_is_forgotten_and_a_voter_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_forgotten_while_it_runs_ends_and_does_not_come_back() {
+async fn a_running_node_that_is_unregistered_exits_and_does_not_register_again() {
     let cluster = Cluster::start();
     let (dir, internal) = (data_dir(), Reserved::new().unwrap());
     let joined = join(&cluster, dir.path(), &internal);
@@ -140,17 +140,19 @@ pub(super) fn on_two_nodes(name: &str) -> NewTopic {
 pub(super) async fn write(cluster: &Cluster, leader: usize, name: &str, value: &[u8]) {
     let connection = cluster.connect(leader).await;
     let written = produce(&connection, name, batch(Codec::None, value));
-    let written = in_time("a record is taken", written).await;
+    let written = in_time("a record is acknowledged", written).await;
     assert_eq!(written.map(|(code, _)| code), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_without_a_replica_in_sync_is_led_again_and_all_follow_that_leader() {
+async fn an_unclean_election_elects_a_stale_replica_and_the_old_leader_truncates() {
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&on_two_nodes(TORN)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(2);
-    let told = cluster.until_all_tell(&[1, 2, 3], &[TORN], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(2);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TORN], whole)
+        .await;
     let place = (TORN.to_owned(), 0);
     let partition = &told.partitions[&place];
     let mut replicas = partition.replicas.iter();
@@ -159,15 +161,17 @@ async fn a_partition_without_a_replica_in_sync_is_led_again_and_all_follow_that_
 
     write(&cluster, gone, TORN, b"on both").await;
     cluster.kill(behind);
-    let alone = |told: &Told| told.in_sync(1);
+    let alone = |told: &MetadataView| told.in_sync(1);
     let others = cluster.others(behind);
-    cluster.until_all_tell(&others, &[TORN], alone).await;
+    cluster.until_metadata_agrees(&others, &[TORN], alone).await;
     write(&cluster, gone, TORN, b"on the one that goes").await;
     cluster.kill(gone);
     cluster.restart(behind);
     let left = cluster.others(gone);
-    let is_offline = |told: &Told| told.partitions[&place].leader < 0;
-    cluster.until_all_tell(&left, &[TORN], is_offline).await;
+    let is_offline = |told: &MetadataView| told.partitions[&place].leader < 0;
+    cluster
+        .until_metadata_agrees(&left, &[TORN], is_offline)
+        .await;
 
     // The remaining replica lacks a record, and only the operator may decide to accept that loss.
     let (code, text) = elect_leaders(&cluster, &[]);
@@ -175,17 +179,19 @@ async fn a_partition_without_a_replica_in_sync_is_led_again_and_all_follow_that_
     let (code, text) = elect_leaders(&cluster, &["--unclean"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains(" elected"), "{text}");
-    let led = |told: &Told| {
+    let led = |told: &MetadataView| {
         let leader = told.partitions[&place].leader;
         told.in_sync(1) && usize::try_from(leader) == Ok(behind)
     };
-    cluster.until_all_tell(&left, &[TORN], led).await;
+    cluster.until_metadata_agrees(&left, &[TORN], led).await;
     write(&cluster, behind, TORN, b"after the election").await;
 
     // The old leader comes back after all, with a record that no other replica has.
     cluster.restart(gone);
-    cluster.until_all_tell(&[1, 2, 3], &[TORN], whole).await;
-    cluster.until_told(gone, "event=\"truncating\"").await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TORN], whole)
+        .await;
+    cluster.until_logged(gone, "event=\"truncating\"").await;
     let values = [&b"on both"[..], b"after the election"];
     let kept: Vec<_> = (0_i64..).zip(values.map(<[u8]>::to_vec)).collect();
     for id in [behind, gone] {

@@ -13,12 +13,12 @@ use serde_json::Value;
 
 use super::status::chronik;
 use super::workload::new_commits;
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, in_time, pause, topic};
 use crate::wire::{batch, produce_request};
 
 /// Waits until the coordinator of the empty group `idle` reports a lag of one record on each of three partitions.
 /// Returns the coordinator.
-async fn lag_is_told(cluster: &Cluster, asked: usize) -> usize {
+async fn until_lag_is_reported(cluster: &Cluster, asked: usize) -> usize {
     let client = cluster.client(asked).await;
     let coordinator = client.describe_group("idle").await.unwrap().coordinator;
     let coordinator = (1..=3).find(|id| cluster.address(*id) == coordinator);
@@ -50,12 +50,12 @@ async fn lag_is_told(cluster: &Cluster, asked: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_is_gone() {
+async fn lag_is_reported_for_partitions_led_elsewhere_and_after_a_coordinator_failover() {
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
     let told = cluster
-        .until_all_tell(&[1, 2, 3], &["read"], |told| told.in_sync(3))
+        .until_metadata_agrees(&[1, 2, 3], &["read"], |told| told.in_sync(3))
         .await;
     let leaders: BTreeSet<_> = told.partitions.values().map(|led| led.leader).collect();
     assert!(leaders.len() > 1, "{told:?}");
@@ -69,7 +69,7 @@ async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_i
     let partitions = (0..3).map(|id| ("read".to_owned(), PartitionId::new(id)));
     let start: GroupOffsets = partitions.map(|at| (at, Offset::ZERO)).collect();
     client.set_group_offsets("idle", &start).await.unwrap();
-    let coordinator = lag_is_told(&cluster, 1).await;
+    let coordinator = until_lag_is_reported(&cluster, 1).await;
     // Replica fetches do not count as consumed bytes.
     for id in 1..=3 {
         let fetched = "chronik_topic_fetched_bytes_total{topic=\"read\"}";
@@ -78,28 +78,30 @@ async fn lag_is_told_of_partitions_that_others_lead_also_after_the_coordinator_i
 
     // Other nodes take over the partitions that the coordinator led.
     cluster.kill(coordinator);
-    let [heir, _] = cluster.others(coordinator);
-    lag_is_told(&cluster, heir).await;
+    let [survivor, _] = cluster.others(coordinator);
+    until_lag_is_reported(&cluster, survivor).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_does_not_answer_hides_the_ends_of_its_own_partitions_alone() {
+async fn an_unresponsive_leader_hides_only_the_end_offsets_of_its_own_partitions() {
     // The long session timeout keeps the paused node the leader of its partitions.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["read"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["read"], whole)
+        .await;
     let partitions = (0..3).map(|id| ("read".to_owned(), PartitionId::new(id)));
     let start: GroupOffsets = partitions.map(|at| (at, Offset::ZERO)).collect();
     client.set_group_offsets("idle", &start).await.unwrap();
     let coordinator = client.describe_group("idle").await.unwrap().coordinator;
     let mut leaders = told.partitions.values().map(|led| led.leader);
     let is_other = |id: &i32| told.brokers[id] != coordinator;
-    let still = leaders.find(is_other).unwrap();
-    let node = cluster.node(usize::try_from(still).unwrap());
+    let paused = leaders.find(is_other).unwrap();
+    let node = cluster.node(usize::try_from(paused).unwrap());
     node.signal(Signal::STOP);
-    node.until_still();
+    node.until_paused();
 
     let output = Command::new(env!("CARGO_BIN_EXE_chronik"))
         .args(["group", "describe", "idle", "--json"])
@@ -111,12 +113,12 @@ async fn a_leader_that_does_not_answer_hides_the_ends_of_its_own_partitions_alon
     let rows = described["partitions"].as_array().unwrap().iter();
     let ends: Vec<_> = rows.map(|row| row["end"].as_i64()).collect();
     let led = told.partitions.values();
-    let expected: Vec<_> = led.map(|led| (led.leader != still).then_some(0)).collect();
+    let expected: Vec<_> = led.map(|led| (led.leader != paused).then_some(0)).collect();
     assert_eq!(ends, expected, "{described}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_topic_of_groups_gets_no_more_partitions() {
+async fn partitions_cannot_be_added_to_the_offsets_topic() {
     let cluster = Cluster::start();
     let client = cluster.client(1).await;
     // The first request for a group creates `__consumer_offsets`.
@@ -130,7 +132,7 @@ async fn the_topic_of_groups_gets_no_more_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_events_of_a_group_are_told_through_any_node() {
+async fn the_events_of_a_group_can_be_described_through_any_node() {
     let cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("shared", 1)).await.unwrap();
@@ -153,7 +155,7 @@ async fn the_events_of_a_group_are_told_through_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
+async fn a_coordinator_with_a_damaged_log_hands_over_and_repairs_the_log() {
     const OFFSETS_TOPIC: &str = "__consumer_offsets";
     // Group "a" is kept in partition 47 of 50.
     const OF_A: i32 = 47;
@@ -166,8 +168,8 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
         client.set_group_offsets("a", &offsets(at)).await.unwrap();
     }
     let (nodes, topics) = ([1, 2, 3], [OFFSETS_TOPIC]);
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&nodes, &topics, whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster.until_metadata_agrees(&nodes, &topics, whole).await;
     let shard = (OFFSETS_TOPIC.to_owned(), OF_A);
     let preferred = told.partitions[&shard].replicas[0];
     let damaged = usize::try_from(preferred).unwrap();
@@ -182,7 +184,7 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
     bytes[last] ^= 1;
     std::fs::write(&log, bytes).unwrap();
     cluster.restart(damaged);
-    cluster.until_all_tell(&nodes, &topics, whole).await;
+    cluster.until_metadata_agrees(&nodes, &topics, whole).await;
 
     let elect = |cluster: &Cluster| {
         let address = cluster.address(damaged);
@@ -195,26 +197,28 @@ async fn a_coordinator_with_a_damaged_log_gives_way_and_repairs_it() {
         ]);
         assert!(elected.status.success(), "{elected:?}");
     };
-    let is_led_by_it = |told: &Told| told.partitions[&shard].leader == preferred;
+    let is_led_by_it = |told: &MetadataView| told.partitions[&shard].leader == preferred;
     elect(&cluster);
     for event in ["group_shard_unusable", "segment_repaired"] {
-        cluster.until_told(damaged, event).await;
+        cluster.until_logged(damaged, event).await;
     }
-    let elsewhere = |told: &Told| told.in_sync(3) && !is_led_by_it(told);
-    cluster.until_all_tell(&nodes, &topics, elsewhere).await;
+    let elsewhere = |told: &MetadataView| told.in_sync(3) && !is_led_by_it(told);
+    cluster
+        .until_metadata_agrees(&nodes, &topics, elsewhere)
+        .await;
     assert_eq!(client.group_offsets("a").await.unwrap(), offsets(3));
 
     // The log is repaired now, so the node can be the coordinator again.
     elect(&cluster);
-    let back = |told: &Told| told.in_sync(3) && is_led_by_it(told);
-    cluster.until_all_tell(&nodes, &topics, back).await;
+    let back = |told: &MetadataView| told.in_sync(3) && is_led_by_it(told);
+    cluster.until_metadata_agrees(&nodes, &topics, back).await;
     assert_eq!(client.group_offsets("a").await.unwrap(), offsets(3));
     let described = client.describe_group("a").await.unwrap();
     assert_eq!(described.coordinator, cluster.address(damaged));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_of_a_topic_go_also_if_their_coordinator_never_hears_of_its_deletion() {
+async fn offsets_of_a_deleted_topic_are_removed_even_if_the_coordinator_misses_the_deletion() {
     // The long session timeout keeps the paused node the coordinator.
     let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
@@ -222,24 +226,26 @@ async fn offsets_of_a_topic_go_also_if_their_coordinator_never_hears_of_its_dele
     for name in topics {
         client.create_topic(&topic(name, 1)).await.unwrap();
     }
-    let whole = |told: &Told| told.partitions.len() == 2 && told.in_sync(3);
-    cluster.until_all_tell(&[1, 2, 3], &topics, whole).await;
+    let whole = |told: &MetadataView| told.partitions.len() == 2 && told.in_sync(3);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &topics, whole)
+        .await;
     let [deleted, kept] =
         topics.map(|name| ((name.to_owned(), PartitionId::new(0)), Offset::new(7)));
     let both = GroupOffsets::from([deleted, kept.clone()]);
     let controller = cluster.controller(1).await;
-    let [still, _] = cluster.others(controller);
+    let [paused, _] = cluster.others(controller);
     let mut names = (0..100).map(|number| format!("group-{number}"));
     let group = loop {
         let name = names.next().expect("every node coordinates some");
         client.set_group_offsets(&name, &both).await.unwrap();
-        if client.describe_group(&name).await.unwrap().coordinator == cluster.address(still) {
+        if client.describe_group(&name).await.unwrap().coordinator == cluster.address(paused) {
             break name;
         }
     };
 
-    cluster.node(still).signal(Signal::STOP);
-    cluster.node(still).until_still();
+    cluster.node(paused).signal(Signal::STOP);
+    cluster.node(paused).until_paused();
     let delete = m::DeleteTopicsRequest {
         topic_names: vec!["deleted".into()],
         timeout_ms: 30_000,
@@ -247,13 +253,15 @@ async fn offsets_of_a_topic_go_also_if_their_coordinator_never_hears_of_its_dele
     };
     let answer = cluster.connect(controller).await.call(&delete, 5).await;
     assert_eq!(answer.unwrap().responses[0].error_code, 0);
-    cluster.kill(still);
+    cluster.kill(paused);
 
     let client = cluster.client(controller).await;
     client.create_topic(&topic("deleted", 1)).await.unwrap();
-    let others = cluster.others(still);
-    let both_known = |told: &Told| told.partitions.len() == 2;
-    cluster.until_all_tell(&others, &topics, both_known).await;
+    let others = cluster.others(paused);
+    let both_known = |told: &MetadataView| told.partitions.len() == 2;
+    cluster
+        .until_metadata_agrees(&others, &topics, both_known)
+        .await;
     let told = client.group_offsets(&group).await.unwrap();
     assert_eq!(told, GroupOffsets::from([kept]));
 }

@@ -16,14 +16,14 @@ use tokio::sync::watch;
 
 use super::faults::SMALL;
 use super::load::{Load, TOPIC};
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, in_time, pause, topic};
 use crate::node::{Node, Reserved, data_dir};
 use crate::wire::{read_partition, recent};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_that_a_topic_gets_under_load_have_three_replicas_and_leaders_on_all_nodes() {
+async fn partitions_added_under_load_have_three_replicas_and_leaders_on_all_nodes() {
     const BEFORE: i32 = 3;
     const AFTER: i32 = 9;
     let cluster = Cluster::start_with(SMALL);
@@ -31,17 +31,17 @@ async fn partitions_that_a_topic_gets_under_load_have_three_replicas_and_leaders
     let [asked, _] = cluster.others(cluster.controller(1).await);
     let client = cluster.client(asked).await;
     client.create_partitions(TOPIC, AFTER).await.unwrap();
-    let has_grown = |told: &Told| {
+    let has_grown = |told: &MetadataView| {
         let partitions = told.partitions.keys().map(|(_, partition)| *partition);
         partitions.eq(0..AFTER) && told.in_sync(3)
     };
     let told = cluster
-        .until_all_tell(&[1, 2, 3], &[TOPIC], has_grown)
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], has_grown)
         .await;
     let new = told.partitions.range((TOPIC.to_owned(), BEFORE)..);
     let leaders: BTreeSet<_> = new.map(|(_, partition)| partition.leader).collect();
     assert!(leaders.into_iter().eq(1..=3), "{told:#?}");
-    load.goes_on().await;
+    load.until_all_partitions_advance().await;
 
     let producer = Producer::new(client, ProducerOptions::default()).await;
     let producer = producer.unwrap();
@@ -62,11 +62,11 @@ async fn partitions_that_a_topic_gets_under_load_have_three_replicas_and_leaders
                     pause().await;
                 }
             };
-            in_time("its copy on each node", copied).await;
+            in_time("the record on each replica", copied).await;
         }
     }
     load.finish(&cluster).await;
-    cluster.assert_told(&[], &[]).await;
+    cluster.assert_events(&[], &[]).await;
 }
 
 /// A proxy in front of a node's internal listener. Replication connections wait until the gate is opened; all others
@@ -97,11 +97,11 @@ async fn pass(
     node: SocketAddr,
     mut opened: watch::Receiver<bool>,
 ) -> std::io::Result<()> {
-    const COPIES: u8 = 4;
+    const REPLICATION_CHANNEL: u8 = 4;
     // The handshake starts with its length, its version and the channel of the connection.
     let mut head = [0; 6];
     caller.read_exact(&mut head).await?;
-    if head[5] == COPIES && opened.wait_for(|is_open| *is_open).await.is_err() {
+    if head[5] == REPLICATION_CHANNEL && opened.wait_for(|is_open| *is_open).await.is_err() {
         return Ok(());
     }
     let mut node = TcpStream::connect(node).await?;
@@ -118,7 +118,7 @@ async fn ongoing(node: &Node) -> Vec<OngoingTopicReassignment> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_that_groups_get_when_a_lone_node_is_joined_are_listed_until_they_are_in_sync() {
+async fn offsets_topic_replicas_added_by_a_join_are_listed_as_reassignments_until_in_sync() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");
     std::fs::write(&file, SMALL).unwrap();

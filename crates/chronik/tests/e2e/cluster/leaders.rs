@@ -7,7 +7,7 @@ use chronik_client::{Connection, NewTopic};
 use chronik_protocol::{Codec, generated as m};
 use chronik_types::{ErrorCode, Uuid};
 
-use super::{Cluster, Partition, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, Partition, in_time, pause, topic};
 use crate::wire;
 
 /// The leader's id, the leader epoch and the leader's address.
@@ -117,7 +117,7 @@ async fn codes(connection: &Connection, name: &str) -> [(&'static str, Option<Er
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_the_wrong_node_is_told_the_right_one() {
+async fn a_request_to_the_wrong_node_returns_the_current_leader() {
     let cluster = Cluster::start();
     let client = cluster.client(1).await;
     let lone = NewTopic {
@@ -127,8 +127,10 @@ async fn who_asks_the_wrong_node_is_told_the_right_one() {
     client.create_topic(&lone).await.unwrap();
     client.create_topic(&topic("copied", 1)).await.unwrap();
     for (name, replicas) in [("lone", 1), ("copied", 3)] {
-        let whole = |told: &Told| told.in_sync(replicas);
-        let told = cluster.until_all_tell(&[1, 2, 3], &[name], whole).await;
+        let whole = |told: &MetadataView| told.in_sync(replicas);
+        let told = cluster
+            .until_metadata_agrees(&[1, 2, 3], &[name], whole)
+            .await;
         let right = hint_to(&told.partitions[&(name.to_owned(), 0)], &cluster);
         let leader = usize::try_from(right.0).unwrap();
         let id = cluster.metadata(leader, &[name]).await.topics[0].topic_id;
@@ -153,14 +155,16 @@ async fn who_asks_the_wrong_node_is_told_the_right_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_while_leadership_moves_is_told_where_it_went() {
+async fn a_produce_that_waits_while_leadership_moves_returns_the_new_leader() {
     // The long session timeout keeps the paused node unfenced and in the ISR.
     let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let controller = cluster.controller(1).await;
     let client = cluster.client(controller).await;
     client.create_topic(&topic("moved", 3)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["moved"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["moved"], whole)
+        .await;
     let [next, _] = cluster.others(controller);
     let is_next = |partition: &Partition| usize::try_from(partition.leader) == Ok(next);
     let mut all = told.partitions.iter();
@@ -168,8 +172,10 @@ async fn who_waits_while_leadership_moves_is_told_where_it_went() {
     // After the restart, the node no longer leads the partition.
     cluster.kill(next);
     cluster.restart(next);
-    let left = |told: &Told| told.in_sync(3) && !is_next(&told.partitions[place]);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["moved"], left).await;
+    let left = |told: &MetadataView| told.in_sync(3) && !is_next(&told.partitions[place]);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["moved"], left)
+        .await;
     let before = &told.partitions[place];
 
     cluster.node(next).pause().unwrap();
@@ -199,19 +205,21 @@ async fn who_waits_while_leadership_moves_is_told_where_it_went() {
     let result = &elected.replica_election_results[0].partition_result[0];
     assert_eq!(result.error_code, 0, "{result:?}");
 
-    let response = in_time("an answer", answer).await.unwrap();
+    let response = in_time("a response", answer).await.unwrap();
     let told = hint_of_produce(&response);
     assert_eq!(usize::try_from(told.0), Ok(next));
     assert_eq!((told.1, told.2), (before.epoch + 1, cluster.address(next)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_leader_is_still_named_beside_the_next_one_but_not_with_all_topics() {
+async fn a_killed_leader_stays_in_metadata_briefly_unless_all_topics_are_requested() {
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("taken", 1)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["taken"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["taken"], whole)
+        .await;
     let killed = told.partitions[&("taken".to_owned(), 0)].leader;
     let at = usize::try_from(killed).unwrap();
     let [asked, _] = cluster.others(at);
@@ -242,7 +250,7 @@ async fn a_killed_leader_is_still_named_beside_the_next_one_but_not_with_all_top
     let whole = connection.call(&everything, 12).await.unwrap();
     assert!(!is_named(&whole), "{:?}", whole.brokers);
     let forgotten = async { while is_named(&cluster.metadata(asked, &["taken"]).await) {} };
-    in_time("the killed node is told no more", forgotten).await;
+    in_time("the killed node is no longer listed", forgotten).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -250,20 +258,22 @@ async fn a_node_that_was_restarted_gets_its_leaderships_back_by_itself() {
     let mut cluster = Cluster::start_with("leader.imbalance.check.interval.seconds = 1\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("balanced", 6)).await.unwrap();
-    let is_balanced = |told: &Told| {
+    let is_balanced = |told: &MetadataView| {
         let mut partitions = told.partitions.values();
         told.in_sync(3) && partitions.all(|p| p.leader == p.replicas[0])
     };
     let topics = ["balanced"];
-    let before = cluster.until_all_tell(&[1, 2, 3], &topics, is_balanced);
-    let led = |told: &Told| told.partitions.values().filter(|p| p.leader == 2).count();
+    let before = cluster.until_metadata_agrees(&[1, 2, 3], &topics, is_balanced);
+    let led = |told: &MetadataView| told.partitions.values().filter(|p| p.leader == 2).count();
     assert_eq!(led(&before.await), 2);
 
     cluster.kill(2);
-    let taken_over = |told: &Told| told.in_sync(2) && led(told) == 0;
-    cluster.until_all_tell(&[1, 3], &topics, taken_over).await;
+    let taken_over = |told: &MetadataView| told.in_sync(2) && led(told) == 0;
+    cluster
+        .until_metadata_agrees(&[1, 3], &topics, taken_over)
+        .await;
     cluster.restart(2);
     cluster
-        .until_all_tell(&[1, 2, 3], &topics, is_balanced)
+        .until_metadata_agrees(&[1, 2, 3], &topics, is_balanced)
         .await;
 }

@@ -14,7 +14,7 @@ use chronik_verify::group::{Group, Member};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::{Cluster, DEADLINE, Told, in_time, pause, topic, workload};
+use super::{Cluster, DEADLINE, MetadataView, in_time, pause, topic, workload};
 use crate::node::BINARY;
 
 /// The topic of the load. It has three partitions, each led by a different node.
@@ -38,8 +38,10 @@ impl Load {
             .create_topic(&topic(TOPIC, PARTITIONS))
             .await
             .unwrap();
-        let whole = |told: &Told| told.in_sync(3);
-        cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+        let whole = |told: &MetadataView| told.in_sync(3);
+        cluster
+            .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+            .await;
         let workload = Workload::new(TOPIC, PARTITIONS);
         let stop = watch::Sender::new(false);
         let writer = workload::write(client, workload.clone(), stop.subscribe());
@@ -48,15 +50,15 @@ impl Load {
             workload,
             stop,
             writer: tokio::spawn(writer),
-            member: Member::start(&group, cluster.kafka.clone(), hasty()),
+            member: Member::start(&group, cluster.kafka.clone(), short_timeouts()),
             group,
         };
-        load.goes_on().await;
+        load.until_all_partitions_advance().await;
         load
     }
 
     /// Waits until every partition has accepted further records and offset commits.
-    pub(super) async fn goes_on(&self) {
+    pub(super) async fn until_all_partitions_advance(&self) {
         workload::new_records(&self.workload).await;
         workload::new_commits(&self.group).await;
     }
@@ -79,7 +81,9 @@ impl Load {
         self.group.check_offsets(&client).await.unwrap();
         workload::read(client, &self.workload, 2).await;
         workload::assert_no_anomalies(&self.workload);
-        let told = cluster.told(1, &[TOPIC, "__consumer_offsets"]).await;
+        let told = cluster
+            .metadata_view(1, &[TOPIC, "__consumer_offsets"])
+            .await;
         assert!(told.partitions.len() > PARTITIONS as usize, "{told:?}");
         for (topic, partition) in told.partitions.keys() {
             assert_same_everywhere(cluster, topic, *partition).await;
@@ -88,7 +92,7 @@ impl Load {
 }
 
 /// Returns connection options that give up on an unresponsive node soon enough for a test.
-pub(super) fn hasty() -> ConnectionOptions {
+pub(super) fn short_timeouts() -> ConnectionOptions {
     ConnectionOptions {
         connect_timeout: Duration::from_millis(500),
         request_timeout: Duration::from_secs(2),
@@ -98,7 +102,7 @@ pub(super) fn hasty() -> ConnectionOptions {
 
 async fn client(cluster: &Cluster) -> Client {
     let options = ClientOptions {
-        connection: hasty(),
+        connection: short_timeouts(),
         ..ClientOptions::default()
     };
     let client = Client::connect_with(&cluster.kafka, options).await;
@@ -127,7 +131,10 @@ async fn assert_same_everywhere(cluster: &Cluster, topic: &str, partition: i32) 
     };
     let [first, others @ ..] = in_time("the same end on all nodes", copies).await;
     for other in others {
-        let differing = first.iter().zip(&other).find(|(one, other)| one != other);
+        let differing = first
+            .iter()
+            .zip(&other)
+            .find(|(expected, other)| expected != other);
         assert!(first == other, "{topic}-{partition}: {differing:?}");
     }
 }

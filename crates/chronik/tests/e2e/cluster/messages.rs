@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use chronik_protocol::Codec;
 
 use super::deletions::create;
-use super::{Cluster, Told};
+use super::{Cluster, MetadataView};
 use crate::wire;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -18,7 +18,7 @@ async fn a_lone_write_costs_two_messages_for_each_follower() {
     let leader = cluster.connect(1).await;
     create(&leader, TOPIC, [[1, 2], [2, 1]]).await;
     cluster
-        .until_all_tell(&[1, 2, 3], &[TOPIC], |told: &Told| told.in_sync(2))
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], |told: &MetadataView| told.in_sync(2))
         .await;
     let write = async || {
         let written = wire::produce(&leader, TOPIC, wire::batch(Codec::None, b"lone")).await;

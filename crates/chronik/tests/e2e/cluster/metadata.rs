@@ -6,18 +6,20 @@ use chronik_client::{ConfigChange, ConfigTarget, IfMissing, Producer, ProducerOp
 use chronik_client::{Connection, ProducerRecord};
 use chronik_types::{ErrorCode, Timestamp};
 
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, in_time, pause, topic};
 
 const SMALL: &str = "offsets.topic.num.partitions = 3\n";
 
-fn knows_all(told: &Told) -> bool {
+fn knows_all(told: &MetadataView) -> bool {
     told.brokers.keys().copied().eq([1, 2, 3])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
     let mut cluster = Cluster::start_with(SMALL);
-    cluster.until_all_tell(&[1, 2, 3], &[], knows_all).await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[], knows_all)
+        .await;
     for _ in 0..2 {
         let controller = cluster.controller(1).await;
         let [comes, _] = cluster.others(controller);
@@ -26,13 +28,15 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
         cluster.kill(controller);
         cluster.until_ready(comes);
         cluster.restart(controller);
-        let told = cluster.until_all_tell(&[1, 2, 3], &[], knows_all).await;
+        let told = cluster
+            .until_metadata_agrees(&[1, 2, 3], &[], knows_all)
+            .await;
         for (id, address) in &told.brokers {
             assert_eq!(*address, cluster.address(usize::try_from(*id).unwrap()));
         }
     }
     // Each broker epoch is one entry of the metadata log, however often the registration was retried.
-    let mut lives = BTreeSet::new();
+    let mut epochs = BTreeSet::new();
     for (id, log) in &cluster.nodes.logs {
         let log = log.lock().unwrap();
         let registered = log
@@ -42,9 +46,9 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
         assert_eq!(registered.len(), 1, "node {id}: {registered:?}");
         let index = registered[0].split_once(" index=").unwrap().1;
         let index = index.split_whitespace().next().unwrap();
-        assert!(lives.insert((*id, index.to_owned())), "{id} at {index}");
+        assert!(epochs.insert((*id, index.to_owned())), "{id} at {index}");
     }
-    assert_eq!(lives.len(), 3 + 2 * 2);
+    assert_eq!(epochs.len(), 3 + 2 * 2);
 }
 
 /// Returns the steps that a node's current process has traced, each with the index of its entry if it has one.
@@ -102,7 +106,7 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
 
     // After a restart, the entry is applied again from the log.
     let told = cluster
-        .until_all_tell(&[1, 2, 3], &["traced"], |told| told.in_sync(3))
+        .until_metadata_agrees(&[1, 2, 3], &["traced"], |told| told.in_sync(3))
         .await;
     for id in 1..=3 {
         cluster.kill(id);
@@ -113,12 +117,12 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
     }
     let replicas = told.partitions.values().map(|p| p.replicas.clone());
     let replicas: Vec<_> = replicas.collect();
-    let is_same = |told: &Told| {
+    let is_same = |told: &MetadataView| {
         let now = told.partitions.values().map(|p| p.replicas.clone());
         told.in_sync(3) && now.eq(replicas.iter().cloned())
     };
     cluster
-        .until_all_tell(&[1, 2, 3], &["traced"], is_same)
+        .until_metadata_agrees(&[1, 2, 3], &["traced"], is_same)
         .await;
 
     // After 20 MiB of log a snapshot is made, and a restart loads the topic from it.
@@ -146,7 +150,7 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
     }
     cluster.start_all();
     cluster
-        .until_all_tell(&[1, 2, 3], &["traced"], is_same)
+        .until_metadata_agrees(&[1, 2, 3], &["traced"], is_same)
         .await;
     for id in 1..=3 {
         assert!(
@@ -208,20 +212,24 @@ async fn s08_assignments_leaders_and_isr_are_everywhere_the_same_and_fenced_by_e
     let client = cluster.client(2).await;
     client.create_topic(&topic("led", 1)).await.unwrap();
     let first = ("led".to_owned(), 0);
-    let whole = |told: &Told| told.in_sync(3);
-    let before = cluster.until_all_tell(&[1, 2, 3], &["led"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let before = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["led"], whole)
+        .await;
     let before = &before.partitions[&first];
     let gone = usize::try_from(before.leader).unwrap();
     cluster.kill(gone);
     let others = cluster.others(gone);
-    let two = |told: &Told| told.in_sync(2);
-    let after = cluster.until_all_tell(&others, &["led"], two).await;
+    let two = |told: &MetadataView| told.in_sync(2);
+    let after = cluster.until_metadata_agrees(&others, &["led"], two).await;
     let after = &after.partitions[&first];
     assert_eq!(after.replicas, before.replicas);
     assert!(after.leader != before.leader && after.epoch > before.epoch);
 
     cluster.restart(gone);
-    let again = cluster.until_all_tell(&[1, 2, 3], &["led"], whole).await;
+    let again = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["led"], whole)
+        .await;
     let again = &again.partitions[&first];
     assert_eq!((again.leader, again.epoch), (after.leader, after.epoch));
     // Every replica rejects a fetch with the old epoch, and one with a future epoch.

@@ -4,19 +4,21 @@ use chronik_protocol::Codec;
 use chronik_protocol::generated as m;
 use chronik_types::ErrorCode;
 
-use super::{Cluster, Told};
+use super::{Cluster, MetadataView};
 use crate::configs::describe;
 use crate::wire;
 
 const TOPIC: &str = "strict";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_too_few_in_sync_acks_all_writes_nothing_and_acks_one_is_not_read_yet() {
+async fn below_min_isr_acks_all_is_refused_and_acks_one_records_are_not_readable_yet() {
     let mut cluster = Cluster::start();
     let all_three = [("min.insync.replicas", "3")];
     wire::create_topic(&cluster.connect(1).await, TOPIC, &all_three).await;
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+        .await;
     let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
     let connection = cluster.connect(leader).await;
     let write = async |acks, value: &[u8]| {
@@ -28,14 +30,18 @@ async fn with_too_few_in_sync_acks_all_writes_nothing_and_acks_one_is_not_read_y
 
     let [killed, _] = cluster.others(leader);
     cluster.kill(killed);
-    let without = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[leader], &[TOPIC], without).await;
+    let without = |told: &MetadataView| told.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[leader], &[TOPIC], without)
+        .await;
     assert_eq!(write(-1, b"refused").await, ErrorCode::NotEnoughReplicas);
     assert_eq!(write(1, b"one").await, ErrorCode::None);
     assert_eq!(wire::read_all(&connection, TOPIC).await, []);
 
     cluster.restart(killed);
-    cluster.until_all_tell(&[leader], &[TOPIC], whole).await;
+    cluster
+        .until_metadata_agrees(&[leader], &[TOPIC], whole)
+        .await;
     assert_eq!(write(-1, b"all").await, ErrorCode::None);
     let read = wire::read_all(&connection, TOPIC).await;
     assert_eq!(read, [(0, b"one".to_vec()), (1, b"all".to_vec())]);

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 
 use super::deletions::create;
-use super::{Cluster, Told, in_time, workload};
+use super::{Cluster, MetadataView, in_time, workload};
 
 pub(super) const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 2;
@@ -49,7 +49,7 @@ async fn ongoing(connection: &Connection) -> Vec<OngoingTopicReassignment> {
 
 /// Sends `AlterReplicaLogDirs` for partition 0 and returns the error code. Without a `path`, the target is the node's
 /// own directory.
-async fn place(connection: &Connection, path: Option<&str>) -> Option<ErrorCode> {
+async fn alter_log_dir(connection: &Connection, path: Option<&str>) -> Option<ErrorCode> {
     use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
     let described = m::DescribeLogDirsRequest::default();
     let described = connection.call(&described, 4).await.unwrap();
@@ -70,8 +70,10 @@ async fn place(connection: &Connection, path: Option<&str>) -> Option<ErrorCode>
 async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_record() {
     let mut cluster = Cluster::start();
     create(&cluster.connect(1).await, TOPIC, [[1, 2], [2, 1]]).await;
-    let whole = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+        .await;
     let (load, stop) = (Workload::new(TOPIC, PARTITIONS), watch::Sender::new(false));
     let client = cluster.client(1).await;
     let writer = tokio::spawn(workload::write(client, load.clone(), stop.subscribe()));
@@ -79,13 +81,13 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
 
     let asked = cluster.connect(3).await;
     reassign(&asked, &[Some(vec![2, 3]), Some(vec![3, 2])]).await;
-    let has_moved = |told: &Told| {
+    let has_moved = |told: &MetadataView| {
         let partitions = told.partitions.values();
         let replicas: Vec<_> = partitions.map(|p| p.replicas.clone()).collect();
         replicas == [[2, 3], [3, 2]] && told.in_sync(2)
     };
     cluster
-        .until_all_tell(&[1, 2, 3], &[TOPIC], has_moved)
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], has_moved)
         .await;
     assert_eq!(ongoing(&asked).await, []);
     workload::new_records(&load).await;
@@ -94,12 +96,15 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
     cluster.assert_healthy();
 
     let not_there = Some(ErrorCode::ReplicaNotAvailable);
-    assert_eq!(place(&cluster.connect(1).await, None).await, not_there);
-    assert_eq!(place(&asked, None).await, Some(ErrorCode::None));
-    let unknown = place(&asked, Some("/of/another/disk")).await;
+    assert_eq!(
+        alter_log_dir(&cluster.connect(1).await, None).await,
+        not_there
+    );
+    assert_eq!(alter_log_dir(&asked, None).await, Some(ErrorCode::None));
+    let unknown = alter_log_dir(&asked, Some("/of/another/disk")).await;
     assert_eq!(unknown, Some(ErrorCode::LogDirNotFound));
 
-    cluster.until_told(1, "event=\"replica_deleted\"").await;
+    cluster.until_logged(1, "event=\"replica_deleted\"").await;
     cluster.kill(1);
     let client = cluster.client(2).await;
     workload::read(client, &load, 2).await;
@@ -107,20 +112,22 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_to_a_node_that_stands_still_is_listed_and_can_be_taken_back() {
+async fn a_move_to_a_paused_node_is_listed_and_can_be_cancelled() {
     // The long session timeout keeps the paused node from being fenced.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let controller = cluster.controller(1).await;
-    let [other, still] = cluster.others(controller);
+    let [other, paused] = cluster.others(controller);
     let connection = cluster.connect(controller).await;
     let replicas = [[controller, other], [other, controller]];
     create(&connection, TOPIC, replicas).await;
-    let whole = |told: &Told| told.in_sync(2);
-    let before = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
-    cluster.node(still).signal(Signal::STOP);
-    cluster.node(still).until_still();
+    let whole = |told: &MetadataView| told.in_sync(2);
+    let before = cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+        .await;
+    cluster.node(paused).signal(Signal::STOP);
+    cluster.node(paused).until_paused();
 
-    let [from, stays, to] = [controller, other, still].map(|id| i32::try_from(id).unwrap());
+    let [from, stays, to] = [controller, other, paused].map(|id| i32::try_from(id).unwrap());
     reassign(&connection, &[Some(vec![stays, to])]).await;
     let moving = OngoingPartitionReassignment {
         partition_index: 0,
@@ -135,15 +142,15 @@ async fn a_move_to_a_node_that_stands_still_is_listed_and_can_be_taken_back() {
     assert_eq!(ongoing(&connection).await, from_ref(&moving));
     reassign(&connection, &[None]).await;
     assert_eq!(ongoing(&connection).await, []);
-    cluster.node(still).signal(Signal::CONT);
-    let is_as_before = |told: &Told| {
-        let replicas = |told: &Told| -> Vec<_> {
+    cluster.node(paused).signal(Signal::CONT);
+    let is_as_before = |told: &MetadataView| {
+        let replicas = |told: &MetadataView| -> Vec<_> {
             let partitions = told.partitions.values();
             partitions.map(|p| p.replicas.clone()).collect()
         };
         replicas(told) == replicas(&before) && told.in_sync(2)
     };
     cluster
-        .until_all_tell(&[1, 2, 3], &[TOPIC], is_as_before)
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], is_as_before)
         .await;
 }

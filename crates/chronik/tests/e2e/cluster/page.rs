@@ -23,16 +23,16 @@ fn blocks(page: &str, language: &str) -> String {
 }
 
 /// Returns the inline command of `docs/scaling.md` that starts with these words.
-pub(super) fn in_a_sentence(begins: &str) -> &'static str {
+pub(super) fn inline_command(begins: &str) -> &'static str {
     let mut quoted = SCALING.split('`').skip(1).step_by(2);
     let command = quoted.find(|text| text.starts_with(begins));
     command.unwrap_or_else(|| panic!("the page has no {begins:?}"))
 }
 
 /// The process group of a shell, which is killed when the test ends.
-struct Group(Pid);
+struct ProcessGroup(Pid);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         // The kill fails if all processes have already exited.
         let _ = kill_process_group(self.0, Signal::KILL);
@@ -204,7 +204,7 @@ fn run(mut script: String) -> String {
         .process_group(0)
         .spawn()
         .unwrap();
-    let _group = Group(Pid::from_child(&shell));
+    let _group = ProcessGroup(Pid::from_child(&shell));
     let ended = shell.wait().unwrap();
     let said = std::fs::read_to_string(dir.path().join("said")).unwrap();
     assert!(ended.success(), "{said}");
@@ -212,7 +212,7 @@ fn run(mut script: String) -> String {
 }
 
 #[test]
-fn the_file_about_a_cluster_is_a_good_one() {
+fn the_configuration_file_of_the_cluster_guide_is_valid() {
     let dir = data_dir();
     std::fs::write(dir.path().join("secret"), "of a test, and long enough").unwrap();
     let file = dir.path().join("chronik.toml");

@@ -99,7 +99,7 @@ async fn prepare(cluster: &Cluster) -> (usize, String, (i64, i16)) {
     let first = coordinator(cluster, all, (GROUP, 0)).await;
     let topics = [TOPIC, CONSUMER_OFFSETS];
     cluster
-        .until_all_tell(all, &topics, |told| told.in_sync(3))
+        .until_metadata_agrees(all, &topics, |told| told.in_sync(3))
         .await;
     let mut id = "t".to_owned();
     while coordinator(cluster, all, (&id, 1)).await == first {

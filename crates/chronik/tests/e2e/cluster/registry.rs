@@ -32,8 +32,8 @@ fn register(nodes: &[Registry], first: usize, name: &str) -> i64 {
 /// Registers the first schema, and returns the leader once `_schemas` has this many replicas in sync.
 async fn first_leader(cluster: &Cluster, nodes: &[Registry], replicas: usize) -> usize {
     assert_eq!(register(nodes, 0, "First"), 1);
-    let is_replicated = |told: &Told| told.in_sync(replicas);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["_schemas"], is_replicated);
+    let is_replicated = |told: &MetadataView| told.in_sync(replicas);
+    let told = cluster.until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_replicated);
     let (_, partition) = told.await.partitions.pop_first().unwrap();
     usize::try_from(partition.leader).unwrap()
 }
@@ -118,9 +118,9 @@ fn a_leader_that_is_cut_off_gives_out_no_id_and_no_404() {
             }
         });
         assert_eq!(ids.insert(during, "During".to_owned()), None);
-        let is_replicated = |told: &Told| told.in_sync(3);
+        let is_replicated = |told: &MetadataView| told.in_sync(3);
         cluster
-            .until_all_tell(&[1, 2, 3], &["_schemas"], is_replicated)
+            .until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_replicated)
             .await;
         assert_served(&nodes, &ids);
     });
@@ -142,7 +142,7 @@ async fn every_node_validates_and_only_new_ids_wait_for_an_unreachable_registry(
     let new = body["id"].as_i64().unwrap();
     cluster.node(2).run("topic create t --partitions 3 --replication-factor 1 --config confluent.value.schema.validation=true", "");
     let told = cluster
-        .until_all_tell(&[1, 2, 3], &["t"], |told| told.in_sync(1))
+        .until_metadata_agrees(&[1, 2, 3], &["t"], |told| told.in_sync(1))
         .await;
     let mut led = BTreeMap::new();
     for ((_, index), partition) in told.partitions {
@@ -188,9 +188,9 @@ async fn every_node_reports_an_unreadable_record_before_the_handover() {
         first.run("produce _schemas --json", &record.to_string());
     };
     write("{");
-    let is_led = |told: &Told| told.in_sync(3);
+    let is_led = |told: &MetadataView| told.in_sync(3);
     cluster
-        .until_all_tell(&[1, 2, 3], &["_schemas"], is_led)
+        .until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_led)
         .await;
     let hand_over = ConfigChange::Set("chronik.registry.owned".to_owned(), "true".to_owned());
     for id in 1..=3 {

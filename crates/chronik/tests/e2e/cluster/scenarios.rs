@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::workload::{self, new_commits};
-use super::{Cluster, Told, in_time, pause, topic};
+use super::{Cluster, MetadataView, in_time, pause, topic};
 use crate::node::{Node, data_dir, field};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -39,7 +39,7 @@ async fn one_controller(cluster: &Cluster, nodes: &[usize]) {
     in_time("one controller", agreed).await;
 }
 
-fn ids(told: &Told) -> Vec<i32> {
+fn ids(told: &MetadataView) -> Vec<i32> {
     told.brokers.keys().copied().collect()
 }
 
@@ -77,7 +77,7 @@ async fn s01_clients_write_after_the_last_node_and_later_after_the_second() {
     }
     cluster.launch(2);
     first_record(&cluster, "formed").await;
-    let told = cluster.told(2, &["formed"]).await;
+    let told = cluster.metadata_view(2, &["formed"]).await;
     let replicas = &told.partitions[&("formed".to_owned(), 0)].replicas;
     assert_eq!(replicas.len(), 3, "{told:?}");
 
@@ -126,11 +126,13 @@ async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
         let client = cluster.client(at + 1).await;
         client.create_topic(&topic(name, 4)).await.unwrap();
         // The node that handled the request already lists the topic (read-your-writes).
-        let told = cluster.told(at + 1, &[name]).await;
+        let told = cluster.metadata_view(at + 1, &[name]).await;
         assert_eq!(told.partitions.len(), 4, "{told:?}");
     }
-    let whole = |told: &Told| ids(told) == [1, 2, 3] && told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &through, whole).await;
+    let whole = |told: &MetadataView| ids(told) == [1, 2, 3] && told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &through, whole)
+        .await;
     assert!(told.cluster_id.is_some());
     for (id, address) in &told.brokers {
         assert_eq!(*address, cluster.address(usize::try_from(*id).unwrap()));
@@ -140,14 +142,14 @@ async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
     one_controller(&cluster, &[1, 2, 3]).await;
 
     cluster.kill(2);
-    let two = |told: &Told| ids(told) == [1, 3] && told.in_sync(2);
-    let told = cluster.until_all_tell(&[1, 3], &through, two).await;
+    let two = |told: &MetadataView| ids(told) == [1, 3] && told.in_sync(2);
+    let told = cluster.until_metadata_agrees(&[1, 3], &through, two).await;
     assert!(told.partitions.values().all(|p| p.leader != 2), "{told:#?}");
     one_controller(&cluster, &[1, 3]).await;
 
     // Without a quorum, the node still serves the committed metadata, and refuses changes.
     cluster.kill(1);
-    let alone = cluster.told(3, &through).await;
+    let alone = cluster.metadata_view(3, &through).await;
     assert_eq!(alone.partitions, told.partitions);
     let request = m::CreateTopicsRequest {
         topics: vec![m::create_topics_request::CreatableTopic {
@@ -220,7 +222,7 @@ async fn s06_many_clients_ask_all_nodes_for_a_topic_that_is_not_there_and_write_
     assert_eq!(topics.len(), 1, "one topic");
     let connection = cluster.connect(1).await;
     let told = cluster
-        .until_all_tell(&[1, 2, 3], &["made"], |told| told.in_sync(3))
+        .until_metadata_agrees(&[1, 2, 3], &["made"], |told| told.in_sync(3))
         .await;
     drop(connection);
     let leader = told.partitions[&("made".to_owned(), 0)].leader;
@@ -256,11 +258,11 @@ async fn s09_configurations_offsets_and_producer_ids_outlive_the_node_that_was_a
     let mut producers = BTreeSet::new();
     for id in 1..=3 {
         let identity = cluster.client(id).await.init_producer_id().await.unwrap();
-        assert!(producers.insert(identity.id), "an id is given once");
+        assert!(producers.insert(identity.id), "producer ids are unique");
     }
-    let replicated = |told: &Told| told.in_sync(3);
+    let replicated = |told: &MetadataView| told.in_sync(3);
     cluster
-        .until_all_tell(&[1, 2, 3], &[OFFSETS_TOPIC, "kept"], replicated)
+        .until_metadata_agrees(&[1, 2, 3], &[OFFSETS_TOPIC, "kept"], replicated)
         .await;
     let copies = |id: usize| -> BTreeSet<String> {
         let entries = std::fs::read_dir(cluster.data_dir(id)).unwrap();
@@ -280,7 +282,7 @@ async fn s09_configurations_offsets_and_producer_ids_outlive_the_node_that_was_a
         let retention = configs.iter().find(|config| config.name == "retention.ms");
         assert_eq!(retention.unwrap().value.as_deref(), Some("86400001"));
         let identity = client.init_producer_id().await.unwrap();
-        assert!(producers.insert(identity.id), "an id is given once");
+        assert!(producers.insert(identity.id), "producer ids are unique");
     }
 }
 
@@ -301,8 +303,10 @@ async fn s10_every_node_is_killed_in_turn_and_nothing_acknowledged_is_lost() {
         // Waits for more records than were in flight when the node was killed.
         workload::progress(&load, 1000).await;
         cluster.restart(id);
-        let whole = |told: &Told| told.brokers.len() == 3 && told.in_sync(3);
-        cluster.until_all_tell(&[1, 2, 3], &[TOPIC.0], whole).await;
+        let whole = |told: &MetadataView| told.brokers.len() == 3 && told.in_sync(3);
+        cluster
+            .until_metadata_agrees(&[1, 2, 3], &[TOPIC.0], whole)
+            .await;
     }
     stop.send_replace(true);
     in_time("every record's result", writer).await.unwrap();

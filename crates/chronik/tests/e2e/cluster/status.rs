@@ -124,19 +124,19 @@ async fn a_leader_whose_disk_is_full_makes_the_cluster_unhealthy() {
     let node = Node::start_with(&disk.data(), &["--config", file.to_str().unwrap()]);
     create(&node.kafka, "t", 1).await;
     let healthy = |wanted: bool| move |told: &Value| told["healthy"] == wanted;
-    until("there is room", &node.kafka, healthy(true));
+    until("the disk has free space", &node.kafka, healthy(true));
     disk.fill_but(12 * MIB);
-    let told = until("there is none", &node.kafka, healthy(false));
+    let told = until("the disk is full", &node.kafka, healthy(false));
     assert_eq!(told["nodes"][0]["disk_usable_bytes"], 0, "{told:#}");
     let partitions = told["unhealthy_partitions"].as_array().unwrap();
     assert_eq!(partitions.len(), 3, "{told:#}");
     assert_eq!(partitions[0]["state"], "read-only", "{told:#}");
     disk.free();
-    until("there is room again", &node.kafka, healthy(true));
+    until("the disk has free space again", &node.kafka, healthy(true));
 }
 
 #[tokio::test]
-async fn a_damaged_log_without_another_copy_is_told_by_its_leader_and_by_the_status() {
+async fn a_damaged_log_without_another_replica_is_logged_and_shown_in_the_status() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     create(&node.kafka, "t", 1).await;
@@ -149,8 +149,8 @@ async fn a_damaged_log_without_another_copy_is_told_by_its_leader_and_by_the_sta
 
     let node = Node::start(dir.path());
     let log = node.log.lock().unwrap().clone();
-    let is_told = |line: &&String| line.contains("event=\"unclean_leader\"");
-    let told: Vec<_> = log.iter().filter(is_told).collect();
+    let is_unclean_leader = |line: &&String| line.contains("event=\"unclean_leader\"");
+    let told: Vec<_> = log.iter().filter(is_unclean_leader).collect();
     let is_first = told.len() == 1 && told[0].contains("partition=t-0 ");
     assert!(is_first, "{log:#?}");
     let told = json(&status(&node.kafka, &["--json"]));
@@ -240,14 +240,14 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
         problems.contains("the metadata quorum has no reachable leader")
     };
     let last = cluster.address(others[1]);
-    let told = until("the last node misses a leader", &last, leaderless);
+    let told = until("the last node reports no quorum leader", &last, leaderless);
     assert_eq!(told["metadata"], Value::Null);
     // The killed controller is not fenced, because no controller remains to fence it.
     assert_eq!(told["nodes"][leader - 1]["state"], "no answer", "{told:#}");
 }
 
 #[tokio::test]
-async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
+async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
     let mut cluster = Cluster::start();
     cluster.kill(3);
     std::fs::remove_dir_all(cluster.data_dir(3)).unwrap();
@@ -268,7 +268,7 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
             1 => told.to_owned(),
             _ => format!("{} is in another cluster", cluster.address(second)),
         };
-        until("both clusters are told", &both, |told| {
+        until("both clusters are reported", &both, |told| {
             told["healthy"] == false && told["problems"].to_string().contains(&other)
         });
     }
@@ -280,12 +280,12 @@ async fn a_node_that_has_begun_a_cluster_of_its_own_is_told_by_the_status() {
 
     let refused = "event=\"peer_refused\"";
     tokio::select! {
-        () = cluster.until_told(1, refused) => {}
-        () = cluster.until_told(2, refused) => {}
+        () = cluster.until_logged(1, refused) => {}
+        () = cluster.until_logged(2, refused) => {}
     }
-    let told: &[(&str, &[usize])] = &[("stranger_refused", &[3])];
-    let may = &["peer_refused", "broker_fenced"];
-    cluster.assert_told(told, may).await;
+    let events: &[(&str, &[usize])] = &[("stranger_refused", &[3])];
+    let allowed = &["peer_refused", "broker_fenced"];
+    cluster.assert_events(events, allowed).await;
 }
 
 /// Without a quorum, the node stays in a startup stage that otherwise lasts long only with many partitions.

@@ -6,7 +6,7 @@ use chronik_protocol::Codec;
 
 use super::deletions::create;
 use super::moving::{TOPIC, reassign};
-use super::{Cluster, Told, in_time};
+use super::{Cluster, MetadataView, in_time};
 use crate::wire;
 
 const BATCH_BYTES: u32 = 10_000;
@@ -25,8 +25,10 @@ async fn add_a_replica(side: &str, throttled_node: usize) {
     let cluster = Cluster::start();
     let leader = cluster.connect(1).await;
     create(&leader, TOPIC, [[1, 2], [2, 1]]).await;
-    let whole = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+        .await;
     let (rate, list) = (
         format!("{side}.replication.throttled.rate"),
         format!("{side}.replication.throttled.replicas=*"),

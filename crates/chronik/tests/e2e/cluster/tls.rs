@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use chronik_protocol::Codec;
 
-use super::{Cluster, Told, in_time, pause};
+use super::{Cluster, MetadataView, in_time, pause};
 use crate::tls::{NODE, init, replace};
 use crate::wire;
 
@@ -33,8 +33,10 @@ async fn a_running_cluster_switches_to_tls_and_then_refuses_plaintext_and_foreig
             assert_eq!(cluster.take(id).terminate(), Some(0));
             configure(&mut cluster, id, mode, &pki.join(NODE), &pki);
             cluster.restart(id);
-            let whole = |told: &Told| told.in_sync(3);
-            let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+            let whole = |told: &MetadataView| told.in_sync(3);
+            let told = cluster
+                .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+                .await;
             let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
             let (connection, records) = (
                 cluster.connect(leader).await,
@@ -83,8 +85,10 @@ async fn restart_and_write(cluster: &mut Cluster, id: usize) {
     until_output(cluster, &["can-restart", &id.to_string()], allowed).await;
     assert_eq!(cluster.take(id).terminate(), Some(0));
     cluster.restart(id);
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+        .await;
     let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
     let (connection, records) = (
         cluster.connect(leader).await,
@@ -170,7 +174,7 @@ async fn a_renewal_that_would_cut_off_a_node_is_rejected_and_the_ca_rotates_with
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fault_that_the_certificate_in_use_has_too_does_not_block_its_renewal() {
+async fn a_defect_that_the_current_certificate_shares_does_not_block_its_renewal() {
     let mut cluster = Cluster::new();
     let pki = init(
         cluster.dir.path(),

@@ -5,7 +5,7 @@ use std::slice::from_ref;
 use chronik_client::Client;
 use chronik_types::{TRANSACTION_STATE, TransactionVersion};
 
-use super::{Cluster, Told, in_time, pause};
+use super::{Cluster, MetadataView, in_time, pause};
 use crate::node::{Node, Reserved, data_dir};
 use crate::transactions::{PROTOCOLS, Topic, commit_abort_and_fence, producer};
 
@@ -25,8 +25,8 @@ async fn transactions_span_three_nodes_and_survive_their_coordinator() {
         topic.write(&mut writer, "before").await;
         writers.push((topic, writer));
     }
-    let is_whole = |told: &Told| told.in_sync(3);
-    let shards = cluster.until_all_tell(&[1, 2, 3], &[TRANSACTION_STATE], is_whole);
+    let is_whole = |told: &MetadataView| told.in_sync(3);
+    let shards = cluster.until_metadata_agrees(&[1, 2, 3], &[TRANSACTION_STATE], is_whole);
     let coordinator = shards.await.partitions.values().next().unwrap().leader;
     cluster.kill(usize::try_from(coordinator).unwrap());
 

@@ -38,14 +38,14 @@ impl Watch {
     }
 
     /// Waits for a line that `is_wanted` accepts.
-    fn until(&self, what: &str, is_so: impl Fn(&str) -> bool) {
+    fn until(&self, what: &str, is_wanted: impl Fn(&str) -> bool) {
         let deadline = Instant::now() + DEADLINE;
         let mut seen = Vec::new();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let line = self.lines.recv_timeout(left);
             let line = line.unwrap_or_else(|_| panic!("{what}: not in time: {seen:#?}"));
-            if is_so(&line) {
+            if is_wanted(&line) {
                 return;
             }
             seen.push(line);

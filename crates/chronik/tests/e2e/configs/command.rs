@@ -58,7 +58,7 @@ fn settings_are_set_described_and_unset_from_the_command_line() {
 }
 
 #[test]
-fn a_setting_that_does_nothing_is_kept_and_told_with_the_reason() {
+fn a_setting_without_effect_is_stored_and_shown_with_the_reason() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let reason = "no effect: all work shares one thread pool with a thread per CPU core";
@@ -73,7 +73,7 @@ fn a_setting_that_does_nothing_is_kept_and_told_with_the_reason() {
 }
 
 #[test]
-fn a_topic_shows_what_the_nodes_file_gives_it_and_a_mistyped_one_is_not_to_be_created() {
+fn a_topic_shows_static_settings_and_a_mistyped_name_does_not_suggest_creating_it() {
     let dir = data_dir();
     let file = dir.path().join("chronik.toml");
     std::fs::write(&file, "log.retention.ms = 86400000\n").unwrap();

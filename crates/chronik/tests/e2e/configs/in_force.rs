@@ -24,7 +24,7 @@ async fn assert_described(node: &Node, (kind, name): (i8, &str), expected: &[(&s
 
 /// The source matters because MirrorMaker 2 copies every topic setting whose source is neither static nor the default.
 #[tokio::test]
-async fn what_the_cluster_took_from_a_nodes_settings_is_static_and_outlasts_them() {
+async fn values_adopted_from_a_nodes_settings_are_static_and_outlast_those_settings() {
     let dir = data_dir();
     let flags = "--durability quorum-memory --set offsets.topic.num.partitions=2";
     let node = Node::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>());

@@ -40,7 +40,7 @@ fn findings(node: &crate::node::Node) -> Value {
         json!(["problems", "warnings"].map(|kind| {
             let texts = report[kind].as_array().unwrap().iter();
             texts
-                .filter(|it| it.as_str().unwrap().contains(GROUP))
+                .filter(|text| text.as_str().unwrap().contains(GROUP))
                 .collect::<Vec<_>>()
         }))
     };

@@ -4,16 +4,21 @@ use chronik_types::{ErrorCode, Uuid};
 
 use super::*;
 
-pub(super) async fn ask(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i16>, id: Uuid) {
+pub(super) async fn call_apis(
+    c: &Connection,
+    a: &[(i16, i16, i16)],
+    covered: &mut Vec<i16>,
+    id: Uuid,
+) {
     let groups = || vec!["share".into(), "streams".into(), "none".into()];
-    ask_all(c, a, asked, |_| m::ShareGroupHeartbeatRequest {
+    call_every_version(c, a, covered, |_| m::ShareGroupHeartbeatRequest {
         group_id: "share".into(),
         member_id: "member".into(),
         subscribed_topic_names: Some(vec![TOPIC.into()]),
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::ShareFetchRequest {
+    call_every_version(c, a, covered, |_| m::ShareFetchRequest {
         group_id: Some("share".into()),
         member_id: Some("member".into()),
         max_records: 1,
@@ -24,7 +29,7 @@ pub(super) async fn ask(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |version| m::ShareAcknowledgeRequest {
+    call_every_version(c, a, covered, |version| m::ShareAcknowledgeRequest {
         group_id: Some("share".into()),
         member_id: Some("member".into()),
         share_session_epoch: version.into(),
@@ -35,7 +40,7 @@ pub(super) async fn ask(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::DescribeShareGroupOffsetsRequest {
+    call_every_version(c, a, covered, |_| m::DescribeShareGroupOffsetsRequest {
         groups: vec![
             m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
                 group_id: "share".into(),
@@ -44,7 +49,7 @@ pub(super) async fn ask(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i
         ],
     })
     .await;
-    ask_all(c, a, asked, |_| m::StreamsGroupHeartbeatRequest {
+    call_every_version(c, a, covered, |_| m::StreamsGroupHeartbeatRequest {
         group_id: "streams".into(),
         member_id: "member".into(),
         rebalance_timeout_ms: 30_000,
@@ -55,32 +60,35 @@ pub(super) async fn ask(c: &Connection, a: &[(i16, i16, i16)], asked: &mut Vec<i
         ..Default::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::ShareGroupDescribeRequest {
+    call_every_version(c, a, covered, |_| m::ShareGroupDescribeRequest {
         group_ids: groups(),
         include_authorized_operations: true,
     })
     .await;
-    ask_all(c, a, asked, |version| m::StreamsGroupDescribeRequest {
+    call_every_version(c, a, covered, |version| m::StreamsGroupDescribeRequest {
         group_ids: groups(),
         include_authorized_operations: true,
         include_topology_description: version >= 1,
     })
     .await;
-    ask_all(c, a, asked, |_| m::AlterShareGroupOffsetsRequest::default()).await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| {
+        m::AlterShareGroupOffsetsRequest::default()
+    })
+    .await;
+    call_every_version(c, a, covered, |_| {
         m::DeleteShareGroupOffsetsRequest::default()
     })
     .await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| {
         m::StreamsGroupTopologyDescriptionUpdateRequest::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::UnregisterControllerRequest::default()).await;
-    ask_all(c, a, asked, |_| {
+    call_every_version(c, a, covered, |_| m::UnregisterControllerRequest::default()).await;
+    call_every_version(c, a, covered, |_| {
         m::GetTelemetrySubscriptionsRequest::default()
     })
     .await;
-    ask_all(c, a, asked, |_| m::PushTelemetryRequest::default()).await;
+    call_every_version(c, a, covered, |_| m::PushTelemetryRequest::default()).await;
 
     let cluster = c
         .call(&m::DescribeClusterRequest::default(), 0)

@@ -7,7 +7,9 @@ use chronik_client::Connection;
 use chronik_protocol::{Codec, generated as m};
 use serde_json::{Value, json};
 
-use super::{As, commit, committed, connect, join_alone, join_and_take, join_request, start};
+use super::{
+    Membership, commit, committed, connect, join_alone, join_request, join_with_assignment, start,
+};
 use crate::node::{Node, data_dir};
 use crate::wire::{batch, create_topic, produce};
 
@@ -17,7 +19,7 @@ fn group(node: &Node, args: &[&str]) -> (Option<i32>, String) {
 }
 
 /// Runs `chronik group` with `--json`, expects success, and parses the output.
-fn told(node: &Node, args: &[&str]) -> Value {
+fn group_json(node: &Node, args: &[&str]) -> Value {
     let (code, text) = group(node, &[args, &["--json"]].concat());
     assert_eq!(code, Some(0), "{text}");
     serde_json::from_str(&text).unwrap()
@@ -42,11 +44,14 @@ async fn read_three_of_five(connection: &Connection, name: &str) {
     create_topic(connection, "read", &[]).await;
     write(connection, "read", 5).await;
     let (member, generation) = join_alone(connection, name).await;
-    let who = As {
+    let membership = Membership {
         generation,
         member: &member,
     };
-    assert_eq!(commit(connection, name, who, "read", 3).await, "NONE");
+    assert_eq!(
+        commit(connection, name, membership, "read", 3).await,
+        "NONE"
+    );
     leave(connection, name, &member).await;
 }
 
@@ -88,13 +93,13 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
         "group": "billing", "state": "Empty", "type": "classic", "protocol_type": "consumer",
         "lag": 2,
     });
-    assert_eq!(told(&node, &["list"]), json!([listed]));
+    assert_eq!(group_json(&node, &["list"]), json!([listed]));
 
     let (_, text) = group(&node, &["describe", "billing"]);
     assert!(text.starts_with("group billing: Empty, "), "{text}");
     assert!(text.contains("no members\n"), "{text}");
     assert!(has_row(&text, &["read", "0", "3", "5", "2", "-"]), "{text}");
-    let described = told(&node, &["describe", "billing"]);
+    let described = group_json(&node, &["describe", "billing"]);
     let lag_ms = described["partitions"][0]["lag_ms"].as_u64().unwrap();
     let row = json!({
         "topic": "read", "partition": 0, "offset": 3, "end": 5, "lag": 2, "lag_ms": lag_ms, "lost": 0,
@@ -102,7 +107,7 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     });
     assert_eq!(described["partitions"], json!([row]));
     assert_eq!(described["events"], Value::Null);
-    let described = told(&node, &["describe", "billing", "--events"]);
+    let described = group_json(&node, &["describe", "billing", "--events"]);
     let events = described["events"].as_array().unwrap();
     let first = events[0]["what"].as_str().unwrap();
     assert!(first.ends_with(" joined"), "{events:#?}");
@@ -118,14 +123,14 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     assert_eq!(code, Some(0), "{text}");
     assert_eq!(committed(&connection, "billing", "read").await, 0);
     let all = ["reset-offsets", "billing", "--all-topics", "--execute"];
-    let done = told(&node, &[&all[..], &["--to", "4"]].concat());
+    let done = group_json(&node, &[&all[..], &["--to", "4"]].concat());
     let row = json!({"topic": "read", "partition": 0, "before": 0, "asked": 4, "after": 4});
     assert_eq!(done, json!({"executed": true, "offsets": [row]}));
     // Offsets are clamped to the start and the end of the log.
     let (_, text) = reset(&["--topic", "read", "--shift-by", "-99999"]);
     let said = "read-0: offset -99995 is out of range; using the earliest offset, 0\n";
     assert!(text.contains(said), "{text}");
-    let done = told(&node, &[&all[..], &["--shift-by", "7"]].concat());
+    let done = group_json(&node, &[&all[..], &["--shift-by", "7"]].concat());
     assert_eq!(done["offsets"][0]["asked"], 11);
     assert_eq!(done["offsets"][0]["after"], 5);
     assert_eq!(committed(&connection, "billing", "read").await, 5);
@@ -142,7 +147,7 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
 
     let deleted = group(&node, &["delete", "billing"]);
     assert_eq!(deleted, (Some(0), "deleted group billing\n".to_owned()));
-    assert_eq!(told(&node, &["list"]), json!([]));
+    assert_eq!(group_json(&node, &["list"]), json!([]));
     assert_eq!(committed(&connection, "billing", "read").await, -1);
     for verb in ["describe", "delete"] {
         let (code, text) = group(&node, &[verb, "billing"]);
@@ -158,7 +163,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
     let connection = connect(&node).await;
     create_topic(&connection, "read", &[]).await;
     let (member, generation) = join_alone(&connection, "living").await;
-    let who = As {
+    let membership = Membership {
         generation,
         member: &member,
     };
@@ -167,8 +172,11 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
     let (code, text) = group(&node, &reset.split(' ').collect::<Vec<_>>());
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("group living has active members"), "{text}");
-    assert_eq!(commit(&connection, "living", who, "read", 0).await, "NONE");
-    let described = told(&node, &["describe", "living"]);
+    assert_eq!(
+        commit(&connection, "living", membership, "read", 0).await,
+        "NONE"
+    );
+    let described = group_json(&node, &["describe", "living"]);
     assert_eq!(described["state"], "Stable");
     assert_eq!(described["members"][0]["id"], member.as_str());
     for args in [reset, "delete living"] {
@@ -181,7 +189,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew_is_told_so() {
+async fn a_commit_beyond_the_end_of_a_recreated_topic_shows_as_negative_lag_with_advice() {
     // An assignment in version 0: partitions 0 and 1 of the topic "anew", and no user data.
     const BOTH: &[u8] = b"\0\0\0\0\0\x01\0\x04anew\0\0\0\x02\0\0\0\0\0\0\0\x01\xff\xff\xff\xff";
     let dir = data_dir();
@@ -194,10 +202,13 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
     topic(&["create", "anew", "--partitions", "2"]);
     write(&connection, "anew", 5).await;
     let both = Bytes::from_static(BOTH);
-    let (member, generation) = join_and_take(&connection, "late", both).await;
+    let (member, generation) = join_with_assignment(&connection, "late", both).await;
     let member = member.as_str();
-    let who = As { generation, member };
-    assert_eq!(commit(&connection, "late", who, "anew", 5).await, "NONE");
+    let membership = Membership { generation, member };
+    assert_eq!(
+        commit(&connection, "late", membership, "anew", 5).await,
+        "NONE"
+    );
     topic(&["delete", "anew"]);
     let without_end = ["anew", "1", "-", "-", "-", member];
     let (_, text) = group(&node, &["describe", "late"]);
@@ -209,7 +220,10 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
     let asked_for_ends = "chronik_requests_total{api=\"ListOffsets\"}";
     let asked_before = node.metrics().value(asked_for_ends);
     // The consumer has not noticed that the topic was recreated, and commits its old offset.
-    assert_eq!(commit(&connection, "late", who, "anew", 5).await, "NONE");
+    assert_eq!(
+        commit(&connection, "late", membership, "anew", 5).await,
+        "NONE"
+    );
     for (part, said) in [
         ("--state", "group late: Stable"),
         ("--members", member),
@@ -225,7 +239,7 @@ async fn a_group_that_committed_more_than_its_topic_holds_since_it_was_made_anew
     let beyond = ["anew", "0", "5", "2", "-3", member];
     assert!(has_row(&text, &beyond), "{text}");
     assert!(has_row(&text, &without_end), "{text}");
-    let described = told(&node, &["describe", "late"]);
+    let described = group_json(&node, &["describe", "late"]);
     assert_eq!(described["partitions"][0]["lag"], -3);
     assert_eq!(described["partitions"][1]["lag"], Value::Null);
     for path in ["/groups", "/groups/late"] {
@@ -272,7 +286,7 @@ async fn lag_does_not_count_records_below_the_log_start() {
     assert_eq!(deleted.topics[0].partitions[0].low_watermark, 4);
 
     assert_eq!(
-        told(&node, &["describe", "billing"])["partitions"][0]["lag"],
+        group_json(&node, &["describe", "billing"])["partitions"][0]["lag"],
         1
     );
     assert!(node.get("/groups").contains("\"lag\":1"));
@@ -291,23 +305,27 @@ async fn lag_includes_an_assigned_partition_without_a_commit_in_the_commands_and
     node.run("produce read --partition 0", &"v\n".repeat(5));
     node.run("produce read --partition 1", &"v\n".repeat(40));
     node.run("topic trim read --partition 1 --offset 10", "");
-    let (member, generation) = join_and_take(&connection, "g", Bytes::from_static(BOTH)).await;
+    let (member, generation) =
+        join_with_assignment(&connection, "g", Bytes::from_static(BOTH)).await;
     let member = member.as_str();
-    let who = As { generation, member };
-    assert_eq!(commit(&connection, "g", who, "read", 3).await, "NONE");
+    let membership = Membership { generation, member };
+    assert_eq!(
+        commit(&connection, "g", membership, "read", 3).await,
+        "NONE"
+    );
 
     let console = |path| -> Value {
         let response = node.0.get(path).unwrap();
         serde_json::from_str(response.body()).unwrap()
     };
     for described in [
-        told(&node, &["describe", "g"]),
+        group_json(&node, &["describe", "g"]),
         console("/api/v1/group?name=g"),
     ] {
         let lags = [0, 1].map(|id| described["partitions"][id]["lag"].clone());
         assert_eq!(lags, [2, 30], "{described}");
     }
-    assert_eq!(told(&node, &["list"])[0]["lag"], 32);
+    assert_eq!(group_json(&node, &["list"])[0]["lag"], 32);
     assert_eq!(console("/api/v1/groups")["items"][0]["lag"], 32);
 }
 
@@ -325,7 +343,7 @@ async fn the_offsets_of_one_topic_are_deleted_and_the_others_stay() {
     assert_eq!(committed(&connection, "g", "read").await, 3);
 
     let row = json!({"topic": "read", "partition": 0, "offset": 3});
-    assert_eq!(told(&node, &delete)["offsets"], json!([row]));
+    assert_eq!(group_json(&node, &delete)["offsets"], json!([row]));
     assert_eq!(committed(&connection, "g", "read").await, -1);
     assert_eq!(committed(&connection, "g", "kept").await, 0);
     let (code, text) = group(&node, &delete);

@@ -45,7 +45,7 @@ fn summary(response: &Response) -> (&'static str, i32, Option<usize>) {
     let topics = response
         .assignment
         .as_ref()
-        .map(|it| it.topic_partitions.iter());
+        .map(|assignment| assignment.topic_partitions.iter());
     let assigned = topics.map(|topics| topics.map(|topic| topic.partitions.len()).sum());
     (name(response.error_code), response.member_epoch, assigned)
 }
@@ -85,7 +85,7 @@ async fn a_member_follows_its_topics_and_configuration_and_survives_a_kill() {
         (summary(&grown), grown.heartbeat_interval_ms),
         (("NONE", 3, Some(3)), 7_000)
     );
-    let in_epoch = |generation| As {
+    let in_epoch = |generation| Membership {
         generation,
         member: "a",
     };

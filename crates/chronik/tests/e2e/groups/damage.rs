@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_client::Client;
 use chronik_protocol::BatchIter;
 
-use super::{NOBODY, commit, committed, connect, start};
+use super::{NO_MEMBER, commit, committed, connect, start};
 use crate::backup::until;
 use crate::mistakes::spoil;
 use crate::node::{Node, data_dir};
@@ -20,7 +20,7 @@ fn log_of_a(dir: &tempfile::TempDir) -> PathBuf {
 }
 
 #[tokio::test]
-async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
+async fn a_damaged_commit_is_skipped_and_the_previous_one_applies() {
     const DAMAGED: &str = "event=\"group_shard_damaged\"";
     let dir = data_dir();
     let node = start(&dir);
@@ -28,9 +28,15 @@ async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
     for topic in ["early", "t"] {
         create_topic(&connection, topic, &[]).await;
     }
-    assert_eq!(commit(&connection, "a", NOBODY, "early", 7).await, "NONE");
+    assert_eq!(
+        commit(&connection, "a", NO_MEMBER, "early", 7).await,
+        "NONE"
+    );
     for offset in 0..200 {
-        assert_eq!(commit(&connection, "a", NOBODY, "t", offset).await, "NONE");
+        assert_eq!(
+            commit(&connection, "a", NO_MEMBER, "t", offset).await,
+            "NONE"
+        );
     }
     assert_eq!(node.terminate(), Some(0));
 
@@ -58,11 +64,11 @@ async fn a_damaged_commit_is_passed_over_and_the_one_before_counts_again() {
         }
     };
     let in_time = tokio::time::timeout(Duration::from_secs(60), both).await;
-    assert!(in_time.is_ok(), "{} lines tell of it", count());
+    assert!(in_time.is_ok(), "{} lines report the damage", count());
     assert_eq!(count(), 2);
 
     // A new commit is written after the damage, and must survive a restart.
-    assert_eq!(commit(&connection, "a", NOBODY, "t", 200).await, "NONE");
+    assert_eq!(commit(&connection, "a", NO_MEMBER, "t", 200).await, "NONE");
     node.kill();
     let node = start(&dir);
     let connection = connect(&node).await;
@@ -78,7 +84,7 @@ async fn a_wrong_bit_costs_one_of_80_groups_its_offset_before_and_after_the_salv
     let connection = connect(&node).await;
     create_topic(&connection, "t", &[]).await;
     for group in &groups {
-        assert_eq!(commit(&connection, group, NOBODY, "t", 7).await, "NONE");
+        assert_eq!(commit(&connection, group, NO_MEMBER, "t", 7).await, "NONE");
     }
     assert_eq!(node.terminate(), Some(0));
     spoil(&dir.path().join("__consumer_offsets-0"), "group-40");
@@ -110,7 +116,7 @@ async fn groups_whose_log_is_gone_do_not_hide_the_others() {
     let connection = connect(&node).await;
     create_topic(&connection, "t", &[]).await;
     for group in ["a", "b"] {
-        assert_eq!(commit(&connection, group, NOBODY, "t", 3).await, "NONE");
+        assert_eq!(commit(&connection, group, NO_MEMBER, "t", 3).await, "NONE");
     }
     assert_eq!(node.terminate(), Some(0));
     std::fs::write(log_of_a(&dir), b"").unwrap();

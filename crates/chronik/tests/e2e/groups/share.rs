@@ -40,7 +40,7 @@ impl Member {
                 epoch = response.member_epoch;
                 match response
                     .assignment
-                    .and_then(|mut it| it.topic_partitions.pop())
+                    .and_then(|mut assignment| assignment.topic_partitions.pop())
                 {
                     Some(topic) => return topic.topic_id,
                     None => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -92,7 +92,8 @@ impl Member {
         let partition = &response.responses[0].partitions[0];
         assert_eq!(name(partition.error_code), "NONE");
         let acquired = partition.acquired_records.iter();
-        let acquired = acquired.map(|it| (it.first_offset, it.last_offset, it.delivery_count));
+        let acquired =
+            acquired.map(|range| (range.first_offset, range.last_offset, range.delivery_count));
         (name(partition.acknowledge_error_code), acquired.collect())
     }
 
@@ -180,8 +181,10 @@ async fn progress(connection: &Connection) -> Vec<(i64, i64)> {
     let partitions = response.groups[0]
         .topics
         .iter()
-        .flat_map(|it| &it.partitions);
-    partitions.map(|it| (it.start_offset, it.lag)).collect()
+        .flat_map(|topic| &topic.partitions);
+    partitions
+        .map(|partition| (partition.start_offset, partition.lag))
+        .collect()
 }
 
 async fn reset(connection: &Connection, start_offset: i64) -> &'static str {
@@ -270,7 +273,7 @@ async fn a_closed_connection_releases_its_records_and_a_reset_reaches_a_loaded_p
     let mut c = Member::join(&connection, &node.kafka, "c").await;
     assert_eq!(c.acquire(10).await, [(7, 9, 1)]);
     assert_eq!(
-        commit(&connection, GROUP, NOBODY, "jobs", 1).await,
+        commit(&connection, GROUP, NO_MEMBER, "jobs", 1).await,
         "GROUP_ID_NOT_FOUND"
     );
 }
@@ -306,9 +309,9 @@ async fn rejected_and_exhausted_records_go_to_the_dead_letter_topic() {
     for record in records_of(&connection, "dlq.jobs").await {
         let values = [record.key, record.value]
             .into_iter()
-            .chain(record.headers.into_iter().map(|it| it.value));
+            .chain(record.headers.into_iter().map(|header| header.value));
         let texts: Vec<_> = values
-            .map(|it| String::from_utf8(it.unwrap().to_vec()).unwrap())
+            .map(|bytes| String::from_utf8(bytes.unwrap().to_vec()).unwrap())
             .collect();
         letters.push(texts.join(" "));
     }

@@ -128,7 +128,7 @@ async fn a_topology_gets_its_internal_topics_and_tasks_and_survives_a_kill() {
         ),
         ("Stable", 2)
     );
-    let member = As {
+    let member = Membership {
         generation: epoch,
         member: "a",
     };

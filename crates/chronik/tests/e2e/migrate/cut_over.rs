@@ -13,9 +13,9 @@ use crate::transactions::{Topic, producer};
 /// Returns the names listed by the findings whose text contains `part`.
 fn named(result: &Value, part: &str) -> Value {
     let findings = result["findings"].as_array().unwrap().iter();
-    let found = findings.filter(|it| it["text"].as_str().unwrap().contains(part));
+    let found = findings.filter(|finding| finding["text"].as_str().unwrap().contains(part));
     found
-        .flat_map(|it| it["names"].as_array().unwrap().clone())
+        .flat_map(|finding| finding["names"].as_array().unwrap().clone())
         .collect()
 }
 
@@ -192,7 +192,7 @@ async fn a_copy_outlasts_a_missing_right_and_deletes_the_groups_that_the_source_
     until("the groups", || {
         ["deleted", "moved"]
             .iter()
-            .all(|it| says(target, "group list", it))
+            .all(|group| says(target, "group list", group))
     });
     commit(&ours, "moved", 2).await;
     for group in ["moved", "deleted"] {
@@ -312,8 +312,7 @@ fn a_plan_is_blocked_by_a_limit_that_the_source_has_raised() {
 }
 
 #[tokio::test]
-async fn a_group_that_is_deleted_between_two_runs_goes_and_the_targets_own_groups_and_retention_stay()
- {
+async fn a_group_deleted_between_runs_is_removed_but_the_targets_own_groups_and_retention_stay() {
     let pair = Pair::new();
     let (source, target) = (&pair.source, &pair.target);
     let (theirs, ours) = (connect(source).await, connect(target).await);
@@ -348,7 +347,7 @@ async fn a_group_that_is_deleted_between_two_runs_goes_and_the_targets_own_group
 }
 
 #[tokio::test]
-async fn an_outcome_that_an_earlier_promotion_has_brought_does_not_outlive_a_forced_one() {
+async fn a_forced_promotion_discards_a_transaction_outcome_copied_by_an_earlier_promotion() {
     let pair = Pair::new();
     let source = connect(&pair.source).await;
     let (topic, mut job) = (

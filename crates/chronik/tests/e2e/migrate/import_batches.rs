@@ -141,7 +141,7 @@ async fn the_densest_request_fits_its_memory() {
         partitions: vec![probe; 20_000],
     };
     let results = topic.connection.call(&request, 0).await.unwrap().results;
-    let served = results.iter().filter(|it| it.log_end_offset == 0);
+    let served = results.iter().filter(|result| result.log_end_offset == 0);
     assert_eq!(served.count(), 20_000);
 }
 
@@ -166,7 +166,10 @@ async fn a_promotion_aborts_the_transaction_that_a_running_copy_has_left_open() 
     // Changes the topic's settings like a promotion that was killed right after that step.
     let client = connect(&pair.target).await;
     let configs = client.describe_topic_configs("orders").await.unwrap();
-    let source = configs.into_iter().find(|it| it.name == SOURCE).unwrap();
+    let source = configs
+        .into_iter()
+        .find(|config| config.name == SOURCE)
+        .unwrap();
     let switch = [
         ConfigChange::Delete(SOURCE.to_owned()),
         ConfigChange::Set(

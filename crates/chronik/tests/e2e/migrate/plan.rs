@@ -8,7 +8,7 @@ use super::{AUTHORIZER, Pair};
 #[track_caller]
 fn names(plan: &Value, is_blocker: bool, part: &str) -> Value {
     let findings = plan["findings"].as_array().unwrap().iter();
-    let mut found = findings.filter(|it| it["text"].as_str().unwrap().contains(part));
+    let mut found = findings.filter(|finding| finding["text"].as_str().unwrap().contains(part));
     let finding = found.next().unwrap_or_else(|| panic!("{part}: {plan:#}"));
     assert_eq!(
         (&finding["blocker"], found.next()),
@@ -111,7 +111,7 @@ fn the_status_has_each_state_and_needs_no_source() {
     pair.source.run("topic delete deleted", "");
     let rows = |status: Value| {
         let topics = status["topics"].as_array().unwrap().iter();
-        Value::from_iter(topics.map(|it| json!([it["topic"], it["state"], it["lag"]])))
+        Value::from_iter(topics.map(|topic| json!([topic["topic"], topic["state"], topic["lag"]])))
     };
     let expected = json!([
         ["behind", "importing", 2],
@@ -130,9 +130,9 @@ fn the_status_has_each_state_and_needs_no_source() {
         .as_array()
         .unwrap()
         .iter()
-        .filter(|it| it["importing"] == true);
+        .filter(|topic| topic["importing"] == true);
     assert_eq!(
-        importing.map(|it| &it["name"]).collect::<Vec<_>>(),
+        importing.map(|topic| &topic["name"]).collect::<Vec<_>>(),
         ["behind", "deleted"]
     );
 

@@ -6,8 +6,8 @@ use chronik_types::{PartitionId, Timestamp, TransactionVersion};
 
 use super::*;
 use crate::backup::until;
+use crate::faulty_disk::{cut, log_command};
 use crate::mistakes::spoil;
-use crate::sick_disk::{cut, log_command};
 use crate::transactions::producer;
 
 const OWN: &str = "config set --topic _schemas chronik.registry.owned=true";

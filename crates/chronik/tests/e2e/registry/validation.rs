@@ -72,7 +72,7 @@ async fn start(dir: &tempfile::TempDir) -> (Node, Registry, Connection) {
 }
 
 #[tokio::test]
-async fn each_bad_record_is_named_with_every_codec_and_an_id_is_looked_up_once() {
+async fn each_invalid_record_is_reported_with_every_codec_and_an_id_is_looked_up_once() {
     let dir = data_dir();
     let (node, registry, connection) = start(&dir).await;
     wire::create_topic(&connection, "t", &[VALUES]).await;
@@ -116,7 +116,7 @@ async fn each_bad_record_is_named_with_every_codec_and_an_id_is_looked_up_once()
 }
 
 #[tokio::test]
-async fn a_cached_id_ends_when_its_schema_is_deleted_permanently() {
+async fn a_cached_id_is_invalidated_when_its_schema_is_deleted_permanently() {
     let dir = data_dir();
     let (node, registry, connection) = start(&dir).await;
     let id = registry.id_of("t-value", "A");
@@ -256,7 +256,7 @@ fn validation_cannot_be_turned_on_without_the_registry() {
 }
 
 #[tokio::test]
-async fn an_id_counts_only_in_the_context_of_the_topic() {
+async fn an_id_is_valid_only_in_the_schema_context_of_the_topic() {
     let dir = data_dir();
     let (node, registry, connection) = start(&dir).await;
     assert_eq!(registry.id_of("t-value", "A"), 1);
@@ -282,7 +282,7 @@ fn register_json(registry: &Registry, subject: &str, schema: &Value) -> (u16, Va
 }
 
 #[tokio::test]
-async fn a_schema_that_cannot_validate_and_a_topic_that_needs_it_are_refused_in_either_order() {
+async fn payload_validation_with_an_unsupported_schema_is_refused_whichever_is_set_up_first() {
     let dir = data_dir();
     let (node, registry, connection) = start(&dir).await;
     let repeats = json!({"pattern": r"(a)\1"});
@@ -313,7 +313,7 @@ async fn a_schema_that_cannot_validate_and_a_topic_that_needs_it_are_refused_in_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn costly_topics_do_not_keep_the_record_of_another_waiting() {
+async fn expensive_validation_on_some_topics_does_not_delay_another_topic() {
     let dir = data_dir();
     let (node, registry, connection) = start(&dir).await;
     let branches: Value = (0..2000)

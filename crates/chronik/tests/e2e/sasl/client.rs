@@ -183,10 +183,15 @@ impl Client {
     }
 
     #[track_caller]
-    pub(super) fn set_credential(&mut self, of: &str, user: &str, password: Option<&str>) {
+    pub(super) fn set_credential(
+        &mut self,
+        mechanism_name: &str,
+        user: &str,
+        password: Option<&str>,
+    ) {
         use m::alter_user_scram_credentials_request as alter;
         let mut request = m::AlterUserScramCredentialsRequest::default();
-        let (name, mechanism) = (user.into(), if of == SHA256 { 1 } else { 2 });
+        let (name, mechanism) = (user.into(), if mechanism_name == SHA256 { 1 } else { 2 });
         match password {
             None => (request.deletions).push(alter::ScramCredentialDeletion { name, mechanism }),
             Some(password) => request.upsertions.push(alter::ScramCredentialUpsertion {
@@ -194,7 +199,7 @@ impl Client {
                 mechanism,
                 iterations: 4096,
                 salt: "0123456789abcdef".into(),
-                salted_password: salted(of, password, b"0123456789abcdef", 4096).into(),
+                salted_password: salted(mechanism_name, password, b"0123456789abcdef", 4096).into(),
                 ..Default::default()
             }),
         }

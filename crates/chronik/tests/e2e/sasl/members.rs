@@ -20,9 +20,9 @@ fn round_trip(socket: &mut TcpStream, body: &[u8]) -> Option<Vec<u8>> {
 
 /// Sends an empty request that claims to come from node 2, but with a different directory id and without the cluster
 /// secret. Returns the error message.
-fn call_as_stranger(address: &str, channel: u8, key: u16) -> String {
+fn call_as_non_member(address: &str, channel: u8, key: u16) -> String {
     let mut socket = wire::connect(address);
-    let hello: [&[u8]; 6] = [
+    let handshake: [&[u8]; 6] = [
         &[1, channel],
         &[0; 16],
         &[0, 0, 0, 2],
@@ -30,9 +30,9 @@ fn call_as_stranger(address: &str, channel: u8, key: u16) -> String {
         &[0xff; 4],
         &[7; 16],
     ];
-    let hello = hello.concat();
-    let answer = round_trip(&mut socket, &hello).unwrap();
-    let signed = [b"caller", &hello[..], &answer[..53]].concat();
+    let handshake = handshake.concat();
+    let handshake_response = round_trip(&mut socket, &handshake).unwrap();
+    let signed = [b"caller", &handshake[..], &handshake_response[..53]].concat();
     let proof = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b""), &signed);
     socket.write_all(&wire::frame(proof.as_ref())).unwrap();
     match round_trip(&mut socket, &[&key.to_be_bytes()[..], &[0; 4]].concat()) {
@@ -84,10 +84,10 @@ fn issue_31_a_node_joins_a_cluster_with_authentication_only_with_the_secret() {
             (6, 10_151),
             (7, 10_190),
         ] {
-            let error = call_as_stranger(&internal, channel, key);
+            let error = call_as_non_member(&internal, channel, key);
             assert!(error.contains("is not a member"), "{key}: {error}");
         }
-        assert_eq!(call_as_stranger(&internal, 4, 10_104), "closed");
+        assert_eq!(call_as_non_member(&internal, 4, 10_104), "closed");
     };
     assert_refused(&joiner);
     assert!(has_logged(cluster.node(1).unwrap(), "add a cluster secret"));

@@ -13,7 +13,7 @@ pub(super) fn console_session(node: &Node, login: &str) -> Option<String> {
 }
 
 /// Returns the login methods that accept this password for alice.
-fn ways_in(node: &Node, password: &str) -> Vec<&'static str> {
+fn accepting_login_methods(node: &Node, password: &str) -> Vec<&'static str> {
     let ways = [
         (
             SHA256,
@@ -53,12 +53,12 @@ fn check(enabled: &[&str], in_use: &str) {
     let (dir, mechanisms) = (data_dir(), enabled.join(","));
     let settings = [("sasl.enabled.mechanisms", &*mechanisms), (KEY, "key")];
     let node = launcher(dir.path(), &settings).start().unwrap();
-    let every_way = [enabled, &["page", "console"]].concat();
+    let all_methods = [enabled, &["page", "console"]].concat();
     let mut admin = connect_as(&node, enabled[0], "admin", ADMIN_PASSWORD);
     for mechanism in [SHA256, SHA512] {
         admin.set_credential(mechanism, "alice", Some("old"));
     }
-    assert_eq!(ways_in(&node, "old"), every_way);
+    assert_eq!(accepting_login_methods(&node, "old"), all_methods);
     let open = enabled
         .iter()
         .map(|of| connect_as(&node, of, "alice", "old"));
@@ -70,15 +70,15 @@ fn check(enabled: &[&str], in_use: &str) {
     assert!(is_valid(&session));
 
     admin.set_credential(in_use, "alice", Some("new"));
-    assert_eq!(ways_in(&node, "old"), [""; 0]);
-    assert_eq!(ways_in(&node, "new"), every_way);
+    assert_eq!(accepting_login_methods(&node, "old"), [""; 0]);
+    assert_eq!(accepting_login_methods(&node, "new"), all_methods);
     assert!(!is_valid(&session));
     assert!(open.iter_mut().all(Client::is_served), "as in Kafka");
 
     let session = console_session(&node, &basic("alice", "new")).unwrap();
     admin.set_credential(in_use, "alice", None);
     for password in ["old", "new"] {
-        assert_eq!(ways_in(&node, password), [""; 0]);
+        assert_eq!(accepting_login_methods(&node, password), [""; 0]);
     }
     assert!(!is_valid(&session) && with_token(&node, in_use, &token).is_err());
     open.iter_mut().for_each(Client::expect_close);
@@ -134,8 +134,11 @@ fn a_changed_password_stays_revoked_when_the_other_mechanism_is_enabled() {
     drop(admin);
     node.terminate().unwrap();
     let node = start("SCRAM-SHA-256,SCRAM-SHA-512,PLAIN");
-    assert_eq!(ways_in(&node, "new"), [SHA512, "PLAIN", "page", "console"]);
-    assert_eq!(ways_in(&node, "old"), [""; 0]);
+    assert_eq!(
+        accepting_login_methods(&node, "new"),
+        [SHA512, "PLAIN", "page", "console"]
+    );
+    assert_eq!(accepting_login_methods(&node, "old"), [""; 0]);
 }
 
 #[test]
@@ -144,7 +147,10 @@ fn with_plain_alone_a_user_with_only_a_sha_256_credential_logs_in() {
     let settings = [("sasl.enabled.mechanisms", "PLAIN")];
     let node = launcher(dir.path(), &settings).start().unwrap();
     connect_as(&node, "PLAIN", "admin", ADMIN_PASSWORD).set_credential(SHA256, "alice", Some("a"));
-    assert_eq!(ways_in(&node, "a"), ["PLAIN", "page", "console"]);
+    assert_eq!(
+        accepting_login_methods(&node, "a"),
+        ["PLAIN", "page", "console"]
+    );
 }
 
 #[test]

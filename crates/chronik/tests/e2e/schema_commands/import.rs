@@ -4,13 +4,13 @@ use std::io::{BufRead as _, BufReader, Read as _};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{ID, NOTE, Site, order};
+use super::{ID, NOTE, RegistryNode, order};
 use crate::node::ended;
 use crate::registry::{Registry, schema};
 
 #[test]
 fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
-    let (source, target) = (Site::start(), Site::start());
+    let (source, target) = (RegistryNode::start(), RegistryNode::start());
     for (subject, text) in [
         ("gone", schema("Gone")),
         ("o", order(&[ID])),
@@ -79,9 +79,9 @@ fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
 }
 
 #[test]
-fn an_interrupted_import_ends_the_mode_import_and_a_second_run_completes_it() {
+fn an_interrupted_import_resets_import_mode_and_a_second_run_completes_it() {
     const COUNT: usize = 30;
-    let (source, target) = (Site::start(), Site::start());
+    let (source, target) = (RegistryNode::start(), RegistryNode::start());
     let registry = Registry::of(&source.node);
     for index in 0..COUNT {
         registry.id_of(&format!("s{index}"), &format!("R{index}"));

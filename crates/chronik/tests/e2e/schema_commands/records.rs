@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{ID, Site, order};
+use super::{ID, RegistryNode, order};
 use crate::filesystem::has_program;
 use crate::node::{BINARY, Node, Reserved};
 
@@ -12,8 +12,8 @@ const FIRST: &str = r#"{"id":9007199254740992,"total":1.50}"#;
 const SECOND: &str = r#"{"id":9007199254740993,"total":12345678901234567890.01}"#;
 
 /// Starts a node whose topic `t` has two records, each with an Avro key and an Avro value.
-fn with_orders() -> Site {
-    let site = Site::start();
+fn with_orders() -> RegistryNode {
+    let site = RegistryNode::start();
     site.feed("schema register t-value -", &order(&[ID, TOTAL]));
     site.feed("schema register t-key -", "\"string\"");
     let lines = format!("\u{feff}a={FIRST}\r\n\r\n7={SECOND}\r\n");
@@ -98,7 +98,7 @@ fn a_pipe_gets_the_bytes_of_the_records_that_a_terminal_shows() {
 }
 
 #[test]
-fn what_cannot_be_decoded_is_printed_as_bytes_with_the_reason() {
+fn an_undecodable_record_is_printed_as_bytes_with_the_reason() {
     let site = with_orders();
     let lines = r#"{"value_base64":"AAAAAGMC"} {"value_base64":"AAAAAAH/"} {"value":"plain"} {}"#;
     site.feed("produce t --json -p 0", lines);
@@ -135,7 +135,7 @@ fn what_cannot_be_decoded_is_printed_as_bytes_with_the_reason() {
 
 #[test]
 fn protobuf_with_a_reference_and_json_schema_are_encoded_and_decoded() {
-    let site = Site::start();
+    let site = RegistryNode::start();
     site.write(
         "id.proto",
         "syntax = \"proto3\";\r\nmessage Id { int64 n = 1; }\r\n",

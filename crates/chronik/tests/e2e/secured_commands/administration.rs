@@ -200,7 +200,7 @@ fn the_check_knows_that_the_first_admin_is_a_super_user() {
 }
 
 #[test]
-fn a_denied_command_names_the_missing_right() {
+fn a_denied_command_names_the_missing_permission() {
     let node = Secured::start("");
     node.ok(&format!("topic create t {ADMIN}"));
     node.ok(&format!("topic create hidden {ADMIN}"));
@@ -304,8 +304,8 @@ fn a_denied_share_consumer_works_once_it_has_followed_the_advice() {
     let mut advised = Vec::new();
     let consume = format!("consume jobs --share-group workers --timeout 3s {ALICE}");
     for _ in 0..4 {
-        let (_, said) = node.run(&consume);
-        let Some((_, advice)) = said.split_once("<PRINCIPAL> ") else {
+        let (_, output) = node.run(&consume);
+        let Some((_, advice)) = output.split_once("<PRINCIPAL> ") else {
             break;
         };
         let (right, _) = advice.split_once('`').unwrap();

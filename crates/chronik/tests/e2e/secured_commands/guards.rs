@@ -6,7 +6,7 @@ const ALICE: &str =
     "--bootstrap @SASL --tls-ca pki/ca.pem --sasl-username alice --sasl-password-file alice.secret";
 
 #[test]
-fn a_new_editor_cannot_harm_internal_topics_and_an_older_one_is_named() {
+fn the_editor_role_protects_internal_topics_and_the_check_reports_acls_that_do_not() {
     let node = Secured::start("");
     let admin = |line: &str| node.run(&format!("{line} --bootstrap @OPEN"));
     let may_delete = |topic: &str| {

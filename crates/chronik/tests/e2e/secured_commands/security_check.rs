@@ -9,7 +9,7 @@ const ALICE: &str =
     "--bootstrap @SASL --tls-ca pki/ca.pem --sasl-username alice --sasl-password-file alice.secret";
 
 #[test]
-fn the_check_lists_every_way_in_and_fails_on_what_is_weak_or_expires() {
+fn the_check_lists_every_entry_point_and_fails_on_weak_settings_and_expiring_certificates() {
     let node = Secured::start("");
     node.chmod("pki/node-localhost.pem", 0o644);
     node.chmod("server.properties", 0o644);
@@ -50,7 +50,7 @@ fn the_check_lists_every_way_in_and_fails_on_what_is_weak_or_expires() {
     let (_, text) = node.run("security check --bootstrap @OPEN --expires-within 900d --json");
     let report: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
     let findings = report["findings"].as_array().unwrap().iter();
-    let expiring = findings.filter(|one| one["code"] == "certificate_expiring");
+    let expiring = findings.filter(|finding| finding["code"] == "certificate_expiring");
     assert_eq!(
         expiring.count(),
         2,

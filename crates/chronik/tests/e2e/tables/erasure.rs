@@ -7,7 +7,7 @@ use crate::backup::files;
 use crate::node::{Node, data_dir};
 
 #[test]
-fn a_key_leaves_every_file_also_after_a_restart_and_the_command_says_when() {
+fn an_erased_key_is_removed_from_every_file_across_a_restart_and_the_command_reports_when() {
     let dir = data_dir();
     let lake = dir.path().join("lake");
     let start = || Node::start_with(&dir.path().join("data"), &["--set", &url("table", &lake)]);

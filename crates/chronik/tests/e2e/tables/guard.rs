@@ -32,9 +32,9 @@ fn start() -> (Node, tempfile::TempDir) {
 }
 
 #[test]
-fn a_script_is_told_what_goes_and_the_backup_gets_it_first() {
+fn scripts_are_warned_of_deletions_and_the_records_are_backed_up_first() {
     let (node, dir) = start();
-    let says = |line: &str, part: &str| {
+    let assert_prints = |line: &str, part: &str| {
         let ended = attempt(&node, line);
         assert!(
             ended.code == Some(0) && (ended.stdout.contains(part) || ended.stderr.contains(part)),
@@ -60,30 +60,30 @@ fn a_script_is_told_what_goes_and_the_backup_gets_it_first() {
         ),
         ("--topic t retention.ms=3d --json", r#""warnings":[]"#),
     ] {
-        says(&format!("config set --dry-run {change}"), part);
+        assert_prints(&format!("config set --dry-run {change}"), part);
     }
-    says(
+    assert_prints(
         "topic create empty -c retention.ms=604800",
         "older than about 10 min",
     );
-    says(
+    assert_prints(
         "topic alter t -c chronik.table=off -c chronik.table.retention.ms=7",
         "is in milliseconds",
     );
-    says(
+    assert_prints(
         "topic alter t --dry-run -c chronik.table=append",
         "up to 3 of its 3 rows",
     );
-    says(
+    assert_prints(
         "topic delete t nope --dry-run",
         "up to 3 records\nwarning: topic nope does not exist",
     );
-    says(
+    assert_prints(
         "topic alter t -c cleanup.policy=compact,delete",
         "compaction can delete up to 3",
     );
     assert_eq!(files(dir.path(), "/chunks/").len(), 1);
-    says("topic trim t --before 2200-01-01T00:30", "h in the future");
+    assert_prints("topic trim t --before 2200-01-01T00:30", "h in the future");
     assert_eq!(node.run("consume t --from-beginning --exit-at-end", ""), "");
 
     node.run("topic delete t", "");
@@ -93,16 +93,16 @@ fn a_script_is_told_what_goes_and_the_backup_gets_it_first() {
     );
     node.run("produce t", "a\n");
     crate::backup::until("the table is stopped", || super::state(&node) == "stopped");
-    says("topic trim t --all --dry-run", "the table of t is stopped");
+    assert_prints("topic trim t --all --dry-run", "the table of t is stopped");
     super::assert_refused(
         &attempt(&node, "table erase t --key k"),
         "nothing was erased",
     );
-    says("table resume t", "up to 2 of its 3 rows");
+    assert_prints("table resume t", "up to 2 of its 3 rows");
 }
 
 #[test]
-fn a_terminal_is_asked() {
+fn deletions_prompt_for_confirmation_on_a_terminal() {
     if !has_program("a terminal", "script") {
         return;
     }

@@ -5,7 +5,7 @@ use crate::backup::files;
 use crate::node::{Node, data_dir};
 
 #[test]
-fn the_first_file_of_a_backfill_ends_at_one_time_in_partitions_of_any_rate() {
+fn the_first_file_of_a_backfill_ends_at_the_same_timestamp_in_every_partition() {
     let dir = data_dir();
     let node = Node::start_with(
         &dir.path().join("data"),

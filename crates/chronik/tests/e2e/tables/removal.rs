@@ -92,7 +92,7 @@ fn a_trim_and_the_deletion_of_the_topic_first_let_the_table_commit() {
 }
 
 #[test]
-fn a_folder_without_metadata_is_refused_and_what_compaction_removes_beyond_the_wait_is_a_gap() {
+fn a_folder_without_metadata_is_refused_and_records_compacted_after_the_wait_are_a_gap() {
     let dir = data_dir();
     let node = start(dir.path(), "7d");
     node.run(&format!("topic create t -c segment.ms=1 {COMPACTED}"), "");
@@ -128,7 +128,7 @@ fn a_folder_without_metadata_is_refused_and_what_compaction_removes_beyond_the_w
 }
 
 #[test]
-fn a_filling_disk_ends_the_wait_for_a_large_log_and_a_full_one_for_any() {
+fn large_logs_stop_waiting_for_the_table_on_a_nearly_full_disk_and_all_logs_on_a_full_one() {
     let Some(volume) = Filesystem::tmpfs("a table that holds a filling disk", 256 << 20) else {
         return;
     };

@@ -38,7 +38,7 @@ fn restart_damaged(
 }
 
 #[tokio::test]
-async fn a_lost_epoch_is_not_given_out_again_and_other_transactional_ids_stay() {
+async fn a_lost_epoch_is_not_assigned_again_and_other_transactional_ids_are_kept() {
     let dir = data_dir();
     let node = start(dir.path());
     let client = connect(&node).await;

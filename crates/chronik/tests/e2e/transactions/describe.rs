@@ -35,17 +35,19 @@ async fn producers_and_log_dirs_are_described_only_as_far_as_requested() {
         assert_eq!(ids, expected);
     }
 
-    let asked = |topic: &str| m::describe_log_dirs_request::DescribableLogDirTopic {
+    let requested = |topic: &str| m::describe_log_dirs_request::DescribableLogDirTopic {
         topic: topic.into(),
         partitions: vec![2, 0, 2, 7],
     };
     let request = m::DescribeLogDirsRequest {
-        topics: Some(vec![asked("t"), asked("missing"), asked("t")]),
+        topics: Some(vec![requested("t"), requested("missing"), requested("t")]),
         ..Default::default()
     };
     let response = connection.call(&request, 4).await.unwrap();
     let topics = response.results[0].topics.iter();
     let partitions = topics.flat_map(|topic| &topic.partitions);
-    let indexes: Vec<_> = partitions.map(|one| one.partition_index).collect();
+    let indexes: Vec<_> = partitions
+        .map(|partition| partition.partition_index)
+        .collect();
     assert_eq!(indexes, [0, 2]);
 }

@@ -61,7 +61,7 @@ impl Schemas {
                 }
             }
         }
-        outcome.judge(
+        outcome.check_target(
             format!("schemas with {phase}"),
             "every node serves each under its id",
             match faults.is_empty() {

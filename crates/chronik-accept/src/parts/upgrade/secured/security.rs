@@ -147,7 +147,7 @@ impl<'a> Security<'a> {
             .await?;
         }
         self.entries = entries;
-        outcome.judge(
+        outcome.check_target(
             format!("users, ACLs and quotas with {phase}"),
             "preserved, and in effect on every node",
             match faults.is_empty() {
@@ -238,7 +238,7 @@ impl Application {
         let status = self.process.wait_exit()?;
         let log = std::fs::read_to_string(&self.log).map_err(Failure::io(self.log.display()))?;
         let verdict = log.lines().find(|line| line.starts_with('{'));
-        outcome.judge(
+        outcome.check_target(
             format!(
                 "`chronik verify {}` over SASL_SSL, through all phases",
                 self.options

@@ -107,7 +107,7 @@ impl<'a> Tiering<'a> {
                 &status["tables"][0]["rows"],
                 self.written.len() * PARTITIONS as usize,
             );
-            outcome.judge(
+            outcome.check_target(
                 format!("the table with {phase}"),
                 "one row for each record",
                 format!("{rows} rows for {records} records"),
@@ -166,7 +166,7 @@ impl<'a> Tiering<'a> {
             true => format!("{} records in each partition", self.written.len()),
             false => faults.join("; "),
         };
-        outcome.judge(what, "all are read back", measured, faults.is_empty());
+        outcome.check_target(what, "all are read back", measured, faults.is_empty());
         Ok(())
     }
 }

@@ -89,7 +89,7 @@ impl<'a> OpenTransactions<'a> {
         let listed = self.cli.run("txn list --state Ongoing")?;
         let open = TRANSACTIONS.iter().filter(|(id, ..)| listed.contains(id));
         let open = open.count();
-        outcome.judge(
+        outcome.check_target(
             format!("open transactions with {phase}"),
             "all take records and stay open; read_committed sees none",
             format!("{open} open, {visible} records visible"),
@@ -119,7 +119,7 @@ impl<'a> OpenTransactions<'a> {
         .await?;
         let mut read = self.read_committed()?;
         read.sort_unstable();
-        outcome.judge(
+        outcome.check_target(
             "records of the transactions after their end",
             format!("the {} committed ones, once each", self.committed.len()),
             format!("{} records", read.len()),
@@ -132,7 +132,7 @@ impl<'a> OpenTransactions<'a> {
                 Abort => (GroupOffsets::new(), "none"),
             };
             let what = format!("offsets of the transaction {id}");
-            outcome.judge(what, target, format!("{found:?}"), found == expected);
+            outcome.check_target(what, target, format!("{found:?}"), found == expected);
         }
         Ok(())
     }

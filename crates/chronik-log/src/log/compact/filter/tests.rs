@@ -94,7 +94,7 @@ fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<
         }
     }
     for batch in &out {
-        assert!(header(batch).checksum_fits(batch));
+        assert!(header(batch).checksum_matches(batch));
     }
     out
 }

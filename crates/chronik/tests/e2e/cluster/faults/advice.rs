@@ -3,8 +3,8 @@
 use chronik_protocol::Codec;
 
 use super::super::status::{json, status};
-use super::super::{Cluster, Told, in_time, pause, topic};
-use super::impatient;
+use super::super::{Cluster, MetadataView, in_time, pause, topic};
+use super::short_sessions;
 use crate::wire::{batch, produce, read_all};
 
 /// Returns the first command in a message that has no placeholder to fill in.
@@ -15,7 +15,7 @@ fn command_in(message: &str) -> Option<&str> {
 }
 
 /// Runs a command. If it is refused, runs the command that the refusal suggests, and so on.
-fn obey(cluster: &Cluster, command: &str, transcript: &mut Vec<String>) {
+fn follow_advice(cluster: &Cluster, command: &str, transcript: &mut Vec<String>) {
     let mut args: Vec<_> = command.split(' ').collect();
     match args[1] {
         "remove-node" => args.extend(["--wait", "--timeout", "60s"]),
@@ -31,7 +31,7 @@ fn obey(cluster: &Cluster, command: &str, transcript: &mut Vec<String>) {
     if code != Some(0) {
         let next = command_in(&text).filter(|_| transcript.len() < 10);
         let next = next.unwrap_or_else(|| panic!("a dead end after {transcript:?}: {text}"));
-        obey(cluster, next, transcript);
+        follow_advice(cluster, next, transcript);
     }
 }
 
@@ -47,7 +47,7 @@ async fn follow_the_status(cluster: &Cluster) -> Vec<String> {
             let notes = told["notes"].as_array().unwrap().iter();
             let mut notes = notes.filter_map(|note| note.as_str()?.strip_prefix("next step: "));
             match notes.next().and_then(command_in) {
-                Some(command) => obey(cluster, command, &mut transcript),
+                Some(command) => follow_advice(cluster, command, &mut transcript),
                 None => pause().await,
             }
         }
@@ -100,7 +100,7 @@ async fn recover(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_printed_advice_removes_two_lost_nodes_of_three() {
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     create(&cluster, "kept", "1,2,3").await;
     create(&cluster, "lost", "2,3").await;
     lose_the_majority(&mut cluster);
@@ -120,14 +120,18 @@ async fn the_printed_advice_removes_two_lost_nodes_of_three() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() {
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     create(&cluster, "stale", "2,1").await;
-    let whole = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[1, 2, 3], &["stale"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &["stale"], whole)
+        .await;
     // Node 1 leaves the ISR, and its leader then loses its disk.
     cluster.kill(1);
-    let alone = |told: &Told| told.in_sync(1);
-    cluster.until_all_tell(&[2, 3], &["stale"], alone).await;
+    let alone = |told: &MetadataView| told.in_sync(1);
+    cluster
+        .until_metadata_agrees(&[2, 3], &["stale"], alone)
+        .await;
     cluster.kill(2);
     cluster.empty(2);
     cluster.restart(1);
@@ -135,6 +139,8 @@ async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() 
 
     // Node 2, which gets the request, has the empty log, so it needs node 1's report on its log.
     cluster.node(2).run("cluster elect-leaders --unclean", "");
-    cluster.until_all_tell(&[1, 2, 3], &["stale"], whole).await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &["stale"], whole)
+        .await;
     assert_eq!(after_a_write(&cluster, "stale").await, ["before", "after"]);
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::super::{Cluster, in_time, pause};
 use super::advice::create;
-use super::impatient;
+use super::short_sessions;
 use crate::migrate::read;
 use crate::node::data_dir;
 
@@ -12,7 +12,7 @@ fn with_store(store: &str) -> String {
     let interval = "chronik.remote.upload.interval.ms = 200";
     format!(
         "{}\nchronik.remote.url = \"file://{store}\"\n{interval}\n",
-        impatient()
+        short_sessions()
     )
 }
 
@@ -88,7 +88,7 @@ async fn a_recreated_partition_keeps_its_records_in_the_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_different_stores_or_none_are_a_problem() {
     let dir = data_dir();
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     for id in [1, 2] {
         assert_eq!(cluster.take(id).terminate(), Some(0));
         let url = format!("chronik.remote.url=file://{}/{id}", dir.path().display());
@@ -117,9 +117,9 @@ async fn nodes_with_different_stores_or_none_are_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_only_one_node_has_yet_is_a_warning_and_does_not_cover_the_others() {
+async fn a_backup_configured_on_only_one_node_is_a_warning_and_does_not_cover_the_others() {
     let dir = data_dir();
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     create(&cluster, "uncovered", "3").await;
     assert_eq!(cluster.take(1).terminate(), Some(0));
     let url = format!("chronik.remote.url=file://{}", dir.path().display());

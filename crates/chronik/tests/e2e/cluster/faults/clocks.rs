@@ -4,8 +4,8 @@ use chronik_protocol::Codec;
 
 use super::super::load::Load;
 use super::super::status::{json, status};
-use super::super::{Cluster, Told, in_time, pause, topic};
-use super::{SMALL, replaced};
+use super::super::{Cluster, MetadataView, in_time, pause, topic};
+use super::{SMALL, until_failed_over};
 use crate::faketime::Faketime;
 use crate::wire::{batch, produce_request, read_partition};
 
@@ -32,12 +32,15 @@ async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
 
     let killed = cluster.controller(1).await;
     cluster.kill(killed);
-    replaced(&cluster, &load, killed).await;
-    let heir = cluster.controller(cluster.others(killed)[0]).await;
+    until_failed_over(&cluster, &load, killed).await;
+    let new_controller = cluster.controller(cluster.others(killed)[0]).await;
     cluster.restart(killed);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("broker_gone", &[heir]), ("broker_fenced", &[heir])];
-    cluster.assert_told(told, &[]).await;
+    let events: &[(&str, &[usize])] = &[
+        ("broker_gone", &[new_controller]),
+        ("broker_fenced", &[new_controller]),
+    ];
+    cluster.assert_events(events, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,8 +58,10 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
     let (connection, mut partitions) = (cluster.connect(1).await, Vec::new());
     for topic in [by_time, by_size] {
         client.create_topic(&topic).await.unwrap();
-        let (name, whole) = (topic.name.as_str(), |told: &Told| told.in_sync(3));
-        let told = cluster.until_all_tell(&[1, 2, 3], &[name], whole).await;
+        let (name, whole) = (topic.name.as_str(), |told: &MetadataView| told.in_sync(3));
+        let told = cluster
+            .until_metadata_agrees(&[1, 2, 3], &[name], whole)
+            .await;
         let ((_, led), _) = told.partitions.iter().find(|(_, p)| p.leader == 1).unwrap();
         let request = produce_request(name, *led, batch(Codec::None, b"value"));
         let response = connection.call(&request, 9).await.unwrap();
@@ -66,7 +71,7 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
     // Retention by size deletes the newer record no sooner than retention by time would delete the older one, so this
     // wait is long enough.
     cluster
-        .until_told(1, "event=\"retention\" topic=by-size")
+        .until_logged(1, "event=\"retention\" topic=by-size")
         .await;
     let kept = read_partition(&connection, "by-time", partitions[0]).await;
     assert_eq!(kept, [(0, b"value".to_vec())]);

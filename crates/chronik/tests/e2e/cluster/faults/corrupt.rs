@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use chronik_protocol::{BatchIter, Codec};
 
-use super::super::{Cluster, Told, in_time, pause};
-use super::impatient;
+use super::super::{Cluster, MetadataView, in_time, pause};
+use super::short_sessions;
 use crate::wire::{batch, create_topic, fetch_request, produce};
 
 const NODES: [usize; 3] = [1, 2, 3];
@@ -22,14 +22,16 @@ fn segment(cluster: &Cluster, id: usize) -> PathBuf {
 }
 
 async fn leader(cluster: &Cluster) -> usize {
-    let is_whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&NODES, &["t"], is_whole).await;
+    let is_whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&NODES, &["t"], is_whole)
+        .await;
     usize::try_from(told.partitions[&("t".to_owned(), 0)].leader).unwrap()
 }
 
 /// Returns a cluster with ten batches on every replica, and the bytes of their segment.
 async fn written(settings: &str) -> (Cluster, Vec<u8>) {
-    let cluster = Cluster::start_with(&(impatient() + settings));
+    let cluster = Cluster::start_with(&(short_sessions() + settings));
     create_topic(&cluster.connect(1).await, "t", &[]).await;
     let leader = leader(&cluster).await;
     let connection = cluster.connect(leader).await;
@@ -72,13 +74,15 @@ async fn a_flipped_byte_on_the_leader_does_not_block_a_new_follower() {
     cluster.restart(emptied);
     until_all_hold(&cluster, &intact).await;
     for event in ["segment_corrupt", "segment_repaired"] {
-        cluster.until_told(damaged, event).await;
+        cluster.until_logged(damaged, event).await;
     }
-    let is_handed_over = |told: &Told| {
+    let is_handed_over = |told: &MetadataView| {
         let leader = told.partitions[&("t".to_owned(), 0)].leader;
         told.in_sync(3) && usize::try_from(leader) != Ok(damaged)
     };
-    cluster.until_all_tell(&NODES, &["t"], is_handed_over).await;
+    cluster
+        .until_metadata_agrees(&NODES, &["t"], is_handed_over)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,7 +104,7 @@ async fn the_scrub_repairs_damage_without_a_reader_and_reports_what_no_replica_h
     let (mut cluster, intact) = written(FAST_SCRUB).await;
     let [follower, _] = cluster.others(leader(&cluster).await);
     flip(&cluster, follower, &intact, 9, VALUE);
-    cluster.until_told(follower, "segment_repaired").await;
+    cluster.until_logged(follower, "segment_repaired").await;
     until_all_hold(&cluster, &intact).await;
     let node = cluster.node(follower);
     assert_eq!(node.metric("chronik_corrupt_ranges_repaired_total"), 1.0);
@@ -118,7 +122,7 @@ async fn the_scrub_repairs_damage_without_a_reader_and_reports_what_no_replica_h
     let damaged = std::fs::read(segment(&cluster, 1)).unwrap();
     cluster.start_all();
     for id in NODES {
-        cluster.until_told(id, "no other replica has").await;
+        cluster.until_logged(id, "no other replica has").await;
         assert_eq!(cluster.node(id).metric("chronik_corrupt_ranges"), 1.0);
     }
     let (_, status) = cluster.node(1).command(&["cluster", "status"]);

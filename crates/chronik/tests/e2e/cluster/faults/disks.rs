@@ -8,8 +8,8 @@ use chronik_client::{Producer, ProducerOptions, ProducerRecord};
 use chronik_types::{Offset, PartitionId, Timestamp};
 
 use super::super::load::{Load, TOPIC};
-use super::super::{Cluster, Told, in_time, topic};
-use super::{SMALL, impatient, replaced};
+use super::super::{Cluster, MetadataView, in_time, topic};
+use super::{SMALL, short_sessions, until_failed_over};
 use crate::filesystem::{Filesystem, MIB, run};
 
 /// Returns the newest file of a journal, and the positions of its frames (`docs/format.md`).
@@ -35,7 +35,7 @@ pub(super) fn journal(data: &Path) -> (std::fs::File, Vec<u64>) {
     (file, frames.collect())
 }
 
-pub(super) fn spoil(mut file: std::fs::File, at: u64) {
+pub(super) fn corrupt_at(mut file: std::fs::File, at: u64) {
     file.seek(SeekFrom::Start(at)).unwrap();
     file.write_all(&[0xff; 64]).unwrap();
 }
@@ -47,14 +47,14 @@ async fn the_end_of_a_journal_is_damaged() {
     let damaged = cluster.controller(1).await;
     cluster.kill(damaged);
     let (file, frames) = journal(&cluster.data_dir(damaged));
-    spoil(file, *frames.last().unwrap());
+    corrupt_at(file, *frames.last().unwrap());
     // The sync mark never covers a torn write, so it is removed to make the damage look like one.
     std::fs::remove_file(cluster.data_dir(damaged).join("journal-synced")).unwrap();
-    replaced(&cluster, &load, damaged).await;
+    until_failed_over(&cluster, &load, damaged).await;
     cluster.restart(damaged);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("recovered", &[damaged])];
-    cluster.assert_told(told, &["broker_fenced"]).await;
+    let events: &[(&str, &[usize])] = &[("recovered", &[damaged])];
+    cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
 impl Cluster {
@@ -82,12 +82,14 @@ async fn the_disk_of_one_node_is_full() {
     };
     let reserve = format!("chronik.disk.reserve.bytes = {}\n", 16 * MIB);
     let lag = "replica.lag.time.max.ms = 1000\n";
-    let cluster = on_small_disk(&disk, &(impatient() + &reserve + lag));
+    let cluster = on_small_disk(&disk, &(short_sessions() + &reserve + lag));
     let load = Load::start(&cluster).await;
     let client = cluster.client(1).await;
     client.create_topic(&topic("large", 3)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["large"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["large"], whole)
+        .await;
     let mut led = told.partitions.iter();
     let ((_, partition), _) = led.find(|(_, partition)| partition.leader == 3).unwrap();
     let partition = PartitionId::new(*partition);
@@ -108,14 +110,16 @@ async fn the_disk_of_one_node_is_full() {
     }
 
     disk.fill_but(12 * MIB);
-    cluster.until_told(3, "event=\"disk_full\"").await;
-    let elsewhere = |told: &Told| {
+    cluster.until_logged(3, "event=\"disk_full\"").await;
+    let elsewhere = |told: &MetadataView| {
         let mut leaders = told.partitions.values().map(|partition| partition.leader);
         leaders.all(|leader| leader > 0 && leader != 3)
     };
     let topics = [TOPIC, "large"];
-    cluster.until_all_tell(&[1, 2, 3], &topics, elsewhere).await;
-    load.goes_on().await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &topics, elsewhere)
+        .await;
+    load.until_all_partitions_advance().await;
     for _ in 0..24 {
         write(1 << 19).await;
     }
@@ -124,10 +128,10 @@ async fn the_disk_of_one_node_is_full() {
     let low = in_time("a record is deleted on all nodes", deleted).await;
     assert_eq!(low.unwrap(), Offset::new(1));
     disk.free();
-    load.goes_on().await;
+    load.until_all_partitions_advance().await;
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("disk_full", &[3]), ("disk_freed", &[3])];
-    cluster.assert_told(told, &[]).await;
+    let events: &[(&str, &[usize])] = &[("disk_full", &[3]), ("disk_freed", &[3])];
+    cluster.assert_events(events, &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,17 +149,17 @@ async fn a_disk_hangs(id: usize) {
     let Some(disk) = Filesystem::new("a hung disk in a cluster") else {
         return;
     };
-    let mut cluster = Cluster::with(&impatient());
+    let mut cluster = Cluster::with(&short_sessions());
     cluster.put_on(&disk, id);
     cluster.start_all();
     let load = Load::start(&cluster).await;
     let frozen = disk.freeze();
-    replaced(&cluster, &load, id).await;
+    until_failed_over(&cluster, &load, id).await;
     drop(frozen);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("was_fenced", &[id])];
-    let may = &["broker_fenced", "no_leader"];
-    cluster.assert_told(told, may).await;
+    let events: &[(&str, &[usize])] = &[("was_fenced", &[id])];
+    let allowed = &["broker_fenced", "no_leader"];
+    cluster.assert_events(events, allowed).await;
 }
 
 /// Everything but the journal keeps working on that node, so the other nodes would not notice the fault by themselves.
@@ -164,7 +168,7 @@ async fn the_journal_of_one_node_hangs() {
     let Some(disk) = Filesystem::new("a hung journal in a cluster") else {
         return;
     };
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     cluster.kill(3);
     let (journal, moved) = (cluster.data_dir(3).join("journal"), disk.data());
     run(Command::new("mv").args([&journal, &moved]));
@@ -172,14 +176,16 @@ async fn the_journal_of_one_node_hangs() {
     cluster.restart(3);
     let load = Load::start(&cluster).await;
     let frozen = disk.freeze();
-    replaced(&cluster, &load, 3).await;
+    until_failed_over(&cluster, &load, 3).await;
     // Node 3 still runs, and like the other nodes it leaves itself out of its Metadata responses.
-    let without = |told: &Told| !told.brokers.contains_key(&3);
-    cluster.until_all_tell(&[1, 2, 3], &[TOPIC], without).await;
+    let without = |told: &MetadataView| !told.brokers.contains_key(&3);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], without)
+        .await;
     drop(frozen);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("disk_hangs", &[3]), ("was_fenced", &[3])];
-    cluster.assert_told(told, &["broker_fenced"]).await;
+    let events: &[(&str, &[usize])] = &[("disk_hangs", &[3]), ("was_fenced", &[3])];
+    cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
 /// No write reaches the journal, and without further clients no second thread blocks on the disk.
@@ -190,19 +196,25 @@ async fn the_data_disk_hangs_while_the_journal_is_on_another_device() {
     };
     let journals = crate::node::data_dir();
     let journal = format!("chronik.journal.dir = {:?}\n", journals.path());
-    let mut cluster = Cluster::with(&(impatient() + &journal));
+    let mut cluster = Cluster::with(&(short_sessions() + &journal));
     // The first node usually is the controller, too.
     cluster.put_on(&disk, 1);
     cluster.start_all();
     let client = cluster.client(2).await;
     client.create_topic(&topic("t", 3)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(3);
-    cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
+        .await;
 
     let frozen = disk.freeze();
-    let without = |told: &Told| told.in_sync(2) && !told.brokers.contains_key(&1);
-    cluster.until_all_tell(&[2, 3], &["t"], without).await;
+    let without = |told: &MetadataView| told.in_sync(2) && !told.brokers.contains_key(&1);
+    cluster
+        .until_metadata_agrees(&[2, 3], &["t"], without)
+        .await;
     cluster.node(2).run("produce t", "a\n");
     drop(frozen);
-    cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
+        .await;
 }

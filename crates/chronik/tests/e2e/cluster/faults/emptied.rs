@@ -4,8 +4,8 @@ use chronik_protocol::Codec;
 use rustix::process::Signal;
 
 use super::super::load::Load;
-use super::super::{Cluster, Told};
-use super::{SMALL, impatient, replaced};
+use super::super::{Cluster, MetadataView};
+use super::{SMALL, short_sessions, until_failed_over};
 use crate::wire::{batch, create_topic, produce};
 
 impl Cluster {
@@ -22,16 +22,16 @@ async fn an_emptied_disk_is_filled_again() {
     let emptied = cluster.controller(1).await;
     cluster.kill(emptied);
     cluster.empty(emptied);
-    replaced(&cluster, &load, emptied).await;
-    let heir = cluster.controller(cluster.others(emptied)[0]).await;
+    until_failed_over(&cluster, &load, emptied).await;
+    let new_controller = cluster.controller(cluster.others(emptied)[0]).await;
     cluster.restart(emptied);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[
-        ("broker_fenced", &[heir]),
-        ("member_added", &[heir]),
-        ("voters_changed", &[heir]),
+    let events: &[(&str, &[usize])] = &[
+        ("broker_fenced", &[new_controller]),
+        ("member_added", &[new_controller]),
+        ("voters_changed", &[new_controller]),
     ];
-    cluster.assert_told(told, &[]).await;
+    cluster.assert_events(events, &[]).await;
 }
 
 /// The record is the first write to the new journal, and is larger than the journal's first file.
@@ -40,8 +40,10 @@ async fn an_emptied_disk_replicates_a_large_record() {
     let mut cluster = Cluster::start();
     let limit = [("max.message.bytes", "50000000")];
     create_topic(&cluster.connect(1).await, "large", &limit).await;
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["large"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["large"], whole)
+        .await;
     let leader = told.partitions.values().next().unwrap().leader;
     let leader = usize::try_from(leader).unwrap();
     let large = batch(Codec::None, &vec![b'.'; 20_000_000]);
@@ -50,23 +52,25 @@ async fn an_emptied_disk_replicates_a_large_record() {
     let [emptied, other] = cluster.others(leader);
     cluster.kill(emptied);
     cluster.empty(emptied);
-    let without = |told: &Told| !told.in_sync(3);
+    let without = |told: &MetadataView| !told.in_sync(3);
     cluster
-        .until_all_tell(&[leader, other], &["large"], without)
+        .until_metadata_agrees(&[leader, other], &["large"], without)
         .await;
     cluster.restart(emptied);
-    cluster.until_all_tell(&[1, 2, 3], &["large"], whole).await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &["large"], whole)
+        .await;
 }
 
 /// Neither the emptied node nor the lagging node may lead, because only the third node has all records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_is_emptied_while_another_node_lags() {
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     let load = Load::start(&cluster).await;
     let emptied = cluster.controller(1).await;
     let [lagging, whole] = cluster.others(emptied);
     cluster.node(lagging).pause().unwrap();
-    replaced(&cluster, &load, lagging).await;
+    until_failed_over(&cluster, &load, lagging).await;
     load.progress(200).await;
     cluster.kill(emptied);
     cluster.empty(emptied);
@@ -75,16 +79,16 @@ async fn a_disk_is_emptied_while_another_node_lags() {
     cluster.until_ready(emptied);
     // The lagging node can be the new controller too, because the kernel buffered the metadata entries that were sent
     // to it while it was paused.
-    let heir = cluster.controller(whole).await;
+    let new_controller = cluster.controller(whole).await;
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[
-        ("broker_fenced", &[emptied, heir]),
+    let events: &[(&str, &[usize])] = &[
+        ("broker_fenced", &[emptied, new_controller]),
         ("was_fenced", &[lagging]),
-        ("member_added", &[heir]),
-        ("voters_changed", &[heir]),
+        ("member_added", &[new_controller]),
+        ("voters_changed", &[new_controller]),
     ];
     // An offset commit can arrive while the intact node is alone in the ISR. A client can request a topic from the
     // emptied node before it has the metadata, and while there is no controller.
-    let may = &["no_leader", "group_append_failed", "auto_create_failed"];
-    cluster.assert_told(told, may).await;
+    let allowed = &["no_leader", "group_append_failed", "auto_create_failed"];
+    cluster.assert_events(events, allowed).await;
 }

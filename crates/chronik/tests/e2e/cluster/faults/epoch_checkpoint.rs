@@ -2,19 +2,19 @@
 
 use chronik_protocol::Codec;
 
-use super::super::{Cluster, Told, in_time, pause};
-use super::impatient;
+use super::super::{Cluster, MetadataView, in_time, pause};
+use super::short_sessions;
 use crate::wire::{batch, create_topic, produce, produce_request, read_all};
 
 async fn leader(cluster: &Cluster, nodes: &[usize]) -> usize {
-    let is_led = |told: &Told| told.in_sync(nodes.len());
-    let told = cluster.until_all_tell(nodes, &["t"], is_led).await;
+    let is_led = |told: &MetadataView| told.in_sync(nodes.len());
+    let told = cluster.until_metadata_agrees(nodes, &["t"], is_led).await;
     usize::try_from(told.partitions[&("t".to_owned(), 0)].leader).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_without_its_epoch_checkpoint_serves_the_acknowledged_record() {
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     create_topic(&cluster.connect(1).await, "t", &[]).await;
     let former = leader(&cluster, &[1, 2, 3]).await;
     let connection = cluster.connect(former).await;
@@ -58,5 +58,5 @@ async fn a_former_leader_without_its_epoch_checkpoint_serves_the_acknowledged_re
     };
     let records = in_time("the former leader serves both records", both).await;
     assert_eq!(records[1], (1, b"acknowledged".to_vec()));
-    cluster.until_told(former, "epochs_unreadable").await;
+    cluster.until_logged(former, "epochs_unreadable").await;
 }

@@ -15,7 +15,7 @@ use crate::kcat;
 #[derive(Default)]
 struct Middlebox {
     is_faulty: AtomicBool,
-    pieces: AtomicUsize,
+    chunks: AtomicUsize,
 }
 
 impl Middlebox {
@@ -37,10 +37,10 @@ impl Middlebox {
     /// Flips a bit in every 20th chunk that it reads. Half of the flips are near the start of the chunk, where the
     /// offsets and epochs are.
     async fn forward(self: Arc<Self>, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
-        let mut piece = vec![0; 64 << 10];
-        while let Ok(bytes @ 1..) = from.read(&mut piece).await {
+        let mut chunk = vec![0; 64 << 10];
+        while let Ok(bytes @ 1..) = from.read(&mut chunk).await {
             if self.is_faulty.load(Ordering::Relaxed) {
-                let number = self.pieces.fetch_add(1, Ordering::Relaxed);
+                let number = self.chunks.fetch_add(1, Ordering::Relaxed);
                 let reach = if number.is_multiple_of(40) {
                     bytes.min(160)
                 } else {
@@ -48,10 +48,10 @@ impl Middlebox {
                 };
                 if number.is_multiple_of(20) {
                     let bit = number / 20 * 7919 % (reach * 8);
-                    piece[bit / 8] ^= 1 << (bit % 8);
+                    chunk[bit / 8] ^= 1 << (bit % 8);
                 }
             }
-            if to.write_all(&piece[..bytes]).await.is_err() {
+            if to.write_all(&chunk[..bytes]).await.is_err() {
                 break;
             }
         }
@@ -83,14 +83,14 @@ async fn flipped_bits_between_nodes_cost_no_record_and_the_status_names_the_link
 
     middlebox.is_faulty.store(true, Ordering::Relaxed);
     let mut end = 1000;
-    while middlebox.pieces.load(Ordering::Relaxed) < 20 * 200 {
+    while middlebox.chunks.load(Ordering::Relaxed) < 20 * 200 {
         kcat::produce(&all, "t", end..end + 100, 2);
         end += 100;
     }
     middlebox.is_faulty.store(false, Ordering::Relaxed);
 
     cluster
-        .until_all_tell(&[1, 2, 3], &["t"], |told| told.in_sync(3))
+        .until_metadata_agrees(&[1, 2, 3], &["t"], |told| told.in_sync(3))
         .await;
     kcat::assert_holds(&all, "t", 0..end);
     for partition in 0..3 {

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::super::gone_for_good::{on_two_nodes, write};
 use super::super::load::Load;
-use super::super::{Cluster, Told, in_time, pause};
-use super::{SMALL, replaced};
+use super::super::{Cluster, MetadataView, in_time, pause};
+use super::{SMALL, until_failed_over};
 
 /// Returns the id by which the cluster distinguishes a node's directory from its earlier ones.
 fn directory_id(data: &Path) -> String {
@@ -19,7 +19,7 @@ fn directory_id(data: &Path) -> String {
 
 impl Cluster {
     /// Moves the data directory of a stopped node aside, under this name.
-    fn lay_aside(&self, id: usize, name: &str) {
+    fn move_aside(&self, id: usize, name: &str) {
         let data = self.data_dir(id);
         std::fs::rename(&data, data.with_extension(name)).unwrap();
     }
@@ -56,24 +56,24 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     let load = Load::start(&cluster).await;
     let id = cluster.controller(1).await;
     cluster.kill(id);
-    cluster.lay_aside(id, "lost");
-    replaced(&cluster, &load, id).await;
+    cluster.move_aside(id, "lost");
+    until_failed_over(&cluster, &load, id).await;
     cluster.restart(id);
     cluster.until_votes(id).await;
-    load.goes_on().await;
+    load.until_all_partitions_advance().await;
 
     let lost = cluster.data_dir(id).with_extension("lost");
-    let (second, _elsewhere) = cluster.double_of(id, &lost);
+    let (second, _elsewhere) = cluster.start_duplicate(id, &lost);
     let refusal = second.wait_for_line("give one a different node.id");
     for directory in [&cluster.data_dir(id), &lost] {
         assert!(refusal.contains(&directory_id(directory)), "{refusal}");
     }
-    load.goes_on().await;
+    load.until_all_partitions_advance().await;
     second.kill();
 
     let successor = cluster.take(id);
     assert_eq!(successor.terminate(), Some(0));
-    cluster.lay_aside(id, "successor");
+    cluster.move_aside(id, "successor");
     cluster.put_back(id, "lost");
     cluster.restart(id);
     cluster.until_votes(id).await;
@@ -81,26 +81,28 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     // With another node down, the quorum needs this node's vote, and writes need its replicas.
     let [gone, _] = cluster.others(id);
     cluster.kill(gone);
-    replaced(&cluster, &load, gone).await;
+    until_failed_over(&cluster, &load, gone).await;
     cluster.restart(gone);
     load.finish(&cluster).await;
     // The old directory knows no quorum leader until it has asked to join, and it may have asked too early.
-    let may = &["broker_fenced", "no_leader", "duplicate_node"];
-    cluster.assert_told(&[], may).await;
+    let allowed = &["broker_fenced", "no_leader", "duplicate_node"];
+    cluster.assert_events(&[], allowed).await;
 }
 
 const KEPT: &str = "kept";
 
 /// The last record was acknowledged, and is only on the replacement disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_is_found_again_does_not_lead_for_what_it_once_had() {
+async fn a_disk_that_is_found_again_does_not_lead_with_its_stale_log() {
     let mut cluster = Cluster::start_with(SMALL);
     let client = cluster.client(1).await;
     client.create_topic(&on_two_nodes(KEPT)).await.unwrap();
     let place = (KEPT.to_owned(), 0);
-    let leader = |told: &Told| usize::try_from(told.partitions[&place].leader).ok();
-    let whole = |told: &Told| told.in_sync(2);
-    let told = cluster.until_all_tell(&[1, 2, 3], &[KEPT], whole).await;
+    let leader = |told: &MetadataView| usize::try_from(told.partitions[&place].leader).ok();
+    let whole = |told: &MetadataView| told.in_sync(2);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &[KEPT], whole)
+        .await;
     let id = leader(&told).unwrap();
     let mut replicas = told.partitions[&place].replicas.iter();
     let other = replicas.find_map(|node| usize::try_from(*node).ok().filter(|node| *node != id));
@@ -108,25 +110,31 @@ async fn a_disk_that_is_found_again_does_not_lead_for_what_it_once_had() {
     write(&cluster, id, KEPT, b"on both").await;
 
     cluster.kill(id);
-    cluster.lay_aside(id, "lost");
+    cluster.move_aside(id, "lost");
     cluster.restart(id);
     cluster.until_votes(id).await;
-    cluster.until_all_tell(&[1, 2, 3], &[KEPT], whole).await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[KEPT], whole)
+        .await;
     cluster.kill(other);
-    let leads_alone = |told: &Told| told.in_sync(1) && leader(told) == Some(id);
+    let leads_alone = |told: &MetadataView| told.in_sync(1) && leader(told) == Some(id);
     let others = cluster.others(other);
-    cluster.until_all_tell(&others, &[KEPT], leads_alone).await;
+    cluster
+        .until_metadata_agrees(&others, &[KEPT], leads_alone)
+        .await;
     write(&cluster, id, KEPT, b"on the successor alone").await;
 
     cluster.kill(id);
     cluster.restart(other);
-    let is_offline = |told: &Told| leader(told).is_none();
+    let is_offline = |told: &MetadataView| leader(told).is_none();
     let left = cluster.others(id);
-    cluster.until_all_tell(&left, &[KEPT], is_offline).await;
-    cluster.lay_aside(id, "successor");
+    cluster
+        .until_metadata_agrees(&left, &[KEPT], is_offline)
+        .await;
+    cluster.move_aside(id, "successor");
     cluster.put_back(id, "lost");
     // A complete replica would lead as soon as its node rejoins, so there is no need to wait.
     cluster.restart(id);
-    let told = cluster.told(id, &[KEPT]).await;
+    let told = cluster.metadata_view(id, &[KEPT]).await;
     assert!(is_offline(&told), "{told:?}");
 }

@@ -4,7 +4,7 @@ use chronik_protocol::Codec;
 use chronik_types::{ErrorCode, TransactionVersion};
 
 use super::super::status::{json, status};
-use super::super::{Cluster, Told, in_time, pause};
+use super::super::{Cluster, MetadataView, in_time, pause};
 use crate::filesystem::{Filesystem, MIB};
 use crate::small_volumes::keyed_batch;
 use crate::transactions::{Topic, producer, until_state};
@@ -31,7 +31,7 @@ async fn fill(cluster: &Cluster, disks: &[Filesystem], id: usize) {
     // Every DeleteRecords request makes the node check its free disk space.
     let request = crate::wire::delete_request(&[], 0);
     cluster.connect(id).await.call(&request, 2).await.unwrap();
-    cluster.until_told(id, "event=\"disk_full\"").await;
+    cluster.until_logged(id, "event=\"disk_full\"").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,9 +56,9 @@ async fn transactions_end_on_three_full_volumes_also_after_a_node_is_lost() {
     producer(&client, "first", TransactionVersion::V2).await;
 
     // The replica that left the ISR when its disk filled has to replace the killed follower.
-    let is_minimal = |told: &Told| told.in_sync(2);
+    let is_minimal = |told: &MetadataView| told.in_sync(2);
     let told = cluster
-        .until_all_tell(&[1, 2, 3], &["second"], is_minimal)
+        .until_metadata_agrees(&[1, 2, 3], &["second"], is_minimal)
         .await;
     let partition = told.partitions.values().next().unwrap();
     let follower = partition.isr.iter().find(|id| **id != partition.leader);
@@ -70,13 +70,15 @@ async fn transactions_end_on_three_full_volumes_also_after_a_node_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_followers_commit_what_their_leader_accepted_and_it_then_refuses_more() {
+async fn full_followers_commit_accepted_records_and_the_leader_then_refuses_more() {
     let Some((disks, cluster)) = start("full followers") else {
         return;
     };
     create_topic(&cluster.connect(1).await, "t", &[]).await;
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
+        .await;
     let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
     // The followers notice that their disks are full only when the next batch arrives.
     for id in cluster.others(leader) {
@@ -118,8 +120,10 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
         ("min.compaction.lag.ms", "1000000000"),
     ];
     create_topic(&cluster.connect(1).await, "t", &configs).await;
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["t"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
+        .await;
     let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
     let (connection, value) = (cluster.connect(leader).await, vec![b'.'; 1_000_000]);
     let write = async |key, value| {
@@ -138,8 +142,10 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
         }
     };
     in_time("a refusal", until_refused).await;
-    let is_minimal = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[leader], &["t"], is_minimal).await;
+    let is_minimal = |told: &MetadataView| told.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[leader], &["t"], is_minimal)
+        .await;
     let compact = "topic alter t --config min.compaction.lag.ms=0";
     cluster.node(leader).run(compact, "");
 
@@ -148,7 +154,7 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
     }
     // Each further tombstone rolls the segment that holds the previous ones.
     let until_freed = async {
-        while !whole(&cluster.told(leader, &["t"]).await) {
+        while !whole(&cluster.metadata_view(leader, &["t"]).await) {
             write(-1, None).await;
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
@@ -157,7 +163,7 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_out() {
+async fn rebuilds_run_in_turn_and_one_that_does_not_fit_is_reported_with_advice() {
     const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
     let Some(disk) = Filesystem::tmpfs("rebuilds", 128 * MIB) else {
         return;
@@ -170,10 +176,12 @@ async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_ou
         ("segment.bytes", "2097152"),
         ("min.compaction.lag.ms", "1000000000"),
     ];
-    let (whole, value) = (|told: &Told| told.in_sync(3), vec![b'.'; 1_000_000]);
+    let (whole, value) = (|told: &MetadataView| told.in_sync(3), vec![b'.'; 1_000_000]);
     for topic in TOPICS {
         create_topic(&cluster.connect(1).await, topic, &configs).await;
-        let told = cluster.until_all_tell(&[1, 2, 3], &[topic], whole).await;
+        let told = cluster
+            .until_metadata_agrees(&[1, 2, 3], &[topic], whole)
+            .await;
         let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
         let connection = cluster.connect(leader).await;
         for key in 0..20 {
@@ -183,7 +191,7 @@ async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_ou
     }
     cluster.kill(3);
     cluster
-        .until_all_tell(&[1, 2], &TOPICS, |told: &Told| told.in_sync(2))
+        .until_metadata_agrees(&[1, 2], &TOPICS, |told: &MetadataView| told.in_sync(2))
         .await;
     for topic in TOPICS {
         cluster.node(1).run(
@@ -217,7 +225,7 @@ async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_ou
 
     disk.fill_but(20 * MIB);
     cluster.restart(3);
-    cluster.until_told(3, "rebuild_lacks_space").await;
+    cluster.until_logged(3, "rebuild_lacks_space").await;
     let problems = || json(&status(&cluster.address(1), &["--json"]))["problems"].to_string();
     let reported = problems();
     assert!(
@@ -229,12 +237,14 @@ async fn rebuilds_take_turns_and_one_that_cannot_fit_is_reported_with_the_way_ou
     let mut paths = entries.map(|entry| entry.unwrap().path());
     let old_log = paths.find(|path| path.to_string_lossy().ends_with("-stale"));
     std::fs::remove_dir_all(old_log.unwrap()).unwrap();
-    cluster.until_told(3, "replica_rebuilt").await;
+    cluster.until_logged(3, "replica_rebuilt").await;
     assert_eq!(cluster.node(3).metric("chronik_replicas_rebuilding"), 3.0);
 
     // There is disk space to rebuild one more replica, but not three.
     disk.free();
-    cluster.until_all_tell(&[1, 2, 3], &TOPICS, whole).await;
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &TOPICS, whole)
+        .await;
     assert!(!problems().contains("rebuild"));
     assert!(!cluster.has_logged(3, "disk_full"));
 }

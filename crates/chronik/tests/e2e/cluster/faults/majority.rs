@@ -6,15 +6,15 @@ use chronik_client::Client;
 
 use super::super::load::{Load, TOPIC};
 use super::super::status::{said, status};
-use super::super::{Cluster, Told};
-use super::impatient;
+use super::super::{Cluster, MetadataView};
+use super::short_sessions;
 use crate::wire;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     let load = Load::start(&cluster).await;
-    let before = cluster.told(1, &[TOPIC]).await;
+    let before = cluster.metadata_view(1, &[TOPIC]).await;
     let kept = [2, 3].map(|id| cluster.data_dir(id).with_extension("kept"));
     for (id, kept) in [2, 3].into_iter().zip(&kept) {
         cluster.kill(id);
@@ -24,16 +24,16 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
         cluster.launch(id);
     }
     cluster
-        .until_told(1, "restore their data directories")
+        .until_logged(1, "restore their data directories")
         .await;
     for id in [2, 3] {
         let why = "needs a majority of the voters";
-        cluster.until_told(id, why).await;
+        cluster.until_logged(id, why).await;
     }
 
     // Node 1 still serves the committed metadata and records, and the emptied nodes do not report an empty cluster.
-    let told = cluster.told(1, &[TOPIC]).await;
-    let replicas = |told: &Told| -> Vec<_> {
+    let told = cluster.metadata_view(1, &[TOPIC]).await;
+    let replicas = |told: &MetadataView| -> Vec<_> {
         let partitions = told.partitions.iter();
         partitions
             .map(|(at, p)| (at.clone(), p.replicas.clone()))
@@ -76,10 +76,10 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     std::fs::rename(&kept[0], cluster.data_dir(2)).unwrap();
     cluster.restart(2);
     cluster.until_ready(3);
-    load.goes_on().await;
+    load.until_all_partitions_advance().await;
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("no_leader", &[1]), ("connection_refused", &[2, 3])];
+    let events: &[(&str, &[usize])] = &[("no_leader", &[1]), ("connection_refused", &[2, 3])];
     // For a moment the remaining node is alone in the ISR, while the group coordinators keep writing.
-    let may = &["broker_fenced", "auto_create_failed", "group_append_failed"];
-    cluster.assert_told(told, may).await;
+    let allowed = &["broker_fenced", "auto_create_failed", "group_append_failed"];
+    cluster.assert_events(events, allowed).await;
 }

@@ -7,9 +7,9 @@ use chronik_testkit::Signal;
 
 use super::super::Cluster;
 use crate::backup::until;
+use crate::faulty_disk::files;
 use crate::filesystem::run;
 use crate::kcat;
-use crate::sick_disk::files;
 
 #[tokio::test]
 async fn old_files_of_a_compacted_partition_that_were_deleted_by_hand_come_back() {
@@ -104,7 +104,7 @@ async fn a_node_with_another_history_exits_and_the_cluster_can_go_back_to_it() {
 }
 
 #[tokio::test]
-async fn an_older_copy_forks_nothing_while_the_node_with_the_newest_entries_runs() {
+async fn an_older_copy_does_not_fork_the_metadata_log_while_the_newest_node_runs() {
     let mut cluster = with_older_copy().await;
     cluster.launch(3);
     cluster.node(3).find_line("in_cluster");
@@ -142,7 +142,7 @@ async fn two_of_three_return(settings: &str) {
     }
     cluster.node(1).run("cluster status --wait-healthy 60s", "");
     (1..=3).for_each(|id| cluster.node(id).signal(Signal::STOP));
-    (1..=3).for_each(|id| cluster.node(id).until_still());
+    (1..=3).for_each(|id| cluster.node(id).until_paused());
     // Node 3 stays paused, so it is as silent as a machine without power.
     cluster.kill(1);
     cluster.kill(2);
@@ -150,7 +150,7 @@ async fn two_of_three_return(settings: &str) {
     cluster.restart(2);
     cluster.until_ready(1);
     cluster
-        .until_all_tell(&[1, 2], &topics, |told| {
+        .until_metadata_agrees(&[1, 2], &topics, |told| {
             told.partitions
                 .values()
                 .all(|partition| [1, 2].contains(&partition.leader))

@@ -7,53 +7,56 @@ use chronik_types::ErrorCode;
 
 use super::super::links::with_links;
 use super::super::load::{Load, TOPIC};
-use super::super::{Cluster, Told, in_time, topic};
-use super::{SMALL, impatient, replaced};
+use super::super::{Cluster, MetadataView, in_time, topic};
+use super::{SMALL, short_sessions, until_failed_over};
 use crate::wire::{batch, produce_request, read_partition};
 
 #[test]
-fn a_node_that_does_not_hear_the_controller_is_replaced_until_it_does() {
+fn a_node_that_receives_nothing_from_the_controller_is_fenced_until_the_link_is_restored() {
     with_links("a link cut one way", async |links| {
-        let mut cluster = Cluster::linked(links, &impatient());
+        let mut cluster = Cluster::linked(links, &short_sessions());
         cluster.start_all();
         let load = Load::start(&cluster).await;
         let controller = cluster.controller(1).await;
         let [deaf, _] = cluster.others(controller);
         cluster.links().cut(controller, deaf).unwrap();
-        replaced(&cluster, &load, deaf).await;
+        until_failed_over(&cluster, &load, deaf).await;
         cluster.links().restore(controller, deaf).unwrap();
         load.finish(&cluster).await;
-        let told: &[(&str, &[usize])] =
+        let events: &[(&str, &[usize])] =
             &[("broker_fenced", &[controller]), ("was_fenced", &[deaf])];
-        cluster.assert_told(told, &["no_leader"]).await;
+        cluster.assert_events(events, &["no_leader"]).await;
     });
 }
 
 #[test]
-fn a_node_whose_cable_is_pulled_is_replaced_until_it_is_back() {
+fn a_disconnected_node_is_fenced_until_it_reconnects() {
     with_links("a link cut both ways", async |links| {
-        let mut cluster = Cluster::linked(links, &impatient());
+        let mut cluster = Cluster::linked(links, &short_sessions());
         cluster.start_all();
         let load = Load::start(&cluster).await;
         let gone = cluster.controller(1).await;
         cluster.links().disconnect(gone).unwrap();
-        replaced(&cluster, &load, gone).await;
-        let heir = cluster.controller(cluster.others(gone)[0]).await;
+        until_failed_over(&cluster, &load, gone).await;
+        let new_controller = cluster.controller(cluster.others(gone)[0]).await;
         cluster.links().reconnect(gone).unwrap();
         load.finish(&cluster).await;
-        let told: &[(&str, &[usize])] = &[("broker_fenced", &[heir]), ("was_fenced", &[gone])];
-        cluster.assert_told(told, &["no_leader"]).await;
+        let events: &[(&str, &[usize])] = &[
+            ("broker_fenced", &[new_controller]),
+            ("was_fenced", &[gone]),
+        ];
+        cluster.assert_events(events, &["no_leader"]).await;
     });
 }
 
 #[test]
 fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
     with_links("a leader that is cut off", async |links| {
-        let mut cluster = Cluster::linked(links, &impatient());
+        let mut cluster = Cluster::linked(links, &short_sessions());
         cluster.start_all();
         let load = Load::start(&cluster).await;
         let stale = cluster.controller(1).await;
-        let told = cluster.told(stale, &[TOPIC]).await;
+        let told = cluster.metadata_view(stale, &[TOPIC]).await;
         let led = told.partitions.into_iter();
         let mut led = led.filter(|(_, p)| usize::try_from(p.leader) == Ok(stale));
         let ((_, partition), _) = led.next().unwrap();
@@ -64,19 +67,22 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
         }
         // The write is refused both before and after the other nodes take over.
         assert_refused(&client, partition).await;
-        replaced(&cluster, &load, stale).await;
+        until_failed_over(&cluster, &load, stale).await;
         assert_refused(&client, partition).await;
-        let heir = cluster.controller(cluster.others(stale)[0]).await;
+        let new_controller = cluster.controller(cluster.others(stale)[0]).await;
         for other in cluster.others(stale) {
             cluster.links().restore(stale, other).unwrap();
             cluster.links().restore(other, stale).unwrap();
         }
         load.finish(&cluster).await;
-        cluster.until_told(stale, "event=\"truncating\"").await;
+        cluster.until_logged(stale, "event=\"truncating\"").await;
         let stored = read_partition(&client, TOPIC, partition).await;
         assert!(stored.iter().all(|(_, value)| value != NEVER));
-        let told: &[(&str, &[usize])] = &[("broker_fenced", &[heir]), ("was_fenced", &[stale])];
-        cluster.assert_told(told, &["no_leader"]).await;
+        let events: &[(&str, &[usize])] = &[
+            ("broker_fenced", &[new_controller]),
+            ("was_fenced", &[stale]),
+        ];
+        cluster.assert_events(events, &["no_leader"]).await;
     });
 }
 
@@ -87,7 +93,7 @@ const NEVER: &[u8] = b"18446744073709551615";
 async fn assert_refused(client: &Connection, partition: i32) {
     let mut request = produce_request(TOPIC, partition, batch(Codec::None, NEVER));
     request.timeout_ms = 500;
-    let answer = in_time("an answer of a leader", client.call(&request, 9)).await;
+    let answer = in_time("the leader's response", client.call(&request, 9)).await;
     let code = answer.unwrap().responses[0].partition_responses[0].error_code;
     let code = ErrorCode::from_code(code).unwrap();
     assert!(code.is_retriable(), "{code:?}");
@@ -100,15 +106,17 @@ fn a_follower_that_is_megabytes_behind_catches_up_over_a_slow_link() {
         cluster.start_all();
         let client = cluster.client(1).await;
         client.create_topic(&topic("slow", 5)).await.unwrap();
-        let whole = |told: &Told| told.in_sync(3);
-        cluster.until_all_tell(&[1, 2, 3], &["slow"], whole).await;
+        let whole = |told: &MetadataView| told.in_sync(3);
+        cluster
+            .until_metadata_agrees(&[1, 2, 3], &["slow"], whole)
+            .await;
         // All partitions get the same leader, so that the follower receives one response of the maximum size.
         for id in [3, 2] {
             assert_eq!(cluster.take(id).terminate(), Some(0));
         }
         cluster.restart(2);
-        let two = |told: &Told| told.in_sync(2);
-        let told = cluster.until_all_tell(&[1, 2], &["slow"], two).await;
+        let two = |told: &MetadataView| told.in_sync(2);
+        let told = cluster.until_metadata_agrees(&[1, 2], &["slow"], two).await;
         for ((_, partition), state) in &told.partitions {
             let leader = cluster.connect(state.leader as usize).await;
             let request =
@@ -118,6 +126,6 @@ fn a_follower_that_is_megabytes_behind_catches_up_over_a_slow_link() {
         }
         cluster.links().throttle(3, "4mbit").unwrap();
         cluster.restart(3);
-        cluster.until_all_tell(&[1], &["slow"], whole).await;
+        cluster.until_metadata_agrees(&[1], &["slow"], whole).await;
     });
 }

@@ -2,15 +2,15 @@
 //! work again.
 
 use super::super::status::{json, status};
-use super::super::{Cluster, Told, in_time, pause};
-use super::impatient;
+use super::super::{Cluster, MetadataView, in_time, pause};
+use super::short_sessions;
+use crate::faulty_disk::{cut, files, log_command};
 use crate::kcat;
-use crate::sick_disk::{cut, files, log_command};
 
 /// Stops all nodes, the leader last. Cuts the logs of the last `count` stopped nodes to 55 of 100 records, and starts
 /// all nodes again.
 async fn with_offline_logs(count: usize) -> Cluster {
-    let mut cluster = Cluster::start_with(&impatient());
+    let mut cluster = Cluster::start_with(&short_sessions());
     cluster.node(1).run("topic create t --partitions 1", "");
     kcat::produce(&cluster.nodes.bootstrap(), "t", 0..100, 1);
     let leader = cluster.preferred_leader("t").await;
@@ -68,13 +68,13 @@ async fn without_an_intact_replica_no_election_succeeds_and_the_advice_leads_to_
         return;
     }
     let mut cluster = with_offline_logs(3).await;
-    let is_leaderless = |told: &Told| {
+    let is_leaderless = |told: &MetadataView| {
         told.partitions
             .values()
             .all(|partition| partition.leader < 0)
     };
     cluster
-        .until_all_tell(&[1, 2, 3], &["t"], is_leaderless)
+        .until_metadata_agrees(&[1, 2, 3], &["t"], is_leaderless)
         .await;
     let (code, said) = cluster
         .node(1)

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use super::super::deletions::create;
 use super::super::load::Load;
 use super::super::moving::{TOPIC, reassign};
-use super::super::{Cluster, Told};
+use super::super::{Cluster, MetadataView};
 use super::SMALL;
 use crate::filesystem::Filesystem;
 use crate::wire;
@@ -30,20 +30,20 @@ async fn the_power_of_all_three_is_cut_again_and_again() {
             cluster.node(id).signal(Signal::STOP);
         }
         for id in 1..=3 {
-            cluster.node(id).until_still();
+            cluster.node(id).until_paused();
         }
         disks.iter().for_each(Filesystem::copy);
         for id in 1..=3 {
             cluster.kill(id);
         }
-        disks.iter().for_each(Filesystem::go_on_from_the_copy);
+        disks.iter().for_each(Filesystem::restore_copy);
         cluster.start_all();
-        load.goes_on().await;
+        load.until_all_partitions_advance().await;
     }
     load.finish(&cluster).await;
     // An offset commit can arrive while the first node to start is alone in the ISR.
-    let may = &["broker_fenced", "group_append_failed"];
-    cluster.assert_told(&[], may).await;
+    let allowed = &["broker_fenced", "group_append_failed"];
+    cluster.assert_events(&[], allowed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,23 +57,25 @@ async fn a_quorum_memory_partition_survives_a_power_cut_right_after_its_move() {
     cluster.start_all();
     let old_leader = cluster.connect(1).await;
     create(&old_leader, TOPIC, [[1, 2], [2, 1]]).await;
-    let whole = |told: &Told| told.in_sync(2);
-    cluster.until_all_tell(&[1, 2, 3], &[TOPIC], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(2);
+    cluster
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
+        .await;
     for _ in 0..RECORDS {
         let written = wire::produce(&old_leader, TOPIC, wire::batch(Codec::None, b"old")).await;
         assert_eq!(written.map(|(code, _)| code), Some(0));
     }
     reassign(&old_leader, &[Some(vec![3])]).await;
-    cluster.until_told(1, "event=\"replica_deleted\"").await;
+    cluster.until_logged(1, "event=\"replica_deleted\"").await;
 
     cluster.node(3).signal(Signal::STOP);
-    cluster.node(3).until_still();
+    cluster.node(3).until_paused();
     disk.copy();
     cluster.kill(3);
-    disk.go_on_from_the_copy();
+    disk.restore_copy();
     cluster.restart(3);
-    let is_led = |told: &Told| told.partitions[&(TOPIC.to_owned(), 0)].leader == 3;
-    cluster.until_all_tell(&[3], &[TOPIC], is_led).await;
+    let is_led = |told: &MetadataView| told.partitions[&(TOPIC.to_owned(), 0)].leader == 3;
+    cluster.until_metadata_agrees(&[3], &[TOPIC], is_led).await;
     let kept = wire::read_all(&cluster.connect(3).await, TOPIC).await;
     assert_eq!(kept.len(), RECORDS);
 }

@@ -3,7 +3,7 @@
 use chronik_protocol::Codec;
 use serde_json::{Value, json};
 
-use super::super::{Cluster, Told, topic};
+use super::super::{Cluster, MetadataView, topic};
 use super::SMALL;
 use crate::wire::{batch, produce, read_all};
 
@@ -33,8 +33,10 @@ async fn a_restarted_survivor_recovers_and_the_old_voters_stay_out_until_they_ar
     single.replication_factor = Some(1);
     client.create_topic(&single).await.unwrap();
     let topics = ["kept", "single"];
-    let led = |told: &Told| told.partitions.len() == 4;
-    let told = cluster.until_all_tell(&[1, 2, 3], &topics, led).await;
+    let led = |told: &MetadataView| told.partitions.len() == 4;
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &topics, led)
+        .await;
     let before = &told.partitions[&("kept".to_owned(), 0)];
     let leader = usize::try_from(before.leader).unwrap();
     write(&cluster, leader, b"before").await;
@@ -63,7 +65,7 @@ async fn a_restarted_survivor_recovers_and_the_old_voters_stay_out_until_they_ar
     assert_eq!(report["voters"], json!([survivor]));
     assert_eq!(report["lost_voters"], json!(lost));
     write(&cluster, survivor, b"after").await;
-    cluster.until_told(survivor, "quorum_recovered").await;
+    cluster.until_logged(survivor, "quorum_recovered").await;
 
     // The recovery survives a restart. The old voters are refused, although they form a majority of the old quorum.
     cluster.kill(survivor);
@@ -86,8 +88,10 @@ async fn a_restarted_survivor_recovers_and_the_old_voters_stay_out_until_they_ar
         cluster.empty(id);
         cluster.restart(id);
     }
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["kept"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["kept"], whole)
+        .await;
     let after = &told.partitions[&("kept".to_owned(), 0)];
     assert!(after.epoch > before.epoch + 1000, "{after:?}");
     let stored = read_all(&cluster.connect(survivor).await, "kept").await;

@@ -6,26 +6,28 @@ use std::path::Path;
 
 use rustix::fs::{Advice, OFlags};
 
-use super::super::{Cluster, Told};
+use super::super::{Cluster, MetadataView};
+use crate::faulty_disk::{cut, files, log_command, newest_journal_file};
 use crate::kcat;
-use crate::sick_disk::{cut, files, log_command, newest_journal_file};
 
 impl Cluster {
     /// Waits until all replicas of the topic's only partition are in sync, elects the preferred replica, and returns
     /// its id.
     pub(super) async fn preferred_leader(&self, topic: &str) -> usize {
-        self.until_all_tell(&[1, 2, 3], &[topic], |told| told.in_sync(3))
+        self.until_metadata_agrees(&[1, 2, 3], &[topic], |told| told.in_sync(3))
             .await;
         self.node(1).run(
             &format!("cluster elect-leaders --topic {topic} --partition 0"),
             "",
         );
-        let is_led = |told: &Told| {
+        let is_led = |told: &MetadataView| {
             told.partitions
                 .values()
                 .all(|partition| partition.leader == partition.replicas[0])
         };
-        let told = self.until_all_tell(&[1, 2, 3], &[topic], is_led).await;
+        let told = self
+            .until_metadata_agrees(&[1, 2, 3], &[topic], is_led)
+            .await;
         usize::try_from(told.partitions[&(topic.to_owned(), 0)].leader).unwrap()
     }
 
@@ -59,7 +61,7 @@ pub(super) fn evict(path: &Path) {
 
 /// Stops a cluster whose last records were written after a rolling restart, damages the leader's files, and starts the
 /// leader first. The leader must log `words`. If they advise moving its directory aside, the directory is removed.
-async fn survives(harm: fn(&Path), words: &str) {
+async fn survives(damage: fn(&Path), words: &str) {
     if !kcat::is_installed("a damaged leader") {
         return;
     }
@@ -80,11 +82,11 @@ async fn survives(harm: fn(&Path), words: &str) {
     cluster.stop(first);
     cluster.stop(second);
     cluster.stop(leader);
-    harm(&data);
+    damage(&data);
     assert_eq!(log_command("check", &data).0, 3);
     cluster.launch(leader);
     cluster.launch(first);
-    cluster.until_told(leader, words).await;
+    cluster.until_logged(leader, words).await;
     if words.contains("aside") {
         assert_eq!(cluster.take(leader).ended(), Some(3));
         cluster.empty(leader);
@@ -177,13 +179,13 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
         }
         kcat::assert_holds(&all, topic, 0..2400);
         cluster
-            .until_told(leader, &format!("partition={topic}-0 from="))
+            .until_logged(leader, &format!("partition={topic}-0 from="))
             .await;
     }
 }
 
 #[tokio::test]
-async fn a_starting_node_calls_no_topic_unknown_before_it_has_the_metadata() {
+async fn a_starting_node_reports_no_topic_as_unknown_before_it_has_the_metadata() {
     let mut cluster = Cluster::start();
     cluster.stop(1);
     cluster.node(2).run("topic create t --partitions 1", "");
@@ -193,7 +195,7 @@ async fn a_starting_node_calls_no_topic_unknown_before_it_has_the_metadata() {
         cluster.launch(1);
         cluster.node(1).find_line("listening for Kafka clients");
         let connection = cluster.connect(1).await;
-        let offsets = crate::answers::list_offsets(&connection, "t", &[(0, -2)]).await;
+        let offsets = crate::odd_requests::list_offsets(&connection, "t", &[(0, -2)]).await;
         assert_eq!(offsets[0].0, "NOT_LEADER_OR_FOLLOWER");
         // A node on a new disk does not respond to Metadata requests at all.
         if !has_new_disk {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{Fleet, node};
-use crate::cluster::load::{TOPIC, hasty};
+use crate::cluster::load::{TOPIC, short_timeouts};
 use crate::cluster::{in_time, pause, workload};
 
 const PARTITIONS: u8 = 4;
@@ -53,7 +53,7 @@ impl Clients {
             workload,
             stop,
             writer: tokio::spawn(writer),
-            member: Member::start_consuming(&group, fleet.addresses(), hasty(), consumer),
+            member: Member::start_consuming(&group, fleet.addresses(), short_timeouts(), consumer),
             group,
         };
         clients.progress().await;
@@ -82,7 +82,7 @@ impl Clients {
 
 async fn client(fleet: &Fleet) -> Client {
     let options = ClientOptions {
-        connection: hasty(),
+        connection: short_timeouts(),
         ..ClientOptions::default()
     };
     let client = Client::connect_with(&fleet.addresses(), options).await;

@@ -56,7 +56,7 @@ fn produce(client: &mut Client) -> i16 {
 }
 
 #[test]
-fn a_reauthentication_takes_the_new_groups_also_for_an_open_fetch_session() {
+fn a_reauthentication_applies_the_new_groups_even_to_an_open_fetch_session() {
     let dir = data_dir();
     let node = start(dir.path());
     allow_staff_and_deny_guests(&node);
@@ -99,7 +99,7 @@ fn a_reauthentication_takes_the_new_groups_also_for_an_open_fetch_session() {
 }
 
 #[test]
-fn a_delegation_token_gets_the_deny_of_every_group_and_the_allow_of_none() {
+fn group_deny_acls_apply_to_a_delegation_token_but_group_allow_acls_do_not() {
     let dir = data_dir();
     let node = start(dir.path());
     let (mut admin, mut owner) = (log_in(&node, "admin", ADMIN_PASSWORD), connect(&node));

@@ -128,7 +128,7 @@ fn redirects_must_keep_https_and_an_expected_audience_is_always_verified() {
 }
 
 #[test]
-fn a_command_fetches_its_token_and_outlasts_it() {
+fn a_command_fetches_its_token_and_refreshes_it_before_it_expires() {
     let dir = data_dir();
     let provider = Provider::start(dir.path());
     let node = provider.node(dir.path(), "/keys", "");
@@ -146,7 +146,7 @@ fn a_command_fetches_its_token_and_outlasts_it() {
     );
     let trusting = format!("{flags} --sasl-token-ca {ca}");
     // These errors must not be retried: with `--wait-healthy 1d`, a command that retried would run for a day.
-    for (options, secret, code, said) in [
+    for (options, secret, code, expected_text) in [
         (
             &trusting,
             "wrong-hunter2",
@@ -167,7 +167,10 @@ fn a_command_fetches_its_token_and_outlasts_it() {
         let line = format!("cluster status --wait-healthy 1d {options}");
         let output = command(&line, secret).output().unwrap();
         let text = String::from_utf8(output.stderr).unwrap();
-        assert!(text.contains(said) && !text.contains(SECRET), "{text}");
+        assert!(
+            text.contains(expected_text) && !text.contains(SECRET),
+            "{text}"
+        );
         assert_eq!(output.status.code(), Some(code), "{text}");
     }
     let mut create = command(&format!("topic create t {trusting}"), CLIENT_SECRET);

@@ -2,11 +2,11 @@
 
 use std::process::{Child, Command, Stdio};
 
-use super::super::{Cluster, Told};
+use super::super::{Cluster, MetadataView};
 use super::rot::evict;
+use crate::faulty_disk::files;
 use crate::filesystem::{Filesystem, MIB, has_program, is_root};
 use crate::kcat;
-use crate::sick_disk::files;
 
 /// A fault that `strace` injects until this value is dropped.
 struct Injection(Child);
@@ -57,18 +57,20 @@ async fn start(test: &str) -> Option<(Cluster, usize)> {
     Some((cluster, leader))
 }
 
-async fn until_aside(cluster: &Cluster, sick: usize, cause: &str) {
-    let others = cluster.others(sick);
-    let is_aside = |told: &Told| {
+async fn until_out_of_isr(cluster: &Cluster, faulty: usize, cause: &str) {
+    let others = cluster.others(faulty);
+    let is_aside = |told: &MetadataView| {
         told.in_sync(2)
             && told
                 .partitions
                 .values()
-                .all(|partition| !partition.isr.contains(&i32::try_from(sick).unwrap()))
+                .all(|partition| !partition.isr.contains(&i32::try_from(faulty).unwrap()))
     };
-    cluster.until_all_tell(&others, &["t"], is_aside).await;
+    cluster
+        .until_metadata_agrees(&others, &["t"], is_aside)
+        .await;
 
-    let problem = format!("node {sick} has a disk fault ({cause})");
+    let problem = format!("node {faulty} has a disk fault ({cause})");
     let is_named = || {
         let (code, status) = cluster.node(others[0]).command(&["cluster", "status"]);
         code == Some(1) && status.contains(&problem)
@@ -81,18 +83,20 @@ async fn until_aside(cluster: &Cluster, sick: usize, cause: &str) {
     .await;
     assert_eq!(
         cluster
-            .node(sick)
+            .node(faulty)
             .metric(&format!("chronik_disk_fault{{cause=\"{cause}\"}}")),
         1.0
     );
 }
 
-async fn until_back(cluster: &Cluster, sick: usize, records: usize) {
-    cluster.until_told(sick, "event=\"disk_recovered\"").await;
+async fn until_back(cluster: &Cluster, faulty: usize, records: usize) {
     cluster
-        .node(sick)
+        .until_logged(faulty, "event=\"disk_recovered\"")
+        .await;
+    cluster
+        .node(faulty)
         .run("cluster status --wait-healthy 60s", "");
-    cluster.node(sick).run("cluster elect-leaders", "");
+    cluster.node(faulty).run("cluster elect-leaders", "");
     kcat::assert_holds(&cluster.nodes.bootstrap(), "t", 0..records);
 }
 
@@ -101,13 +105,13 @@ async fn a_follower_whose_syncs_take_two_seconds_leaves_the_isr_and_returns() {
     let Some((cluster, leader)) = start("slow syncs").await else {
         return;
     };
-    let [sick, _] = cluster.others(leader);
-    let slow = Injection::begin(&cluster, sick, "fdatasync", "delay_enter=2s", &[]);
-    until_aside(&cluster, sick, "slow_syncs").await;
+    let [faulty, _] = cluster.others(leader);
+    let slow = Injection::begin(&cluster, faulty, "fdatasync", "delay_enter=2s", &[]);
+    until_out_of_isr(&cluster, faulty, "slow_syncs").await;
     // Five batches are in flight at a time, so with that follower this would take minutes.
     kcat::produce(&cluster.address(leader), "t", 100..600, 1);
     drop(slow);
-    until_back(&cluster, sick, 600).await;
+    until_back(&cluster, faulty, 600).await;
 }
 
 #[tokio::test]
@@ -115,55 +119,55 @@ async fn a_controller_whose_syncs_take_two_seconds_hands_over_without_being_fenc
     let Some((cluster, _)) = start("slow syncs").await else {
         return;
     };
-    let sick = cluster.controller(1).await;
-    let slow = Injection::begin(&cluster, sick, "fdatasync", "delay_enter=2s", &[]);
-    until_aside(&cluster, sick, "slow_syncs").await;
+    let faulty = cluster.controller(1).await;
+    let slow = Injection::begin(&cluster, faulty, "fdatasync", "delay_enter=2s", &[]);
+    until_out_of_isr(&cluster, faulty, "slow_syncs").await;
     drop(slow);
-    until_back(&cluster, sick, 100).await;
-    assert_ne!(cluster.controller(sick).await, sick);
-    let log = cluster.node(sick).log.lock().unwrap().join("\n");
+    until_back(&cluster, faulty, 100).await;
+    assert_ne!(cluster.controller(faulty).await, faulty);
+    let log = cluster.node(faulty).log.lock().unwrap().join("\n");
     assert!(!log.contains("was_fenced"), "{log}");
 }
 
 #[tokio::test]
 async fn a_leader_whose_quota_is_used_up_fails_over() {
-    let Some((cluster, sick)) = start("a quota").await else {
+    let Some((cluster, faulty)) = start("a quota").await else {
         return;
     };
     let segment = format!("t-0/{:020}.log", 0);
     let quota = Injection::begin(
         &cluster,
-        sick,
+        faulty,
         "pwritev",
         "error=EDQUOT",
         &[&segment, "disk-probe.tmp"],
     );
     kcat::produce(&cluster.nodes.bootstrap(), "t", 100..3000, 100);
-    until_aside(&cluster, sick, "quota").await;
+    until_out_of_isr(&cluster, faulty, "quota").await;
     drop(quota);
-    until_back(&cluster, sick, 3000).await;
+    until_back(&cluster, faulty, 3000).await;
 }
 
 #[tokio::test]
 async fn the_consumers_of_a_leader_whose_reads_hang_go_on_with_another() {
-    let Some((cluster, sick)) = start("hanging reads").await else {
+    let Some((cluster, faulty)) = start("hanging reads").await else {
         return;
     };
-    if rustix::fs::statfs(cluster.data_dir(sick)).unwrap().f_type == 0x0102_1994 {
+    if rustix::fs::statfs(cluster.data_dir(faulty)).unwrap().f_type == 0x0102_1994 {
         return crate::filesystem::skip("hanging reads", "tmpfs has no device to read from");
     }
-    evict(&files(&cluster.data_dir(sick).join("t-0"), "log")[0]);
+    evict(&files(&cluster.data_dir(faulty).join("t-0"), "log")[0]);
     let hang = Injection::begin(
         &cluster,
-        sick,
+        faulty,
         "pread64",
         "delay_enter=600s",
         &[&format!("t-0/{:020}.log", 0)],
     );
     kcat::assert_holds(&cluster.nodes.bootstrap(), "t", 0..100);
-    until_aside(&cluster, sick, "slow_reads").await;
+    until_out_of_isr(&cluster, faulty, "slow_reads").await;
     drop(hang);
-    until_back(&cluster, sick, 100).await;
+    until_back(&cluster, faulty, 100).await;
 }
 
 #[tokio::test]
@@ -181,7 +185,7 @@ async fn a_leader_without_inodes_fails_over() {
         (0..200).any(|name| std::fs::File::create(disk.path().join(name.to_string())).is_err())
     );
     kcat::produce(&cluster.nodes.bootstrap(), "t", 0..3000, 100);
-    until_aside(&cluster, 3, "no_inodes").await;
+    until_out_of_isr(&cluster, 3, "no_inodes").await;
     disk.remount("nr_inodes=10000");
     until_back(&cluster, 3, 3000).await;
 }

@@ -27,7 +27,7 @@ async fn start(dir: &tempfile::TempDir, topics: &[&str]) -> (Node, Connection) {
     (node, connection)
 }
 
-fn asked(id: Uuid, name: Option<&str>) -> m::metadata_request::MetadataRequestTopic {
+fn requested(id: Uuid, name: Option<&str>) -> m::metadata_request::MetadataRequestTopic {
     m::metadata_request::MetadataRequestTopic {
         topic_id: id,
         name: name.map(Into::into),
@@ -47,28 +47,33 @@ async fn metadata(
     };
     let response = connection.call(&request, version).await.unwrap();
     let topics = response.topics.into_iter();
-    let mut answers: Vec<_> = topics
+    let mut results: Vec<_> = topics
         .map(|topic| {
-            let answered = topic.name.map(|name| name.to_string());
-            (name(topic.error_code), answered, topic.topic_id)
+            let returned_name = topic.name.map(|name| name.to_string());
+            (name(topic.error_code), returned_name, topic.topic_id)
         })
         .collect();
-    answers.sort_unstable_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
-    answers
+    results.sort_unstable_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
+    results
 }
 
 #[tokio::test]
-async fn topics_are_told_by_id_where_one_is_asked_for_by_id() {
+async fn metadata_ignores_topic_names_if_any_topic_is_requested_by_id() {
     let dir = data_dir();
     let (_node, connection) = start(&dir, &["told", "other"]).await;
-    let known = metadata(&connection, 12, vec![asked(Uuid::default(), Some("told"))]).await;
+    let known = metadata(
+        &connection,
+        12,
+        vec![requested(Uuid::default(), Some("told"))],
+    )
+    .await;
     let id = known[0].2;
     let unknown = Uuid::from_bytes([7; 16]);
     let topics = vec![
-        asked(id, Some("")),
-        asked(id, None),
-        asked(Uuid::default(), Some("other")),
-        asked(unknown, None),
+        requested(id, Some("")),
+        requested(id, None),
+        requested(Uuid::default(), Some("other")),
+        requested(unknown, None),
     ];
     assert_eq!(
         metadata(&connection, 12, topics).await,
@@ -78,7 +83,10 @@ async fn topics_are_told_by_id_where_one_is_asked_for_by_id() {
         ]
     );
     // These versions have the topic id field but do not support it, so every topic in the request fails.
-    let topics = vec![asked(id, None), asked(Uuid::default(), Some("told"))];
+    let topics = vec![
+        requested(id, None),
+        requested(Uuid::default(), Some("told")),
+    ];
     assert_eq!(
         metadata(&connection, 11, topics).await,
         [
@@ -93,7 +101,7 @@ async fn all_operations_are_authorised() {
     let dir = data_dir();
     let (_node, connection) = start(&dir, &["open"]).await;
     let request = m::MetadataRequest {
-        topics: Some(vec![asked(Uuid::default(), Some("open"))]),
+        topics: Some(vec![requested(Uuid::default(), Some("open"))]),
         include_cluster_authorized_operations: true,
         include_topic_authorized_operations: true,
         ..Default::default()
@@ -130,7 +138,12 @@ async fn all_operations_are_authorised() {
 async fn a_topic_to_delete_has_a_name_or_an_id() {
     let dir = data_dir();
     let (_node, connection) = start(&dir, &["kept", "gone"]).await;
-    let known = metadata(&connection, 12, vec![asked(Uuid::default(), Some("kept"))]).await;
+    let known = metadata(
+        &connection,
+        12,
+        vec![requested(Uuid::default(), Some("kept"))],
+    )
+    .await;
     let id = known[0].2;
     let state = |name: Option<&str>, topic_id: Uuid| m::delete_topics_request::DeleteTopicState {
         name: name.map(Into::into),
@@ -146,21 +159,21 @@ async fn a_topic_to_delete_has_a_name_or_an_id() {
         ..Default::default()
     };
     let response = connection.call(&request, 6).await.unwrap();
-    let mut answers: Vec<String> = response
+    let mut results: Vec<String> = response
         .responses
         .iter()
-        .map(|answer| {
-            let topic = answer.name.as_deref().unwrap_or("null");
-            let text = answer.error_message.as_deref().unwrap_or("");
-            format!("{topic}: {} {text}", name(answer.error_code))
+        .map(|result| {
+            let topic = result.name.as_deref().unwrap_or("null");
+            let text = result.error_message.as_deref().unwrap_or("");
+            format!("{topic}: {} {text}", name(result.error_code))
         })
         .collect();
-    answers.sort_unstable();
+    results.sort_unstable();
     expect![[r#"
         gone: NONE 
         kept: INVALID_REQUEST You may not specify both topic name and topic id.
         null: INVALID_REQUEST Neither topic name nor id were specified."#]]
-    .assert_eq(&answers.join("\n"));
+    .assert_eq(&results.join("\n"));
 }
 
 /// Alters topic configs, and returns one line with the result for each resource.
@@ -185,17 +198,17 @@ async fn alter(connection: &Connection, changes: &[(&str, &str, Option<&str>)]) 
     let lines: Vec<String> = response
         .responses
         .iter()
-        .map(|answer| {
-            let text = answer.error_message.as_deref().unwrap_or("");
-            let code = name(answer.error_code);
-            format!("{}: {code} {text}", answer.resource_name)
+        .map(|result| {
+            let text = result.error_message.as_deref().unwrap_or("");
+            let code = name(result.error_code);
+            format!("{}: {code} {text}", result.resource_name)
         })
         .collect();
     lines.join("\n")
 }
 
 #[tokio::test]
-async fn a_resource_that_is_altered_twice_is_refused_at_each_place() {
+async fn a_resource_that_is_altered_twice_in_one_request_fails_in_both_entries() {
     let dir = data_dir();
     let (_node, connection) = start(&dir, &["twice", "once"]).await;
     let changes = [
@@ -203,7 +216,7 @@ async fn a_resource_that_is_altered_twice_is_refused_at_each_place() {
         ("once", "cleanup.policy", Some("")),
         ("twice", "retention.ms", Some("6")),
     ];
-    let mut answers = alter(&connection, &changes).await;
+    let mut results = alter(&connection, &changes).await;
     for (name, value) in [
         ("retention.ms", None),
         ("cleanup.policy", Some("delete,")),
@@ -211,8 +224,8 @@ async fn a_resource_that_is_altered_twice_is_refused_at_each_place() {
         ("cleanup.policy", Some("delete,shred")),
         ("remote.storage.enable", Some("true")),
     ] {
-        answers.push('\n');
-        answers += &alter(&connection, &[("once", name, value)]).await;
+        results.push('\n');
+        results += &alter(&connection, &[("once", name, value)]).await;
     }
     expect![[r#"
         twice: INVALID_REQUEST Each resource must appear at most once.
@@ -223,7 +236,7 @@ async fn a_resource_that_is_altered_twice_is_refused_at_each_place() {
         once: NONE 
         once: INVALID_CONFIG Invalid value shred for configuration cleanup.policy: String must be one of: compact, delete
         once: INVALID_CONFIG Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. Set chronik.remote.url on every node."#]]
-    .assert_eq(&answers);
+    .assert_eq(&results);
 }
 
 #[tokio::test]
@@ -256,7 +269,7 @@ async fn records_of_compacted_and_internal_topics_are_not_deleted() {
         timeout_ms: 30_000,
     };
     let response = connection.call(&request, 2).await.unwrap();
-    let answers: BTreeMap<&str, &str> = response
+    let results: BTreeMap<&str, &str> = response
         .topics
         .iter()
         .map(|topic| (topic.name.as_str(), name(topic.partitions[0].error_code)))
@@ -268,21 +281,21 @@ async fn records_of_compacted_and_internal_topics_are_not_deleted() {
         ("deleted", "NONE"),
         ("none", "UNKNOWN_TOPIC_OR_PARTITION"),
     ];
-    assert_eq!(answers, BTreeMap::from(expected));
+    assert_eq!(results, BTreeMap::from(expected));
 }
 
 /// Sends a ListOffsets request, and returns each partition's error code, offset and leader epoch.
 pub(crate) async fn list_offsets(
     connection: &Connection,
     topic: &str,
-    asked: &[(i32, i64)],
+    requested: &[(i32, i64)],
 ) -> Vec<(&'static str, i64, i32)> {
     use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
     let request = m::ListOffsetsRequest {
         replica_id: -1,
         topics: vec![ListOffsetsTopic {
             name: topic.into(),
-            partitions: asked
+            partitions: requested
                 .iter()
                 .map(|(index, timestamp)| ListOffsetsPartition {
                     partition_index: *index,
@@ -294,9 +307,9 @@ pub(crate) async fn list_offsets(
         ..Default::default()
     };
     let response = connection.call(&request, 7).await.unwrap();
-    let answers = response.topics.iter().flat_map(|topic| &topic.partitions);
-    answers
-        .map(|answer| (name(answer.error_code), answer.offset, answer.leader_epoch))
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    results
+        .map(|result| (name(result.error_code), result.offset, result.leader_epoch))
         .collect()
 }
 
@@ -375,7 +388,7 @@ async fn a_topic_is_listed_once_however_often_it_is_named() {
 }
 
 #[tokio::test]
-async fn illegal_acks_are_told_of_partitions_that_there_are() {
+async fn invalid_acks_are_reported_only_for_partitions_that_exist() {
     use m::produce_request::{PartitionProduceData, TopicProduceData};
     let dir = data_dir();
     let (_node, connection) = start(&dir, &["written"]).await;
@@ -397,11 +410,11 @@ async fn illegal_acks_are_told_of_partitions_that_there_are() {
         topic_data: vec![topic("written", &[0, 9]), topic("unknown", &[0])],
     };
     let response = connection.call(&request, 9).await.unwrap();
-    let mut answers = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for topic in &response.responses {
         for partition in &topic.partition_responses {
-            let place = (topic.name.as_str(), partition.index);
-            answers.insert(place, name(partition.error_code));
+            let topic_partition = (topic.name.as_str(), partition.index);
+            results.insert(topic_partition, name(partition.error_code));
         }
     }
     let expected = [
@@ -409,5 +422,5 @@ async fn illegal_acks_are_told_of_partitions_that_there_are() {
         (("written", 0), "INVALID_REQUIRED_ACKS"),
         (("written", 9), "UNKNOWN_TOPIC_OR_PARTITION"),
     ];
-    assert_eq!(answers, BTreeMap::from(expected));
+    assert_eq!(results, BTreeMap::from(expected));
 }

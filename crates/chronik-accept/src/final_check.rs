@@ -14,11 +14,11 @@ use crate::load::connect;
 /// The history's process numbers for the final check. They differ from those of the load's clients.
 const LAST_WRITER: u32 = 31;
 const LAST_READER: u32 = 32;
-const ASKER: u32 = 33;
+const END_OFFSET_READER: u32 = 33;
 
 /// The result of checking a run's history.
 #[derive(Debug, Default)]
-pub(crate) struct Judgement {
+pub(crate) struct HistoryCheck {
     /// Records whose send was acknowledged.
     pub(crate) acknowledged: usize,
     /// Records whose send failed or has an unknown outcome.
@@ -26,34 +26,34 @@ pub(crate) struct Judgement {
     /// Records in the log at the end.
     pub(crate) stored: u64,
     /// The violated guarantees, each as a message.
-    pub(crate) broken: Vec<String>,
+    pub(crate) violations: Vec<String>,
 }
 
-impl Judgement {
+impl HistoryCheck {
     /// Describes the result in one line.
     pub(crate) fn summary(&self) -> String {
         let Self {
             acknowledged,
             unacknowledged,
             stored,
-            broken,
+            violations,
         } = self;
-        let first = broken.first().filter(|first| !first.is_empty());
+        let first = violations.first().filter(|first| !first.is_empty());
         let first = first.map(|b| format!(" ({b})")).unwrap_or_default();
         format!(
             "{acknowledged} acknowledged, {unacknowledged} unacknowledged, {stored} stored, {} violations{first}",
-            broken.len()
+            violations.len()
         )
     }
 }
 
 /// Writes one record to every partition, reads all partitions to their ends, and checks the whole history. If there are
 /// violations, the history is written to the file `keep`.
-pub(crate) async fn judge(
+pub(crate) async fn check_history(
     kafka: &str,
     workload: &Workload,
     keep: &Path,
-) -> Result<Judgement, Failure> {
+) -> Result<HistoryCheck, Failure> {
     let recorder = &workload.recorder;
     write_once(kafka, workload).await?;
     let client = connect(kafka).await?;
@@ -70,7 +70,7 @@ pub(crate) async fn judge(
             at: workload.at(partition),
             offset: Some(offset.get().unsigned_abs()),
         };
-        recorder.ended(ASKER, invoked, Outcome::Ok, operation);
+        recorder.ended(END_OFFSET_READER, invoked, Outcome::Ok, operation);
         ends.push((partition, offset));
     }
     let ranges = ends
@@ -79,18 +79,18 @@ pub(crate) async fn judge(
     let reader = Reader::open(client, workload, LAST_READER, ranges.collect()).await?;
     reader.finish().await;
     recorder.read_to_the_end();
-    let (history, mut broken) = recorder.take();
-    broken.extend(check(&history).iter().map(ToString::to_string));
-    if !broken.is_empty() {
+    let (history, mut violations) = recorder.take();
+    violations.extend(check(&history).iter().map(ToString::to_string));
+    if !violations.is_empty() {
         std::fs::write(keep, history.to_json_lines()).map_err(Failure::io(keep.display()))?;
-        broken[0] += &format!("; history in {}", keep.display());
+        violations[0] += &format!("; history in {}", keep.display());
     }
     let acknowledged = count_sends(&history, |outcome| outcome == Outcome::Ok);
-    Ok(Judgement {
+    Ok(HistoryCheck {
         acknowledged,
         unacknowledged: count_sends(&history, |outcome| outcome != Outcome::Ok),
         stored: ends.iter().map(|(_, end)| end.get().unsigned_abs()).sum(),
-        broken,
+        violations,
     })
 }
 

@@ -12,17 +12,17 @@ use chronik_protocol::generated::fetch_request::{FetchPartition, FetchTopic, Rep
 use chronik_protocol::generated::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use chronik_types::ErrorCode;
 
-use super::{PATIENCE, Stranger};
+use super::{PEER_TIMEOUT, UnauthenticatedPeer};
 use crate::clients::TOPIC;
 
 /// The ListOffsets timestamp that requests the end of a partition.
 const LATEST: i64 = -1;
 
-impl Stranger {
+impl UnauthenticatedPeer {
     async fn connect_as_client(&self) -> Result<Connection, ClientError> {
         let options = ConnectionOptions {
-            connect_timeout: PATIENCE,
-            request_timeout: PATIENCE,
+            connect_timeout: PEER_TIMEOUT,
+            request_timeout: PEER_TIMEOUT,
             ..ConnectionOptions::default()
         };
         Connection::connect_with(&format!("{}:9092", self.node), options).await
@@ -57,10 +57,10 @@ impl Stranger {
                 }
             }
         }
-        let answer = connection.call(&request, version).await?;
-        let (node, code) = (self.node, answer.error_code);
+        let response = connection.call(&request, version).await?;
+        let (node, code) = (self.node, response.error_code);
         let refused = ErrorCode::ClusterAuthorizationFailed.code();
-        match code == refused && answer.responses.is_empty() {
+        match code == refused && response.responses.is_empty() {
             true => self.recorder.note(format_args!(
                 "{node} refuses a client as replica {replica_id}"
             )),
@@ -94,8 +94,8 @@ impl Stranger {
             }],
             ..Default::default()
         };
-        let told = connection.call(&request, 7).await?;
-        let ends = told.topics.into_iter().flat_map(|topic| topic.partitions);
+        let listed = connection.call(&request, 7).await?;
+        let ends = listed.topics.into_iter().flat_map(|topic| topic.partitions);
         let partitions = ends.map(|end| FetchPartition {
             partition: end.partition_index,
             current_leader_epoch: match self.rng.below(3) {
@@ -115,7 +115,7 @@ impl Stranger {
 
     /// Sends a request in the name of this broker: to shrink the ISR to that broker alone, to shut the broker down, or
     /// for a Raft vote.
-    pub(super) async fn ask_as(&self, broker: &BrokerRegistration) {
+    pub(super) async fn send_broker_request_as(&self, broker: &BrokerRegistration) {
         let (broker_id, broker_epoch) = (broker.node.get(), epoch(broker));
         match self.rng.below(3) {
             0 => {
@@ -124,7 +124,7 @@ impl Stranger {
                     broker_epoch,
                     topics: self.alone_in_sync(broker),
                 };
-                self.ask_in_vain(&request, 3).await;
+                self.expect_disconnect(&request, 3).await;
             }
             1 => {
                 let request = m::BrokerHeartbeatRequest {
@@ -133,14 +133,14 @@ impl Stranger {
                     want_shut_down: true,
                     ..Default::default()
                 };
-                self.ask_in_vain(&request, 1).await;
+                self.expect_disconnect(&request, 1).await;
             }
             _ => {
                 let request = m::VoteRequest {
                     voter_id: broker_id,
                     ..Default::default()
                 };
-                self.ask_in_vain(&request, 1).await;
+                self.expect_disconnect(&request, 1).await;
             }
         }
     }
@@ -167,14 +167,14 @@ impl Stranger {
     }
 
     /// Sends a request, and reports a violation unless the connection ends without a response.
-    async fn ask_in_vain<R: Request + 'static>(&self, request: &R, version: i16) {
+    async fn expect_disconnect<R: Request + 'static>(&self, request: &R, version: i16) {
         let Ok(connection) = self.connect_as_client().await else {
             return;
         };
-        if let Ok(answer) = connection.call(request, version).await {
+        if let Ok(response) = connection.call(request, version).await {
             let node = self.node;
             self.recorder.violation(format_args!(
-                "{node} answers a client as if it were a broker: {answer:?}"
+                "{node} answers a client as if it were a broker: {response:?}"
             ));
         }
     }

@@ -7,13 +7,13 @@ use chronik_types::ErrorCode;
 use rustix::process::Signal;
 
 use super::super::load::Load;
-use super::super::{Cluster, Told, in_time, pause, topic, write_secret};
+use super::super::{Cluster, MetadataView, in_time, pause, topic, write_secret};
 use super::SMALL;
 use crate::node::{Node, Reserved, data_dir};
 use crate::wire::{batch, fetch_request, produce_request, read_all};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_call_at_the_address_for_nodes() {
+async fn the_internal_listener_refuses_unauthenticated_connections() {
     let cluster = Cluster::start_with(SMALL);
     let load = Load::start(&cluster).await;
     let address = &cluster.internal[1];
@@ -24,7 +24,7 @@ async fn strangers_call_at_the_address_for_nodes() {
         let mut answer = Vec::new();
         // The read may fail, because closing a socket with unread bytes resets the connection.
         let _ = socket.read_to_end(&mut answer);
-        assert_eq!(answer, b"", "a stranger is told nothing");
+        assert_eq!(answer, b"", "an unauthenticated peer gets no response");
     }
     // A node with a different cluster secret tries to join.
     let dir = data_dir();
@@ -48,12 +48,12 @@ async fn strangers_call_at_the_address_for_nodes() {
     other.wait_for_line("the cluster secrets differ");
     drop(other);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[("stranger_refused", &[2])];
-    cluster.assert_told(told, &[]).await;
+    let events: &[(&str, &[usize])] = &[("stranger_refused", &[2])];
+    cluster.assert_events(events, &[]).await;
 }
 
 #[test]
-fn a_stranger_is_told_by_its_ipv4_address_where_both_families_are_served() {
+fn a_dual_stack_listener_logs_a_refused_peer_by_its_ipv4_address() {
     let (dir, reserved) = (data_dir(), Reserved::new().unwrap());
     let secret = dir.path().join("secret");
     write_secret(&secret, "of a test, and long enough");
@@ -73,13 +73,15 @@ fn a_stranger_is_told_by_its_ipv4_address_where_both_families_are_served() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_says_that_it_is_a_replica() {
+async fn a_client_that_fetches_as_a_replica_is_refused() {
     // The paused follower has to stay in the ISR.
     let cluster = Cluster::start_with(&format!("{SMALL}broker.session.timeout.ms = 60000\n"));
     let client = cluster.client(1).await;
     client.create_topic(&topic("kept", 1)).await.unwrap();
-    let whole = |told: &Told| told.in_sync(3);
-    let told = cluster.until_all_tell(&[1, 2, 3], &["kept"], whole).await;
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let told = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["kept"], whole)
+        .await;
     let leader = told.partitions[&("kept".to_owned(), 0)].leader;
     let leader = usize::try_from(leader).unwrap();
     let [silent, _] = cluster.others(leader);
@@ -111,5 +113,5 @@ async fn a_client_says_that_it_is_a_replica() {
     };
     in_time("the record is committed", committed).await;
     cluster.assert_healthy();
-    cluster.assert_told(&[], &[]).await;
+    cluster.assert_events(&[], &[]).await;
 }

@@ -5,32 +5,32 @@ use std::process::Command;
 
 use super::super::Cluster;
 use super::super::load::Load;
-use super::disks::{journal, spoil};
-use super::{SMALL, replaced};
+use super::disks::{corrupt_at, journal};
+use super::{SMALL, until_failed_over};
 use crate::filesystem::run;
 
 /// Checks that a directory that lacks acknowledged entries is rejected: its node exits with advice, the other nodes
 /// continue, and following the advice repairs the node.
-async fn ends_until_its_directory_is_moved(mut cluster: Cluster, load: Load, id: usize) {
+async fn assert_exits_until_its_directory_is_moved(mut cluster: Cluster, load: Load, id: usize) {
     let controller = cluster.controller(cluster.others(id)[0]).await;
     cluster.launch(id);
     let help = "Move the data directory aside and restart";
-    cluster.until_told(id, help).await;
+    cluster.until_logged(id, help).await;
     let node = cluster.take(id);
     assert_eq!(node.ended(), Some(3));
-    replaced(&cluster, &load, id).await;
+    until_failed_over(&cluster, &load, id).await;
 
     let data = cluster.data_dir(id);
     std::fs::rename(&data, data.with_extension("aside")).unwrap();
     cluster.restart(id);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[
+    let events: &[(&str, &[usize])] = &[
         ("member_lost_entries", &[controller]),
         ("member_added", &[controller]),
         ("voters_changed", &[controller]),
         ("ending", &[id]),
     ];
-    cluster.assert_told(told, &["broker_fenced"]).await;
+    cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,11 +43,11 @@ async fn an_old_copy_of_a_disk_is_put_back() {
     cluster.kill(old);
     run(Command::new("cp").arg("-a").args([&data, &copy]));
     cluster.restart(old);
-    load.goes_on().await;
+    load.until_all_partitions_advance().await;
     cluster.kill(old);
     cluster.empty(old);
     std::fs::rename(copy, data).unwrap();
-    ends_until_its_directory_is_moved(cluster, load, old).await;
+    assert_exits_until_its_directory_is_moved(cluster, load, old).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +66,7 @@ async fn half_of_a_metadata_log_is_cut_off() {
     std::fs::write(log, &bytes[..end / 2]).unwrap();
     // Without its sync mark the node starts, and only the controller knows which entries it had.
     std::fs::remove_file(cluster.data_dir(cut).join("metadata/synced")).unwrap();
-    ends_until_its_directory_is_moved(cluster, load, cut).await;
+    assert_exits_until_its_directory_is_moved(cluster, load, cut).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,14 +77,14 @@ async fn the_middle_of_a_journal_is_damaged() {
     let damaged = cluster.controller(1).await;
     cluster.kill(damaged);
     let (file, frames) = journal(&cluster.data_dir(damaged));
-    spoil(file, frames[frames.len() / 2]);
-    replaced(&cluster, &load, damaged).await;
+    corrupt_at(file, frames[frames.len() / 2]);
+    until_failed_over(&cluster, &load, damaged).await;
     cluster.restart(damaged);
     load.finish(&cluster).await;
-    let told: &[(&str, &[usize])] = &[
+    let events: &[(&str, &[usize])] = &[
         ("journal_damaged", &[damaged]),
         ("log_offline", &[damaged]),
         ("damaged_log_replaced", &[damaged]),
     ];
-    cluster.assert_told(told, &["broker_fenced"]).await;
+    cluster.assert_events(events, &["broker_fenced"]).await;
 }

@@ -7,7 +7,7 @@
 use chronik_settings::sasl::is_jaas_entry;
 use chronik_settings::{Kind, Setting};
 
-use crate::given::properties;
+use crate::config_sources::properties;
 
 /// Whether the value of a setting was written for a properties file.
 pub(super) fn is_escaped(name: &str, value: &str) -> bool {

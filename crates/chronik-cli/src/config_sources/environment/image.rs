@@ -8,7 +8,7 @@ use chronik_io::text::decode_secret;
 use chronik_settings::Source;
 
 use super::{escapes, kafka_name};
-use crate::given::{RawSettings, kafka, properties};
+use crate::config_sources::{RawSettings, kafka, properties};
 use crate::text_file;
 
 const SECRETS: &str = "/etc/kafka/secrets";
@@ -59,7 +59,10 @@ pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> V
 }
 
 /// Adds the stores and passwords that the image's variables name, unless another source already sets them.
-pub(in crate::given) fn add_image_stores(given: &mut RawSettings, warnings: &mut Vec<String>) {
+pub(in crate::config_sources) fn add_image_stores(
+    given: &mut RawSettings,
+    warnings: &mut Vec<String>,
+) {
     let variable = |name: &str| std::env::var_os(name);
     add_stores(given, &variable, Path::new(SECRETS), warnings);
 }

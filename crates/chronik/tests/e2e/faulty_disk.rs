@@ -56,7 +56,7 @@ pub(crate) fn log_command(verb: &str, path: &Path) -> (i32, String) {
 }
 
 #[track_caller]
-fn assert_refuses(data: &Path, words: &str) {
+fn assert_start_fails(data: &Path, words: &str) {
     let node = Node::spawn("127.0.0.1:0", data, &[]);
     node.find_line(words);
     assert_eq!(node.ended(), Some(3));
@@ -74,12 +74,12 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
     if !kcat::is_installed("a journal that has lost its end") {
         return;
     }
-    let harms: [fn(&Path); 3] = [
+    let faults: [fn(&Path); 3] = [
         |file| cut(file, 16 << 10),
         |file| std::fs::remove_file(file).unwrap(),
         |file| std::fs::remove_dir_all(file.parent().unwrap()).unwrap(),
     ];
-    for (at, harm) in harms.into_iter().enumerate() {
+    for (at, inject_fault) in faults.into_iter().enumerate() {
         let dir = data_dir();
         assert_eq!(with_records(dir.path(), 2000).terminate(), Some(0));
         let node = Node::start(dir.path());
@@ -91,9 +91,9 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
         );
         node.signal(if at == 0 { Signal::KILL } else { Signal::TERM });
         node.ended();
-        harm(&newest_journal_file(dir.path()));
+        inject_fault(&newest_journal_file(dir.path()));
         assert_eq!(log_command("check", dir.path()).0, 3);
-        assert_refuses(dir.path(), "chronik log salvage");
+        assert_start_fails(dir.path(), "chronik log salvage");
         let (code, said) = log_command("salvage", dir.path());
         assert!(
             code == 0 && said.contains("t-0: starts at offset 0 and continues at 2500"),
@@ -109,7 +109,7 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
 }
 
 #[test]
-fn a_salvage_takes_what_the_segments_lack_from_the_rest_of_the_journal() {
+fn a_salvage_restores_records_missing_from_the_segments_from_the_remaining_journal() {
     if !kcat::is_installed("a salvage after a power cut") {
         return;
     }
@@ -146,7 +146,7 @@ fn a_metadata_log_that_was_cut_short_is_refused_and_deletes_no_topic() {
     assert_eq!(node.terminate(), Some(0));
     let whole = std::fs::read(&log).unwrap();
     std::fs::write(&log, before).unwrap();
-    assert_refuses(dir.path(), "the metadata log is corrupt");
+    assert_start_fails(dir.path(), "the metadata log is corrupt");
     std::fs::write(&log, whole).unwrap();
     assert_eq!(
         Node::start(dir.path()).run("consume t --from-beginning", ""),
@@ -184,7 +184,7 @@ fn a_node_exits_when_its_directory_or_its_active_segment_is_removed() {
         node.run("topic create t --partitions 1", "");
         node.run("produce t", "a\n");
         node.signal(Signal::STOP);
-        node.until_still();
+        node.until_paused();
         std::fs::rename(data.join(removed), dir.path().join("removed")).unwrap();
         if is_replaced {
             crate::filesystem::run(
@@ -219,19 +219,19 @@ fn a_checkpoint_of_many_files_reaches_a_partition_on_another_volume() {
     kcat::produce(&node.kafka, "t", 2000..5000, 3);
     assert_eq!(node.terminate(), Some(0));
     other.copy();
-    other.go_on_from_the_copy();
+    other.restore_copy();
     kcat::assert_holds(&Node::start(dir.path()).kafka, "t", 0..5000);
 }
 
 #[test]
-fn log_check_calls_nothing_corrupt_after_a_power_cut() {
+fn log_check_reports_no_corruption_after_a_power_cut() {
     let test = "log check after a power cut";
     let Some(disk) = Filesystem::with_power(test).filter(|_| kcat::is_installed(test)) else {
         return;
     };
     let node = with_records(&disk.data(), 2500);
     node.signal(Signal::STOP);
-    node.until_still();
+    node.until_paused();
     // Syncing the directory makes the names of the new files durable, but not their contents.
     std::fs::File::open(disk.data().join("t-0"))
         .unwrap()
@@ -239,7 +239,7 @@ fn log_check_calls_nothing_corrupt_after_a_power_cut() {
         .unwrap();
     disk.copy();
     node.kill();
-    disk.go_on_from_the_copy();
+    disk.restore_copy();
     cut(&files(&disk.data().join("t-0"), "snapshot")[0], 0);
     let (code, said) = log_command("check", &disk.data());
     assert!(
@@ -250,7 +250,7 @@ fn log_check_calls_nothing_corrupt_after_a_power_cut() {
 }
 
 #[test]
-fn what_xfs_preallocates_does_not_fill_the_disk() {
+fn xfs_preallocation_does_not_fill_the_disk() {
     let test = "preallocation on XFS";
     let Some(disk) = Filesystem::xfs(test, 400 * MIB).filter(|_| kcat::is_installed(test)) else {
         return;

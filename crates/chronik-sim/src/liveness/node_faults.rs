@@ -7,8 +7,8 @@ use chronik_io::fs::sim::{Fault, FaultId};
 use chronik_io::net::faults::{self, Faults, LinkFault};
 use chronik_types::NodeId;
 
-use crate::machine::{INTERNAL_PORT, place};
-use crate::trouble::millis;
+use crate::machine::{INTERNAL_PORT, machine_index};
+use crate::machine_fault::millis;
 use crate::world::World;
 
 /// The kind of a node's fault.
@@ -30,16 +30,16 @@ pub(super) enum Direction {
 
 /// A fault of one node.
 #[derive(Clone, Debug)]
-pub(super) struct Ailment {
+pub(super) struct NodeFault {
     pub(super) node: NodeId,
     pub(super) kind: Kind,
     /// The nodes at the other ends of the affected links.
     pub(super) peers: Vec<NodeId>,
     /// For an intermittent fault: how long it is active in each period, and the length of the period.
-    pub(super) rhythm: Option<(Duration, Duration)>,
+    pub(super) duty_cycle: Option<(Duration, Duration)>,
 }
 
-impl Ailment {
+impl NodeFault {
     pub(super) fn draw(rng: &Rng, node: NodeId, all: &[NodeId]) -> Self {
         let direction =
             [Direction::Inbound, Direction::Outbound, Direction::Both][rng.below(3) as usize];
@@ -61,18 +61,18 @@ impl Ailment {
             peers.remove(rng.below(peers.len() as u64) as usize);
         }
         let active = millis(rng, 2_000, 5_000);
-        let rhythm = (rng.below(4) == 0).then(|| (active, active + millis(rng, 2_000, 6_000)));
+        let duty_cycle = (rng.below(4) == 0).then(|| (active, active + millis(rng, 2_000, 6_000)));
         Self {
             node,
             kind,
             peers,
-            rhythm,
+            duty_cycle,
         }
     }
 
     /// Whether the fault has an effect all the time, so that the shorter bound applies.
     pub(super) fn is_lasting(&self) -> bool {
-        self.rhythm.is_none() && !matches!(self.kind, Kind::Links(LinkFault::Lossy(_), _))
+        self.duty_cycle.is_none() && !matches!(self.kind, Kind::Links(LinkFault::Lossy(_), _))
     }
 
     /// The affected links, each as source node, destination node and fault.
@@ -100,28 +100,28 @@ pub(super) struct Injector(Vec<(NodeId, Kind, FaultId)>);
 
 impl Injector {
     /// Activates those of the given faults that are due at the current time, and ends all other faults.
-    pub(super) fn apply(&mut self, world: &World<'_>, ailments: &[Ailment]) {
+    pub(super) fn apply(&mut self, world: &World<'_>, node_faults: &[NodeFault]) {
         let now = world.sim.elapsed().as_millis();
-        let active: Vec<_> = ailments
+        let active: Vec<_> = node_faults
             .iter()
-            .filter(|ailment| {
-                ailment
-                    .rhythm
+            .filter(|node_fault| {
+                node_fault
+                    .duty_cycle
                     .is_none_or(|(active, period)| now % period.as_millis() < active.as_millis())
             })
             .collect();
-        let machine = |node| &world.machines[place(node)];
+        let machine = |node| &world.machines[machine_index(node)];
         let host = |node| world.sim.lookup(machine(node).name);
         for (node, _, id) in self.0.extract_if(.., |(node, kind, _)| {
             !active
                 .iter()
-                .any(|ailment| (ailment.node, ailment.kind) == (*node, *kind))
+                .any(|node_fault| (node_fault.node, node_fault.kind) == (*node, *kind))
         }) {
             machine(node).disk.heal(id);
         }
         let mut network = Faults::default();
-        for ailment in active {
-            let Ailment { node, kind, .. } = *ailment;
+        for node_fault in active {
+            let NodeFault { node, kind, .. } = *node_fault;
             let mut inject = |fault| {
                 if !self
                     .0
@@ -134,7 +134,7 @@ impl Injector {
             };
             match kind {
                 Kind::Links(..) => network.links.extend(
-                    ailment
+                    node_fault
                         .links()
                         .into_iter()
                         .map(|(from, to, fault)| (host(from), host(to), fault)),

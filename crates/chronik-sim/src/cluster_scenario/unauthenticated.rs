@@ -22,8 +22,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
 use super::inspectors;
+use crate::machine_fault::coin;
 use crate::recorder::Recorder;
-use crate::trouble::coin;
 use crate::world::World;
 
 /// The hosts of the peers. Each peer needs its own host, and a run has no more faults than there are hosts.
@@ -40,26 +40,26 @@ const HOSTS: [&str; 10] = [
     "stranger-10",
 ];
 /// The timeout of each of a peer's connection attempts and requests.
-const PATIENCE: Duration = Duration::from_millis(500);
+const PEER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An ApiVersions request, which Kafka clients send first.
 const API_VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff";
 const HTTP: &[u8] = b"GET / HTTP/1.1\r\n\r\n";
 
 /// The version of the handshake between nodes (`peer/handshake.rs` in the server).
-const HELLO_VERSION: u8 = 1;
+const HANDSHAKE_VERSION: u8 = 1;
 const PROOF_BYTES: usize = 32;
 /// An internal request that needs no body, and that a node serves on most channels.
 const DESCRIBE_QUORUM: u16 = 10_110;
 
 /// Starts an unauthenticated peer that keeps connecting to a machine for `lasts`.
-pub(super) fn call_at(world: &mut World<'_>, at: usize, lasts: Duration) {
+pub(super) fn start_peer(world: &mut World<'_>, at: usize, lasts: Duration) {
     let nodes = inspectors(world);
     let images = nodes.iter().filter_map(Inspector::image);
     let newest = images.max_by_key(|image| image.applied());
     let free = HOSTS.into_iter().find(|host| !world.is_taken(host));
     if let (Some(image), Some(host)) = (newest, free) {
-        let stranger = Stranger {
+        let stranger = UnauthenticatedPeer {
             recorder: world.recorder.clone(),
             rng: Rng::seeded(world.rng.next_u64()),
             node: world.machines[at].name,
@@ -69,7 +69,7 @@ pub(super) fn call_at(world: &mut World<'_>, at: usize, lasts: Duration) {
     }
 }
 
-struct Stranger {
+struct UnauthenticatedPeer {
     recorder: Recorder,
     rng: Rng,
     /// The host to which the peer connects.
@@ -78,7 +78,7 @@ struct Stranger {
     image: Arc<MetadataImage>,
 }
 
-impl Stranger {
+impl UnauthenticatedPeer {
     async fn call(self, lasts: Duration) -> turmoil::Result {
         // These connections never send anything, and occupy connection slots until the node times them out.
         let mut silent: Vec<TcpStream> = Vec::new();
@@ -88,10 +88,10 @@ impl Stranger {
         {
             match self.rng.below(8) {
                 0 => silent.extend(self.connect().await),
-                1 => self.talk_nonsense().await,
+                1 => self.send_garbage().await,
                 2 => self.hang_up_early(broker).await,
                 3 | 4 => self.claim_to_be(broker).await,
-                5 => self.ask_as(broker).await,
+                5 => self.send_broker_request_as(broker).await,
                 _ => self.fetch_as(broker).await,
             }
             sleep(Duration::from_millis(self.rng.below(100))).await;
@@ -109,13 +109,13 @@ impl Stranger {
     /// Connects to the internal listener.
     async fn connect(&self) -> Option<TcpStream> {
         let address = format!("{}:9192", self.node);
-        let connected = timeout(PATIENCE, net::connect(&address)).await;
+        let connected = timeout(PEER_TIMEOUT, net::connect(&address)).await;
         connected.ok()?.ok()
     }
 
     /// Sends a request of another protocol, or random bytes.
-    async fn talk_nonsense(&self) {
-        let words = match self.rng.below(4) {
+    async fn send_garbage(&self) {
+        let payload = match self.rng.below(4) {
             0 => HTTP.to_vec(),
             1 => API_VERSIONS.to_vec(),
             2 => self.noise(),
@@ -123,7 +123,7 @@ impl Stranger {
             _ => frame(|frame| frame.bytes.extend(self.noise())),
         };
         if let Some(socket) = self.connect().await {
-            self.say(socket, &words).await;
+            self.send_expecting_no_response(socket, &payload).await;
         }
     }
 
@@ -136,11 +136,11 @@ impl Stranger {
 
     /// Disconnects in the middle of a handshake.
     async fn hang_up_early(&self, broker: &BrokerRegistration) {
-        let hello = self.hello(broker);
-        let said = usize::try_from(self.rng.below(hello.len() as u64)).unwrap_or(0);
+        let handshake = self.handshake(broker);
+        let sent_bytes = usize::try_from(self.rng.below(handshake.len() as u64)).unwrap_or(0);
         if let Some(mut socket) = self.connect().await {
             // An error is ignored, because the node may be down.
-            let _ = socket.write_all(&hello[..said]).await;
+            let _ = socket.write_all(&handshake[..sent_bytes]).await;
         }
     }
 
@@ -150,24 +150,24 @@ impl Stranger {
         let Some(mut socket) = self.connect().await else {
             return;
         };
-        let hello = self.hello(broker);
-        let answered = timeout(PATIENCE, exchange(&mut socket, &hello)).await;
-        let Ok(Ok(answer)) = answered else {
+        let handshake = self.handshake(broker);
+        let answered = timeout(PEER_TIMEOUT, exchange(&mut socket, &handshake)).await;
+        let Ok(Ok(response)) = answered else {
             return;
         };
-        let proof = &answer[answer.len().saturating_sub(PROOF_BYTES)..];
-        let mut words = frame(|frame| frame.bytes.extend_from_slice(proof));
+        let proof = &response[response.len().saturating_sub(PROOF_BYTES)..];
+        let mut payload = frame(|frame| frame.bytes.extend_from_slice(proof));
         // If the node had accepted the proof, it would respond to this request.
-        words.extend(frame(|request| {
+        payload.extend(frame(|request| {
             request.u16(DESCRIBE_QUORUM);
             request.u32(1);
         }));
-        self.say(socket, &words).await;
+        self.send_expecting_no_response(socket, &payload).await;
     }
 
     /// Builds a complete handshake, in which the directory id, the cluster id and the target node may be wrong.
-    fn hello(&self, broker: &BrokerRegistration) -> Vec<u8> {
-        let class = u8::try_from(self.rng.below(6)).unwrap_or(0);
+    fn handshake(&self, broker: &BrokerRegistration) -> Vec<u8> {
+        let channel = u8::try_from(self.rng.below(6)).unwrap_or(0);
         let cluster = match self.rng.below(4) {
             0 => Uuid::ZERO,
             1 => self.rng.uuid(),
@@ -181,32 +181,32 @@ impl Stranger {
             },
         };
         // A target of -1 matches any node.
-        let meant = match coin(&self.rng) {
+        let target_node = match coin(&self.rng) {
             true => -1,
             false => i32::try_from(self.rng.below(4)).unwrap_or(0),
         };
-        frame(|hello| {
-            hello.u8(HELLO_VERSION);
-            hello.u8(class);
-            hello.uuid(cluster);
-            write_member(hello, &member);
-            hello.node(NodeId::new(meant));
-            hello.uuid(self.rng.uuid());
+        frame(|handshake| {
+            handshake.u8(HANDSHAKE_VERSION);
+            handshake.u8(channel);
+            handshake.uuid(cluster);
+            write_member(handshake, &member);
+            handshake.node(NodeId::new(target_node));
+            handshake.uuid(self.rng.uuid());
         })
     }
 
     /// Sends bytes that no real node would send, and reports a violation if a response arrives.
-    async fn say(&self, mut socket: TcpStream, words: &[u8]) {
+    async fn send_expecting_no_response(&self, mut socket: TcpStream, payload: &[u8]) {
         // The write may fail, because the node closes the connection as soon as it rejects the input.
-        let _ = socket.write_all(words).await;
-        let mut answer = [0; 64];
-        let heard = timeout(PATIENCE, socket.read(&mut answer)).await;
+        let _ = socket.write_all(payload).await;
+        let mut response = [0; 64];
+        let heard = timeout(PEER_TIMEOUT, socket.read(&mut response)).await;
         if let Ok(Ok(count)) = heard
             && count > 0
         {
-            let (node, answer) = (self.node, &answer[..count]);
+            let (node, response) = (self.node, &response[..count]);
             self.recorder
-                .violation(format_args!("{node} answers a stranger: {answer:?}"));
+                .violation(format_args!("{node} answers a stranger: {response:?}"));
         }
     }
 }
@@ -223,11 +223,11 @@ fn frame(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
 }
 
 /// Sends a handshake and reads the response frame.
-async fn exchange(socket: &mut TcpStream, hello: &[u8]) -> io::Result<Vec<u8>> {
-    socket.write_all(hello).await?;
+async fn exchange(socket: &mut TcpStream, handshake: &[u8]) -> io::Result<Vec<u8>> {
+    socket.write_all(handshake).await?;
     let length = socket.read_u32().await?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut body = socket.take(u64::from(length));
-    body.read_to_end(&mut answer).await?;
-    Ok(answer)
+    body.read_to_end(&mut response).await?;
+    Ok(response)
 }

@@ -10,10 +10,10 @@ use chronik_types::PartitionId;
 use super::completion::voters_match;
 use super::disks::{self, Damage};
 use super::redundancy::is_directory_known;
-use super::{inspectors, is_whole, strangers};
+use super::{inspectors, is_whole, unauthenticated};
 use crate::clients::TOPIC;
-use crate::machine::{Machine, place, skew_of};
-use crate::trouble::{Trouble, coin, millis, pick};
+use crate::machine::{Machine, draw_skew, machine_index};
+use crate::machine_fault::{MachineFault, coin, millis, pick};
 use crate::world::{Link, Stuck, World};
 
 /// A kind of fault.
@@ -99,7 +99,7 @@ impl FromStr for Kind {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let known = KINDS.iter().find(|(name, ..)| *name == text);
-        let (_, kind, _) = known.ok_or_else(|| format!("{text:?} is no kind of trouble"))?;
+        let (_, kind, _) = known.ok_or_else(|| format!("{text:?} is not a kind of fault"))?;
         Ok(*kind)
     }
 }
@@ -109,7 +109,7 @@ impl FromStr for Kind {
 pub(super) enum Fault {
     Machine {
         at: usize,
-        trouble: Trouble,
+        trouble: MachineFault,
     },
     /// These machines lose power, or their processes are killed.
     Down {
@@ -158,16 +158,16 @@ impl Fault {
     pub(super) fn draw(world: &World<'_>, only: Option<Kind>) -> Option<Self> {
         let kind = only.unwrap_or_else(|| Kind::draw(&world.rng));
         let damage = |damage| Self::Damage {
-            at: somebody(world),
+            at: draw_target(world),
             damage,
         };
         Some(match kind {
             Kind::Nothing => return None,
             Kind::Machine => Self::Machine {
-                at: somebody(world),
+                at: draw_target(world),
                 trouble: match world.rng.below(6) {
-                    0 => Trouble::Stop,
-                    _ => Trouble::draw(&world.rng),
+                    0 => MachineFault::Stop,
+                    _ => MachineFault::draw(&world.rng),
                 },
             },
             Kind::Power => {
@@ -189,15 +189,15 @@ impl Fault {
                 lasts: longer_than_session(world),
             },
             Kind::Stall => Self::Stall {
-                at: somebody(world),
+                at: draw_target(world),
                 lasts: long_or_short(world),
             },
             Kind::Clock => Self::Clock {
-                at: somebody(world),
-                skew_ms: skew_of(&world.rng),
+                at: draw_target(world),
+                skew_ms: draw_skew(&world.rng),
             },
             Kind::Double => Self::Double {
-                at: somebody(world),
+                at: draw_target(world),
                 lasts: millis(&world.rng, 500, 6_000),
             },
             Kind::Stranger => {
@@ -208,15 +208,15 @@ impl Fault {
                         let at = leader(world);
                         (at, links_of(world, at))
                     }
-                    false => (somebody(world), Vec::new()),
+                    false => (draw_target(world), Vec::new()),
                 };
                 let lasts = millis(&world.rng, 500, 6_000);
                 Self::Stranger { at, links, lasts }
             }
             Kind::Loss => {
-                let at = somebody(world);
+                let at = draw_target(world);
                 let may_lose = match world.plan.keeps_two_copies() {
-                    true => is_spare(world, at),
+                    true => may_lose_disk(world, at),
                     false => is_whole(world) && world.is_powered(),
                 };
                 return may_lose.then_some(Self::Loss { at });
@@ -237,7 +237,7 @@ impl Fault {
 
     /// Draws a fault that cuts one machine off from all others or from one other, in one or both directions.
     fn cut(world: &World<'_>) -> Self {
-        let at = somebody(world);
+        let at = draw_target(world);
         let mut others = world.roster.machines();
         others.retain(|other| *other != at);
         if coin(&world.rng) {
@@ -261,7 +261,7 @@ impl Fault {
 
     /// Returns the period after the start of this fault in which another machine may lose power, or `None` if the other
     /// machines must stay up.
-    fn company(&self, world: &World<'_>) -> Option<Duration> {
+    fn concurrent_power_cut_period(&self, world: &World<'_>) -> Option<Duration> {
         match self {
             Self::Loss { .. } if !world.plan.keeps_two_copies() => None,
             Self::Cut { lasts, .. }
@@ -276,17 +276,17 @@ impl Fault {
         }
     }
 
-    pub(super) fn strike(self, world: &mut World<'_>) -> Result<(), Stuck> {
+    pub(super) fn inject(self, world: &mut World<'_>) -> Result<(), Stuck> {
         world.note(&format!("blow: {self:?}"));
-        if let Some(lasts) = self.company(world)
+        if let Some(lasts) = self.concurrent_power_cut_period(world)
             && world.rng.below(3) == 0
         {
             let most = u64::try_from(lasts.as_millis()).unwrap_or(0);
-            let (at, wait) = (somebody(world), millis(&world.rng, 0, most));
+            let (at, wait) = (draw_target(world), millis(&world.rng, 0, most));
             world.cut_power_after(at, wait);
         }
         match self {
-            Self::Machine { at, trouble } => world.make(at, trouble),
+            Self::Machine { at, trouble } => world.inject_fault(at, trouble),
             Self::Down { at, is_killed } => {
                 for at in at {
                     match is_killed {
@@ -298,14 +298,14 @@ impl Fault {
             }
             Self::Cut { links, lasts } => world.cut_for(&links, lasts),
             Self::Silence { links, lasts } => world.hold_for(&links, lasts, true),
-            Self::Stall { at, lasts } => world.stand_still(at, lasts),
+            Self::Stall { at, lasts } => world.pause_machine(at, lasts),
             Self::Clock { at, skew_ms } => {
                 world.machines[at].host.set_skew(skew_ms);
                 Ok(())
             }
             Self::Double { at, lasts } => world.double(at, lasts),
             Self::Stranger { at, links, lasts } => {
-                strangers::call_at(world, at, lasts);
+                unauthenticated::start_peer(world, at, lasts);
                 world.cut_for(&links, lasts)
             }
             Self::Loss { at } => {
@@ -315,7 +315,9 @@ impl Fault {
                 }
                 // The scenario waits, because the last good replica must not fail while the replica on the lost disk
                 // still counts as in sync.
-                world.until("a lost disk is not noticed", |world| is_missed(world, at))
+                world.until("a lost disk is not noticed", |world| {
+                    is_disk_loss_known(world, at)
+                })
             }
             Self::Majority => disks::lose_majority(world),
             Self::Damage { at, damage } => disks::damage(world, at, damage),
@@ -332,14 +334,14 @@ pub(super) fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
 }
 
 /// Whether the other machines have all acknowledged records and metadata, so that this machine may lose its disk.
-fn is_spare(world: &World<'_>, at: usize) -> bool {
+fn may_lose_disk(world: &World<'_>, at: usize) -> bool {
     let others_have_all = |image: &MetadataImage| {
         let mut partitions = image
             .topics()
             .flat_map(|topic| topic.partitions().map(|(_, state)| state));
         partitions.all(|state| {
             let mut holders = state.isr.iter().chain(&state.elr);
-            holders.any(|node| place(*node) != at)
+            holders.any(|node| machine_index(*node) != at)
         })
     };
     let nodes = inspectors(world);
@@ -353,7 +355,7 @@ fn is_spare(world: &World<'_>, at: usize) -> bool {
 }
 
 /// Whether every node knows that this machine's node is fenced, or has re-registered with its new directory.
-fn is_missed(world: &World<'_>, at: usize) -> bool {
+fn is_disk_loss_known(world: &World<'_>, at: usize) -> bool {
     let present = world.machines[at]
         .inspector()
         .and_then(|node| node.member());
@@ -361,7 +363,7 @@ fn is_missed(world: &World<'_>, at: usize) -> bool {
         let image = node.image();
         let known = image.as_ref().and_then(|image| {
             let mut brokers = image.brokers();
-            brokers.find(|broker| place(broker.node) == at)
+            brokers.find(|broker| machine_index(broker.node) == at)
         });
         let is_new = |directory| present.is_some_and(|now| now.directory_id == directory);
         known.is_none_or(|known| known.fenced || is_new(known.directory_id))
@@ -382,7 +384,7 @@ fn longer_than_session(world: &World<'_>) -> Duration {
     millis(&world.rng, session, session * 3 / 2)
 }
 
-pub(super) fn somebody(world: &World<'_>) -> usize {
+pub(super) fn draw_target(world: &World<'_>) -> usize {
     match world.rng.below(3) {
         0 => leader(world),
         1 => controller(world),
@@ -402,7 +404,9 @@ fn leader(world: &World<'_>) -> usize {
         let topic = image.topic(TOPIC)?;
         topic.partition(PartitionId::new(0))?.leader
     });
-    let leader = leader.map(place).filter(|at| world.roster.contains(*at));
+    let leader = leader
+        .map(machine_index)
+        .filter(|at| world.roster.contains(*at));
     leader.unwrap_or(fallback)
 }
 

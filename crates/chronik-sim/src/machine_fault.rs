@@ -9,7 +9,7 @@ use crate::machine::DATA_DIR;
 
 /// One fault of a machine, with its duration if it has one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum MachineFault {
     /// The power is cut, and unsynced writes are kept, lost or torn.
     PowerCut,
     /// The power is cut after `first` disk operations, and optionally once more after `again` operations following the
@@ -32,7 +32,7 @@ pub(crate) enum Trouble {
     },
     /// Only this much disk space is free for a while. Optionally, the power is cut at the end.
     DiskFull {
-        room: u64,
+        free_bytes: u64,
         lasts: Duration,
         power_cut: bool,
     },
@@ -40,7 +40,7 @@ pub(crate) enum Trouble {
     Unreachable { host: &'static str, lasts: Duration },
 }
 
-impl Trouble {
+impl MachineFault {
     pub(crate) fn draw(rng: &Rng) -> Self {
         match rng.below(20) {
             0..=2 => Self::PowerCut,
@@ -60,7 +60,7 @@ impl Trouble {
             },
             13..=15 => Self::failing(rng),
             16 | 17 => Self::DiskFull {
-                room: rng.below(3 << 20),
+                free_bytes: rng.below(3 << 20),
                 lasts: millis(rng, 300, 3000),
                 power_cut: coin(rng),
             },

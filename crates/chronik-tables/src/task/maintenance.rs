@@ -16,6 +16,9 @@ use crate::limits::Share;
 use crate::rows::{TIMESTAMP_COLUMN_ID, older_than};
 use crate::{Error, erasure};
 
+/// The logger's name, which is an interface.
+const LOGGER: &str = "chronik_tables::task::upkeep";
+
 /// The interval between sweeps is the length of the table's history, and the interval between retention passes is the
 /// retention time. Both are clamped to these bounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -249,7 +252,7 @@ impl Task {
                 .await?;
         }
         let deleted = self.table.sweep(&newest).await?;
-        tracing::debug!(
+        tracing::debug!(target: LOGGER,
             event = "table_swept",
             topic = self.topic,
             deleted,
@@ -260,7 +263,7 @@ impl Task {
                 .table
                 .commit(Commit::new(newest, self.now_ms()))
                 .await?;
-            tracing::info!(
+            tracing::info!(target: LOGGER,
                 event = "table_erasure_completed",
                 topic = self.topic,
                 "deleted the last file with erased rows"

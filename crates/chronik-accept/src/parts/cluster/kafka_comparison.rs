@@ -12,12 +12,12 @@ use crate::{Failure, Outcome, Setup, Size};
 
 /// Decides whether Kafka takes part in a measurement, and reports its results.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Beside<'a> {
+pub(super) struct KafkaComparison<'a> {
     setup: &'a Setup,
     size: Size,
 }
 
-impl<'a> Beside<'a> {
+impl<'a> KafkaComparison<'a> {
     pub(super) fn new(setup: &'a Setup, size: Size) -> Self {
         Self { setup, size }
     }
@@ -47,14 +47,14 @@ impl<'a> Beside<'a> {
         for system in systems.into_iter().take(taking_part) {
             let mut cluster = make(system)?;
             cluster.start_all()?;
-            cluster.whole().await?;
+            cluster.wait_until_in_sync().await?;
             clusters.push(cluster);
         }
         Ok(clusters)
     }
 
     /// Adds a row with Kafka's times. The target is that Chronik's time at the same percentile is not longer.
-    pub(super) fn judge(
+    pub(super) fn compare_times(
         self,
         outcome: &mut Outcome,
         percent: usize,
@@ -68,7 +68,7 @@ impl<'a> Beside<'a> {
                 50 => "our median is not above it".to_owned(),
                 _ => format!("our p{percent} is not above it"),
             };
-            outcome.judge(what, target, kafka.told(percent), met);
+            outcome.check_target(what, target, kafka.summary(percent), met);
         }
         Ok(())
     }
@@ -78,10 +78,10 @@ impl<'a> Beside<'a> {
         self,
         outcome: &mut Outcome,
         runs: usize,
-        told: impl FnOnce() -> String,
+        describe: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
         if let Some(what) = self.what(outcome, runs)? {
-            outcome.figure(what, told());
+            outcome.figure(what, describe());
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_runs_lie_evenly_between_ours() {
+    fn kafka_runs_are_spread_evenly_between_chronik_runs() {
         let order = |counts| {
             let letter = |(system, _): (System, usize)| match system {
                 System::Chronik => 'c',
@@ -141,14 +141,14 @@ mod tests {
     }
 
     #[test]
-    fn ours_is_judged_by_kafkas_where_there_is_one_and_only_in_the_long_form() {
+    fn chronik_is_compared_with_kafka_only_in_the_long_form_and_if_kafka_ran() {
         let setup = Setup::bare(false);
         let ours = Latencies::new(millis(&[10, 30])).unwrap();
         let verdicts = |size, kafka: &[u64]| {
             let mut outcome = Outcome::default();
-            let beside = Beside::new(&setup, size);
-            beside
-                .judge(&mut outcome, 95, &ours, millis(kafka))
+            let comparison = KafkaComparison::new(&setup, size);
+            comparison
+                .compare_times(&mut outcome, 95, &ours, millis(kafka))
                 .unwrap();
             let verdicts = outcome.rows.iter().map(|row| row.verdict);
             verdicts.collect::<Vec<_>>()
