@@ -7,11 +7,11 @@
 //! | the acknowledged writes | a tenth, for the handovers, and because lost packets differ between the runs |
 //! | the time in the last 15 s in which one more crash would take a partition offline | 5 s, because fencings differ |
 //!
-//! One case is left out. A follower that cannot replicate leaves an ISR of two within seconds, and otherwise after
-//! `replica.lag.time.max.ms`. If the leader is lost in between, the run that has kept writes waiting still has a replica.
+//! A follower that stops a partition's writes leaves an ISR of two within seconds, as `min.insync.replicas=1` permits.
+//! Without stepping aside it leaves after `replica.lag.time.max.ms`, if at all. So the last measure does not apply to a
+//! partition whose writes were stalled in that run too, and none applies if its only replica was then lost.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::time::Duration;
 
 use chronik_controller::{MetadataImage, PartitionRegistration};
@@ -31,7 +31,7 @@ pub const KNOWN_CASES: u64 = schedule::KNOWN_CASES;
 /// goes.
 const FINAL_PERIOD: Duration = Duration::from_secs(15);
 /// A partition without an acknowledged write for this long is stalled.
-const STALL: Duration = Duration::from_secs(3);
+const STALL: Duration = Duration::from_secs(6);
 
 /// The measurements of one run.
 #[derive(Debug, Default)]
@@ -43,8 +43,8 @@ struct Outcome {
 
 #[derive(Clone, Debug, Default)]
 struct PartitionOutcome {
-    /// The times without an acknowledged write that are longer than [`STALL`].
-    stalls: Vec<Range<Duration>>,
+    /// The start of the first time without an acknowledged write that was longer than [`STALL`].
+    stalled_since: Option<Duration>,
     /// When the leader last became the only member of the ISR.
     alone_since: Option<Duration>,
     /// `alone_since`, if that leader was then lost.
@@ -86,10 +86,13 @@ fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
     let mut worse = Vec::new();
     let mut writes = [0, 0];
     for ((id, on), off) in on.partitions.iter().zip(off.partitions.values()) {
-        let was_stalled = |time| off.stalls.iter().any(|stall| stall.contains(&time));
+        let was_stalled = |time| off.stalled_since.is_some_and(|since| since <= time);
         if on.lost_alone_since.is_some_and(was_stalled) {
             continue;
         }
+        let is_more_exposed = on.exposed > off.exposed + ENDING / 3
+            && off.is_online
+            && !on.alone_since.is_some_and(was_stalled);
         writes[0] += on.writes;
         writes[1] += off.writes;
         if on.longest_outage > off.longest_outage + BOUND
@@ -200,8 +203,8 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
             .collect();
         let partition = outcome.partitions.entry(*id).or_default();
         partition.writes = times.len() - 2;
-        let gaps = times.windows(2).map(|pair| pair[0]..pair[1]);
-        partition.stalls = gaps.filter(|gap| gap.end - gap.start > STALL).collect();
+        let stall = times.windows(2).find(|pair| pair[1] - pair[0] > STALL);
+        partition.stalled_since = stall.map(|pair| pair[0]);
         partition.is_online = successes
             .last()
             .is_some_and(|at| *at + FINAL_PERIOD > began + LENGTH);
