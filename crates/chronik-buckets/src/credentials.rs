@@ -22,6 +22,7 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 
 use self::process::Process;
 use crate::connector::Connector;
+use crate::errors::SetupError;
 use crate::trust::tls_config;
 use crate::{Access, Client};
 
@@ -140,7 +141,7 @@ fn connector(options: &Options, access: &Access) -> Result<Connector, String> {
 }
 
 /// The client of a bucket in S3, and the region if one is set.
-pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String>), String> {
+pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String>), SetupError> {
     let mut options = aws::options(access)?;
     let mut builder = AmazonS3Builder::new();
     builder = builder.with_http_connector(connector(&options, access)?);
@@ -155,7 +156,7 @@ pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String
     Ok((built.map_err(|error| error.to_string())?, region))
 }
 
-pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String> {
+pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, SetupError> {
     encryption::check(bucket.cloud, &Options::named(access, "AWS_"))?;
     let built: object_store::Result<Client> = match bucket.cloud {
         Cloud::S3 => Ok(Arc::new(s3(&bucket.name, access)?.0)),
@@ -186,15 +187,14 @@ pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, String>
             built.map(|client| Arc::new(client) as _)
         }
     };
-    built.map_err(|error| error.to_string())
+    Ok(built.map_err(|error| error.to_string())?)
 }
 
-fn require(is_found: bool, access: &Access, variables: &str) -> Result<(), String> {
-    match is_found || access.allows_instance_credentials {
-        true => Ok(()),
-        false => Err(format!(
-            "no credentials: set {variables}; or allow the machine's own identity with chronik.remote.instance.credentials=true, or --instance-credentials for a command"
-        )),
+fn require(is_found: bool, access: &Access, variables: &'static str) -> Result<(), SetupError> {
+    if is_found || access.allows_instance_credentials {
+        Ok(())
+    } else {
+        Err(SetupError::NoCredentials { variables })
     }
 }
 
@@ -230,7 +230,7 @@ fn check_google_type(text: &str, variable: &str) -> Result<(), String> {
     }
 }
 
-fn google(access: &Access) -> Result<Options, String> {
+fn google(access: &Access) -> Result<Options, SetupError> {
     let mut options = Options::of(access, "GOOGLE_")?;
     let default = in_home(
         access,
@@ -338,7 +338,7 @@ pub(crate) fn azure_dfs_host(access: &Access) -> Option<String> {
     ))
 }
 
-fn azure(access: &Access) -> Result<Options, String> {
+fn azure(access: &Access) -> Result<Options, SetupError> {
     let mut options = Options::of(access, "AZURE_")?;
     complete_azure(&mut options)?;
     check_endpoint(

@@ -7,6 +7,38 @@ use std::io;
 
 use crate::Access;
 
+/// Why no client could be built from the variables and files.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    /// Nothing names credentials, and the machine's own identity is not allowed.
+    #[error(
+        "no credentials: set {variables}; or allow the machine's own identity with chronik.remote.instance.credentials=true, or --instance-credentials for a command"
+    )]
+    NoCredentials {
+        /// The variables that would name them.
+        variables: &'static str,
+    },
+    /// A variable or a file cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl From<String> for SetupError {
+    fn from(text: String) -> Self {
+        Self::Invalid(text)
+    }
+}
+
+impl SetupError {
+    /// Removes the secrets of `access` from the message.
+    pub(crate) fn without_secrets(self, access: &Access) -> Self {
+        match self {
+            Self::Invalid(text) => Self::Invalid(redact(text, access)),
+            Self::NoCredentials { .. } => self,
+        }
+    }
+}
+
 /// The value of the `store` field in an `object_store` error that comes from `credential_process`.
 pub(crate) const PROCESS: &str = "credential_process";
 const FIELD_CHARS_MAX: usize = 200;

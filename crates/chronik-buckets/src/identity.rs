@@ -8,7 +8,7 @@ use chronik_io::sync::Mutex;
 use chronik_types::Instant;
 use object_store::aws::AwsCredentialProvider;
 
-use crate::{Access, credentials, errors};
+use crate::{Access, SetupError, credentials, errors};
 
 /// After this time the credential files are read again, because their keys may have been rotated.
 const AGE_MAX: Duration = Duration::from_secs(300);
@@ -32,15 +32,15 @@ pub struct AwsIdentity {
     pub region: Option<String>,
 }
 
-fn find(access: &Access) -> Result<(AwsCredentialProvider, Option<String>), String> {
+fn find(access: &Access) -> Result<(AwsCredentialProvider, Option<String>), SetupError> {
     let (client, region) =
-        credentials::s3("unused", access).map_err(|text| errors::redact(text, access))?;
+        credentials::s3("unused", access).map_err(|error| error.without_secrets(access))?;
     Ok((Arc::clone(client.credentials()), region))
 }
 
 impl AwsIdentity {
     /// Finds the source of credentials, without making a request. Fails if no credentials are configured.
-    pub fn new(access: Access) -> Result<Self, String> {
+    pub fn new(access: Access) -> Result<Self, SetupError> {
         let ((provider, region), clock) = (find(&access)?, Clock::real());
         Ok(Self {
             provider: Mutex::new((provider, clock.now())),
@@ -54,7 +54,7 @@ impl AwsIdentity {
     pub async fn keys(&self) -> Result<AwsKeys, String> {
         let (mut provider, found_at) = self.provider.lock().clone();
         if self.clock.now().since(found_at) > AGE_MAX {
-            provider = find(&self.access)?.0;
+            provider = find(&self.access).map_err(|error| error.to_string())?.0;
             *self.provider.lock() = (Arc::clone(&provider), self.clock.now());
         }
         let keys = provider.get_credential().await;

@@ -28,6 +28,7 @@ use object_store::{Attribute, Attributes, GetOptions, ObjectStoreExt, PutMode};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+pub use self::errors::SetupError;
 pub use self::identity::{AwsIdentity, AwsKeys};
 
 /// Where the endpoint and the credentials of a bucket come from.
@@ -108,7 +109,8 @@ impl Shared {
             return Ok(client);
         }
         let built = credentials::client(&self.bucket, &self.access);
-        let client = built.map_err(|text| io::Error::other(errors::redact(text, &self.access)))?;
+        let client =
+            built.map_err(|error| io::Error::other(error.without_secrets(&self.access)))?;
         *self.client.lock() = Some(Arc::clone(&client));
         Ok(client)
     }

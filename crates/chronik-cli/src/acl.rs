@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError};
-use chronik_controller::acl::{Acl, UNGUARDED_CLIENT_ID};
+use chronik_controller::acl::{Acl, LOCK_OUT_PREFIX, UNGUARDED_CLIENT_ID};
 use chronik_types::{ErrorCode, Principal};
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
@@ -102,7 +102,7 @@ async fn submit(
             code: ErrorCode::PolicyViolation,
             message: Some(text),
             ..
-        }) if text.starts_with("This locks out") => {
+        }) if text.starts_with(LOCK_OUT_PREFIX) => {
             guard::warn_or_ask(
                 args,
                 &[output::printable(&text).into_owned()],

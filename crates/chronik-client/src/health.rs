@@ -8,12 +8,13 @@ mod backup;
 mod backup_status;
 mod budgets;
 mod dead_letters;
-mod findings;
 mod levels;
+mod lines;
 mod links;
 mod offline_logs;
 mod overview;
 mod racks;
+mod rules;
 mod status;
 mod tables;
 mod transactions;
@@ -22,14 +23,15 @@ mod voters;
 use std::fmt;
 use std::time::Duration;
 
-use chronik_findings::code;
-use chronik_findings::{Finding, Severity, Subject};
+use chronik_findings::code::{self, Code};
+use chronik_findings::{Finding, Subject};
 use chronik_types::words::{shell_word, some_of, span};
 use chronik_types::{NodeId, PartitionId};
 
-use self::backup::{backup_problems, backup_warnings};
-use self::voters::single_point_of_failure;
+use crate::diagnostics::UNSUPPORTED;
 use crate::{QuorumReplica, ReplicatedPartition};
+
+pub use chronik_findings::Severity;
 
 pub use self::backup_status::{BackupReport, BackupStatus, ShorterWindow};
 pub use self::levels::Levels;
@@ -42,17 +44,12 @@ pub use self::voters::Voters;
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 /// A quorum member that has not been caught up for longer than this counts as lagging.
 const LAGGING_AFTER: Duration = Duration::from_secs(10);
-/// A clock skew above this is reported as a note.
-const CLOCK_SKEW_MS_MAX: i64 = 500;
 
 /// The problems and warnings of a cluster.
 #[derive(Debug, Default)]
 pub struct Health {
+    /// The most severe first.
     pub findings: Vec<Finding>,
-    /// The findings as lines of text, in one list per severity.
-    pub problems: Vec<String>,
-    pub warnings: Vec<String>,
-    pub remarks: Vec<String>,
     /// The unhealthy partitions, the worst first.
     pub partitions: Vec<PartitionProblem>,
 }
@@ -130,124 +127,40 @@ impl PartitionProblem {
 
 impl Health {
     pub fn of(overview: &Overview) -> Self {
-        let mut health = Self::default();
-        health.add_nodes(overview);
-        links::add_to(&mut health, overview);
-        health.add_partitions(overview);
-        health.add_all(code::TRANSACTION_HANGING, transactions::hanging(overview));
-        health.add_all(
-            code::BACKUP_FAILING,
-            overview.operations.iter().flat_map(backup_problems),
+        let partitions = unhealthy_partitions(overview);
+        let mut findings = missing_controller(overview);
+        findings.extend(unhealthy_nodes(overview));
+        findings.extend(links::findings(overview));
+        findings.extend(partition_counts(&partitions));
+        findings.extend(transactions::hanging(overview));
+        findings.extend(overview.operations.iter().flat_map(backup::findings));
+        findings.extend(overview.tables.findings.iter().cloned());
+        findings.extend(voters::single_point_of_failure(overview));
+        findings.extend(racks::findings(overview));
+        findings.extend(rules::suspended_deletions(overview));
+        findings.extend(rules::unapplied_files(overview));
+        findings.extend(budgets::findings(overview));
+        findings.extend(dead_letters::findings(overview));
+        findings.extend(rules::pending_upgrade(overview));
+        findings.extend(
+            offline_logs::next_step(&partitions, overview).or_else(|| rules::next_step(overview)),
         );
-        health.add_all_as(
-            Severity::Warning,
-            code::BACKUP_FAILING,
-            overview.operations.iter().flat_map(backup_warnings),
-        );
-        overview.tables.add_to(&mut health);
-        health.add_all(
-            code::SINGLE_POINT_OF_FAILURE,
-            single_point_of_failure(overview),
-        );
-        health.add_all(code::SINGLE_POINT_OF_FAILURE, racks::warnings(overview));
-        health.add_all(code::CLOCK_SKEW, suspended_deletions(overview));
-        health.add_all(code::FILES_NOT_APPLIED, unapplied_files(overview));
-        budgets::add_to(&mut health, overview);
-        dead_letters::add_to(&mut health, overview);
-        let levels = overview.operations.as_ref().map(Levels::of);
-        health.add_all(
-            code::UPGRADE_PENDING,
-            levels.and_then(|levels| levels.pending()),
-        );
-        let next_step =
-            offline_logs::next_step(&health.partitions, overview).or_else(|| next_step(overview));
-        health.add_all(code::NEXT_STEP, next_step);
-        health.add_all(code::DRAIN_STALLED, stalled_drains(overview));
-        let blocks_group = overview
-            .reported
-            .findings
-            .iter()
-            .any(|finding| finding.is(code::GROUP_BLOCKED));
-        let severity = if blocks_group {
-            Severity::Warning
-        } else {
-            Severity::Note
-        };
-        health.add_all_as(
-            severity,
-            code::TRANSACTION_OPEN,
-            transactions::long_running(overview),
-        );
-        health.add_all(code::NODE_UNREGISTERED, followers(overview));
-        health.add_all(code::TOPICS_UNREPLICATED, unreplicated_topics(overview));
-        health.add_all_as(Severity::Note, code::CLOCK_SKEW, clocks(overview));
-        health.add_all(code::NOT_CHECKED, unreachable_from_here(overview));
-        health.add_reported(&overview.reported);
-        health
-    }
-
-    fn add_nodes(&mut self, overview: &Overview) {
-        if let Err(why) = &overview.quorum {
-            let problem = format!(
-                "no active controller: the metadata quorum has no reachable leader ({why})"
-            );
-            let mut finding = Finding::new(code::NO_CONTROLLER, Subject::Cluster, problem);
-            let silent = some_of(
-                overview
-                    .nodes
-                    .iter()
-                    .filter(|(_, node)| node.is_silent())
-                    .map(|(id, _)| format!("node {id}")),
-            );
-            if !silent.is_empty() {
-                finding.remedy = format!("start {silent}, or repair the network between the nodes");
-            }
-            self.add(finding);
-            self.add_all(code::NO_CONTROLLER, empty_nodes_problem(overview));
-            self.add_all(code::NOT_CHECKED, [last_contact(overview)]);
+        findings.extend(rules::stalled_drains(overview));
+        findings.extend(transactions::long_running(overview));
+        findings.extend(rules::unregistered_nodes(overview));
+        findings.extend(rules::unreplicated_topics(overview));
+        findings.extend(rules::clock_skews(overview));
+        findings.extend(rules::unreachable_from_here(overview));
+        findings.extend_from_slice(&overview.reported.findings);
+        findings.extend(missing_reports(overview));
+        for finding in &mut findings {
+            let alert = overview.reported.alert_of(finding);
+            finding.since_ms = alert.and_then(|alert| alert.since_ms).or(finding.since_ms);
         }
-        self.add_all(
-            code::OTHER_CLUSTER,
-            overview
-                .foreign_addresses
-                .iter()
-                .map(|(addr, id)| format!("{addr} is in another cluster ({id})")),
-        );
-        for (id, node) in &overview.nodes {
-            let problems = problems(*id, node, overview);
-            let code = match &node.registered {
-                _ if problems.is_empty() => continue,
-                _ if node.foreign_cluster_id.is_some() => code::OTHER_CLUSTER,
-                Some(registered) if registered.fenced => code::NODE_DOWN,
-                _ => code::NODE_UNHEALTHY,
-            };
-            self.add(Finding::new(
-                code,
-                Subject::node(*id),
-                format!("node {id} {}", problems.join(" and ")),
-            ));
-        }
-    }
-
-    fn add_partitions(&mut self, overview: &Overview) {
-        self.partitions = unhealthy_partitions(overview);
-        for (state, code) in [
-            (State::Offline, code::PARTITIONS_OFFLINE),
-            (State::ReadOnly, code::PARTITIONS_READ_ONLY),
-            (State::UnderMinIsr, code::PARTITIONS_UNDER_MIN_ISR),
-            (State::Stalled, code::PARTITIONS_STALLED),
-            (State::UnderReplicated, code::PARTITIONS_UNDER_REPLICATED),
-        ] {
-            match self
-                .partitions
-                .iter()
-                .filter(|unhealthy| unhealthy.state == state)
-                .count()
-            {
-                0 => {}
-                1 => self.add_all(code, [format!("1 partition is {state}")]),
-                count => self.add_all(code, [format!("{count} partitions are {state}")]),
-            }
+        findings.sort_by_key(|finding| finding.severity);
+        Self {
+            findings,
+            partitions,
         }
     }
 
@@ -257,13 +170,95 @@ impl Health {
         let registered = all.filter(|node| node.registered.is_some()).count();
         if registered < nodes {
             let problem = format!("{registered} of {nodes} nodes have registered");
-            self.add_all(code::NODES_MISSING, [problem]);
+            self.findings
+                .push(cluster_finding(code::NODES_MISSING, problem));
         }
     }
 
-    pub const fn is_good(&self) -> bool {
-        self.problems.is_empty()
+    pub fn is_good(&self) -> bool {
+        self.findings
+            .iter()
+            .all(|finding| finding.severity != Severity::Problem)
     }
+}
+
+fn cluster_finding(code: &Code, cause: impl Into<String>) -> Finding {
+    Finding::new(code, Subject::Cluster, cause)
+}
+
+fn missing_controller(overview: &Overview) -> Vec<Finding> {
+    let Err(why) = &overview.quorum else {
+        return Vec::new();
+    };
+    let cause =
+        format!("no active controller: the metadata quorum has no reachable leader ({why})");
+    let mut finding = cluster_finding(code::NO_CONTROLLER, cause);
+    let silent = overview.nodes.iter().filter(|(_, node)| node.is_silent());
+    let silent = some_of(silent.map(|(id, _)| format!("node {id}")));
+    if !silent.is_empty() {
+        finding.remedy = format!("start {silent}, or repair the network between the nodes");
+    }
+    let mut findings = vec![finding];
+    findings.extend(rules::empty_nodes(overview));
+    findings.push(rules::last_contact(overview));
+    findings
+}
+
+fn unhealthy_nodes(overview: &Overview) -> Vec<Finding> {
+    let foreign = overview.foreign_addresses.iter().map(|(addr, id)| {
+        cluster_finding(
+            code::OTHER_CLUSTER,
+            format!("{addr} is in another cluster ({id})"),
+        )
+    });
+    let mut findings: Vec<_> = foreign.collect();
+    for (id, node) in &overview.nodes {
+        let problems = problems(*id, node, overview);
+        let code = match &node.registered {
+            _ if problems.is_empty() => continue,
+            _ if node.foreign_cluster_id.is_some() => code::OTHER_CLUSTER,
+            Some(registered) if registered.fenced => code::NODE_DOWN,
+            _ => code::NODE_UNHEALTHY,
+        };
+        let cause = format!("node {id} {}", problems.join(" and "));
+        findings.push(Finding::new(code, Subject::node(*id), cause));
+    }
+    findings
+}
+
+/// One finding for each state that some partitions are in.
+fn partition_counts(partitions: &[PartitionProblem]) -> impl Iterator<Item = Finding> {
+    let codes = [
+        (State::Offline, code::PARTITIONS_OFFLINE),
+        (State::ReadOnly, code::PARTITIONS_READ_ONLY),
+        (State::UnderMinIsr, code::PARTITIONS_UNDER_MIN_ISR),
+        (State::Stalled, code::PARTITIONS_STALLED),
+        (State::UnderReplicated, code::PARTITIONS_UNDER_REPLICATED),
+    ];
+    codes.into_iter().filter_map(|(state, code)| {
+        let cause = match partitions
+            .iter()
+            .filter(|partition| partition.state == state)
+            .count()
+        {
+            0 => return None,
+            1 => format!("1 partition is {state}"),
+            count => format!("{count} partitions are {state}"),
+        };
+        Some(cluster_finding(code, cause))
+    })
+}
+
+/// Names the nodes that did not report their findings. Nodes that are too old for that are left out, because the note
+/// about an unfinished upgrade already names them.
+fn missing_reports(overview: &Overview) -> impl Iterator<Item = Finding> {
+    let reasons = overview.reported.unavailable.reasons();
+    reasons
+        .filter(|(_, reason)| *reason != UNSUPPORTED)
+        .map(|(node, reason)| {
+            let cause = format!("the groups and clients of node {node} were not checked: {reason}");
+            cluster_finding(code::NOT_CHECKED, cause)
+        })
 }
 
 /// A node's problems, each phrased to follow the words "node N".
@@ -484,147 +479,6 @@ fn command(
             "chronik cluster elect-leaders --unclean --topic {topic} --partition {id} --bootstrap {}", shell_word(bootstrap)
         )
     })
-}
-
-/// Names the nodes that started with an empty data directory while there is no quorum to admit them.
-fn empty_nodes_problem(overview: &Overview) -> Option<String> {
-    let nodes = overview.nodes.iter().filter(|(_, node)| node.is_empty());
-    let nodes: Vec<_> = nodes.map(|(id, _)| format!("node {id}")).collect();
-    let what_helps = match nodes.len() * 2 > overview.nodes.len() {
-        true => {
-            "restore an original data directory, because a majority of the voters have lost theirs, or run `chronik cluster recover` on a node that has its data"
-        }
-        false => "start the other voters to restore the quorum",
-    };
-    (!nodes.is_empty()).then(|| {
-        let nodes = nodes.join(" and ");
-        format!("{nodes} started with an empty data directory: {what_helps}")
-    })
-}
-
-/// Advises what to do about nodes that are down.
-fn next_step(overview: &Overview) -> Option<String> {
-    let advice = match overview.quorum {
-        Ok(_)
-            if overview.has_only_running_nodes()
-                && overview.faulty_links().any(|(_, link)| link.is_problem) =>
-        {
-            "all nodes are running; repair the links between them, and they rejoin by themselves"
-        }
-        Ok(_) => overview.operations.as_ref()?.advice.as_deref()?,
-        Err(_) if overview.is_chronik() && overview.nodes.values().any(Node::is_silent) => {
-            "start the voters that are down; if a majority of them is lost for good, run `chronik cluster recover` on a survivor"
-        }
-        Err(_) => return None,
-    };
-    Some(format!("next step: {advice}"))
-}
-
-/// Reports the drains and removals that make no progress.
-fn stalled_drains(overview: &Overview) -> Vec<String> {
-    let remark = |id: &NodeId| {
-        let stall = overview.state_of(*id)?.stall.as_ref()?;
-        Some(format!("the drain of node {id} is stalled: {stall}"))
-    };
-    overview.nodes.keys().filter_map(remark).collect()
-}
-
-/// Reports the nodes that replicate the metadata log but are not registered as brokers. The cluster does not depend on
-/// them.
-fn followers(overview: &Overview) -> Vec<String> {
-    let nodes = overview.nodes.iter();
-    let nodes = nodes.filter(|(_, node)| overview.only_follows(node));
-    let remark = |(id, _): (&NodeId, &Node)| {
-        format!(
-            "node {id} is not registered: it is joining, or was removed and will disappear from this list"
-        )
-    };
-    nodes.map(remark).collect()
-}
-
-/// Reports the age of the metadata shown, because without a controller no broker is fenced or unfenced.
-fn last_contact(overview: &Overview) -> String {
-    let nodes = overview.nodes.keys();
-    let contacts = nodes.filter_map(|id| overview.image_of(*id)?.contact_ago);
-    let ago = contacts.min();
-    let ago = ago.map_or_else(String::new, |ago| format!(", {} ago", span(ago)));
-    format!("nodes and partitions are shown as of the last contact with a controller{ago}")
-}
-
-/// Topics with replication factor 1 in a cluster that has enough nodes for more.
-fn unreplicated_topics(overview: &Overview) -> Option<String> {
-    const NODES: usize = 3;
-    if overview.nodes.len() < NODES {
-        return None;
-    }
-    let topics = overview.topics.iter().filter(|(_, topic)| {
-        let mut partitions = topic.partitions.values();
-        !topic.internal && partitions.any(|partition| partition.replicas.len() == 1)
-    });
-    let topics: Vec<_> = topics.map(|(name, _)| name.as_str()).collect();
-    (!topics.is_empty()).then(|| {
-        let them = some_of(&topics);
-        let tool = match overview.operations {
-            Some(_) => "`chronik topic alter TOPIC --replication-factor 3`",
-            None => "kafka-reassign-partitions",
-        };
-        format!("topics with replication factor 1, unavailable if that broker is down: {them}; add replicas with {tool}")
-    })
-}
-
-/// Reports the nodes whose clocks differ from the controller's, or else from the clock of the first node that reported
-/// its time.
-fn clocks(overview: &Overview) -> Vec<String> {
-    let Some((reference, _)) = overview.reference_clock() else {
-        return Vec::new();
-    };
-    let nodes = overview.nodes.keys().filter(|id| **id != reference);
-    let remark = |id: &NodeId| {
-        let (ahead, error) = overview.clock_of(*id)?;
-        let off = u64::try_from(ahead.abs() - error).ok()?;
-        (ahead.abs() - error > CLOCK_SKEW_MS_MAX).then(|| {
-            let direction = if ahead > 0 { "ahead of" } else { "behind" };
-            let off = span(Duration::from_millis(off));
-            format!("the clock of node {id} is {off} {direction} that of node {reference}")
-        })
-    };
-    nodes.filter_map(remark).collect()
-}
-
-/// Reports the nodes that have suspended time-based deletion because their clocks are far from the voters' median.
-fn suspended_deletions(overview: &Overview) -> Vec<String> {
-    let warning = |id: &NodeId| {
-        let ahead = overview.image_of(*id)?.excessive_skew_ms?;
-        let direction = if ahead > 0 { "ahead of" } else { "behind" };
-        let off = span(Duration::from_millis(ahead.unsigned_abs()));
-        Some(format!(
-            "node {id} has suspended deletion by time, because its clock is {off} {direction} the voters' median: synchronize the clocks"
-        ))
-    };
-    overview.nodes.keys().filter_map(warning).collect()
-}
-
-fn unapplied_files(overview: &Overview) -> impl Iterator<Item = String> {
-    overview.nodes.keys().filter_map(|id| {
-let image = overview.image_of(*id)?;
-if image.has_drifted_files {
-return Some(format!("the cluster has drifted from the files of chronik.apply on node {id}: `chronik diff` shows how; update the files, or enforce them with `chronik apply`"));
-}
-image.has_unapplied_files.then(|| format!("node {id} has not applied the files of chronik.apply since its start: its log and `chronik diff` say why"))
-})
-}
-
-fn unreachable_from_here(overview: &Overview) -> Vec<String> {
-    let nodes = overview.nodes.iter().filter(|(_, node)| {
-        let registered = node.registered.as_ref();
-        registered.is_some_and(|registered| !registered.fenced)
-            && !overview.is_lost_to_clients(node)
-    });
-    let remark = |(id, node): (&NodeId, &Node)| {
-        let why = node.image.as_ref()?.as_ref().err()?;
-        Some(format!("node {id} did not respond to this command: {why}"))
-    };
-    nodes.filter_map(remark).collect()
 }
 
 impl Node {

@@ -26,6 +26,9 @@ pub use self::set::Acls;
 
 /// The client id that `chronik acl` uses for a change that deliberately locks out its own user.
 pub const UNGUARDED_CLIENT_ID: &str = "chronik-unguarded";
+/// Begins the message of the POLICY_VIOLATION for a change that would lock its own user out. The commands of earlier
+/// releases match on it, so it must not change.
+pub const LOCK_OUT_PREFIX: &str = "This locks out";
 
 /// The only name of the cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_protocol::Str;
+use chronik_types::group_event::{DID_NOT, REBALANCE_TIMEOUT, TIMED_OUT};
 use chronik_types::{GroupProtocol, Instant};
 
 use self::member::{Current, Member};
@@ -141,13 +142,14 @@ impl ConsumerGroup {
         kind: Kind,
     ) -> Option<Outcome> {
         let (id, reason) = match &kind {
-            Kind::Session(id) => (id, "timed out"),
-            Kind::Rebalance(id) if self.state.is_classic(id) => {
-                (id, "did not rejoin within the rebalance timeout")
-            }
+            Kind::Session(id) => (id, TIMED_OUT.to_owned()),
+            Kind::Rebalance(id) if self.state.is_classic(id) => (
+                id,
+                format!("{DID_NOT} rejoin within the {REBALANCE_TIMEOUT}"),
+            ),
             Kind::Rebalance(id) => (
                 id,
-                "did not revoke its partitions within the rebalance timeout",
+                format!("{DID_NOT} revoke its partitions within the {REBALANCE_TIMEOUT}"),
             ),
             Kind::Downgrade => return self.downgrade(shared, now),
             Kind::Join | Kind::Sync | Kind::Pending(_) | Kind::Assign | Kind::Expiry => {
@@ -155,7 +157,7 @@ impl ConsumerGroup {
             }
         };
         let (_, mut outcome) = self.draft(shared, now, |draft| {
-            draft.remove_member(id, reason);
+            draft.remove_member(id, &reason);
             draft.advance_epoch();
             Ok(())
         });

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_protocol::Str;
+use chronik_types::group_event::{DID_NOT, REBALANCE_TIMEOUT, TIMED_OUT};
 use chronik_types::{GroupProtocol, Instant};
 
 use self::layout::Layout;
@@ -156,9 +157,10 @@ impl StreamsGroup {
         let layout = self.layout(shared);
         let (result, mut outcome) = self.draft(shared, now, |draft| {
             match &kind {
-                Kind::Session(id) => draft.remove_member(id, "timed out", &layout),
+                Kind::Session(id) => draft.remove_member(id, TIMED_OUT, &layout),
                 Kind::Rebalance(id) => {
-                    let what = "did not revoke its tasks within the rebalance timeout";
+                    let what =
+                        &format!("{DID_NOT} revoke its tasks within the {REBALANCE_TIMEOUT}");
                     draft.remove_member(id, what, &layout);
                 }
                 Kind::Assign => draft.assign(&layout)?,

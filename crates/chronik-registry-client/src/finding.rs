@@ -30,4 +30,9 @@ impl<'a> Finding<'a> {
             text,
         })
     }
+
+    /// Whether the message is from the built-in registry, and so has the documented parts.
+    pub fn is_built_in(&self) -> bool {
+        self.direction.contains(chronik_schema::CANNOT_READ)
+    }
 }

@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+/// Stands between the reader and the writer in the registry's message for an [`Incompatibility`]. Clients recognize the
+/// built-in registry's messages by it.
+pub const CANNOT_READ: &str = "cannot read data written with";
+
 /// One reason why a reader cannot read a writer's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incompatibility {

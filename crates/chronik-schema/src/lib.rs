@@ -19,7 +19,7 @@ pub mod wire;
 
 pub use columns::{ColumnField, ColumnType, FieldIdentity};
 pub use connect::Envelope;
-pub use incompatibility::Incompatibility;
+pub use incompatibility::{CANNOT_READ, Incompatibility};
 pub use invalid::Invalid;
 pub(crate) use limits::Budget;
 pub use limits::{DEPTH_MAX, IMPORT_BYTES_MAX, IMPORTS_MAX, TEXT_BYTES_MAX};

@@ -1,5 +1,5 @@
 //! Monitors this node's disk and its links to other nodes. A node that slows down the others is made to step aside
-//! (decisions 0051 and 0059).
+//! (decision 0059).
 //!
 //! | module | job |
 //! |---|---|

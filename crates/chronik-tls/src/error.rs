@@ -35,7 +35,7 @@ pub(crate) enum StoreError {
 pub(crate) fn explain(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {
-        E::UnknownIssuer | E::BadSignature => "is not signed by a CA in the trust store".to_owned(),
+        E::UnknownIssuer | E::BadSignature => UNKNOWN_ISSUER.to_owned(),
         E::Expired | E::ExpiredContext { .. } => "has expired".to_owned(),
         E::NotValidYet | E::NotValidYetContext { .. } => "is not valid yet".to_owned(),
         E::NotValidForNameContext { expected, .. } => {
@@ -45,3 +45,6 @@ pub(crate) fn explain(error: &CertificateError) -> String {
         error => format!("is not accepted: {error}"),
     }
 }
+
+/// The explanation for a certificate from an unknown CA. Nodes of different releases exchange it, so it must not change.
+pub const UNKNOWN_ISSUER: &str = "is not signed by a CA in the trust store";

@@ -29,7 +29,7 @@ mod verify;
 pub use certificate::Certificate;
 pub use config::{ClientAuth, Credentials};
 pub use context::{Established, Role, TlsContext};
-pub use error::TlsError;
+pub use error::{TlsError, UNKNOWN_ISSUER};
 pub use handshake::{HandshakeError, looks_like_tls};
 pub use rustls;
 pub use session::RECORD_BYTES;

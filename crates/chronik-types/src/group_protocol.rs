@@ -46,6 +46,3 @@ impl GroupProtocol {
         }
     }
 }
-
-/// The text prefix of the group event for the start of a rebalance. The reason follows the prefix.
-pub const REBALANCE_STARTED: &str = "rebalance started: ";

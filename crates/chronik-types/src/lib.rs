@@ -12,6 +12,7 @@ mod debug;
 mod decimal;
 mod disk_fault;
 mod error_code;
+pub mod group_event;
 mod group_protocol;
 mod id;
 mod progress_fault;
@@ -28,7 +29,7 @@ pub use debug::IS_DEBUG_BUILD;
 pub use decimal::Decimal;
 pub use disk_fault::DiskFault;
 pub use error_code::ErrorCode;
-pub use group_protocol::{GroupProtocol, REBALANCE_STARTED};
+pub use group_protocol::GroupProtocol;
 pub use id::{
     BrokerEpoch, ClusterId, DirectoryId, Durability, LeaderEpoch, LogIndex, NodeId, Offset,
     PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,

@@ -8,7 +8,6 @@ use chronik_controller::acl::AclOperation;
 use chronik_controller::group_config::GROUP_CONFIGS;
 use chronik_controller::topic_config::TOPIC_CONFIGS;
 use chronik_deletions::{Preview, affects_topics, short_retentions};
-use chronik_settings::broker::MIN_ISR;
 use chronik_settings::nearest;
 use chronik_types::words::{counted, some_of};
 use chronik_types::{CollectBTree, ErrorCode};
@@ -72,12 +71,6 @@ impl Cluster<'_> {
             Ok(client.validate_topics(topics).await?)
         });
         let of_topics: BTreeMap<_, _> = of_topics.await?.into_iter().flatten().collect_btree();
-        let new_min_isr = plan
-            .settings()
-            .filter(|(_, changes)| changes.iter().any(|change| change.name() == MIN_ISR));
-        let new_min_isr: BTreeSet<_> = new_min_isr
-            .map(|(target, _)| target.to_string())
-            .collect_btree();
         let refusals = concurrently(REQUESTS_MAX, &plan.changes, async |change| {
             let result = match &change.value {
                 Change::CreateTopic(topic) => {
@@ -96,16 +89,7 @@ impl Cluster<'_> {
                     let planned = client
                         .operate(&Operation::SetReplicationFactor(topic.clone(), *to), true)
                         .await?;
-                    // A refusal that mentions `min.insync.replicas` is ignored if this run changes that setting first,
-                    // because the controller compared the factor with the old value.
-                    let targets = [ConfigTarget::Topic(topic.clone()), ConfigTarget::Cluster];
-                    let is_outdated = targets
-                        .iter()
-                        .any(|target| new_min_isr.contains(&target.to_string()));
-                    planned
-                        .refusal
-                        .filter(|error| !(is_outdated && error.to_string().contains(MIN_ISR)))
-                        .map_or(Ok(()), Err)
+                    planned.refusal.map_or(Ok(()), Err)
                 }
                 // These APIs have no validate-only mode.
                 Change::SetCompatibility { .. }

@@ -9,6 +9,7 @@ use chronik_types::words::shell_word;
 
 use super::{Options, check_endpoint, in_home, read_text, require};
 use crate::Access;
+use crate::errors::SetupError;
 
 /// The option that holds the profile's `credential_process`. No environment variable has this name.
 pub(super) const PROCESS_OPTION: &str = "credential_process";
@@ -23,7 +24,7 @@ const OTHER_SOURCES: &[&[&str]] = &[
     ],
 ];
 
-pub(super) fn options(access: &Access) -> Result<Options, String> {
+pub(super) fn options(access: &Access) -> Result<Options, SetupError> {
     let mut options = Options::of(access, "AWS_")?;
     let default_region = options.0.remove("aws_default_region");
     options.or("aws_region", default_region);

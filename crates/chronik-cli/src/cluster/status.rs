@@ -118,7 +118,10 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         true => Ok(()),
         false => Err(Failure::new(
             ExitCode::Failure,
-            format!("not healthy: {}", report.0.health.problems.join("; ")),
+            format!(
+                "not healthy: {}",
+                report.0.health.lines(Severity::Problem).join("; ")
+            ),
         )),
     }
 }
@@ -303,9 +306,9 @@ impl StatusReport {
             let lines = lines.iter().map(|line| format!("{title}: {line}\n"));
             lines.collect::<String>()
         };
-        text += &section("problem", &self.0.health.problems);
-        text += &section("warning", &self.0.health.warnings);
-        text += &section("note", &self.0.health.remarks);
+        text += &section("problem", &self.0.health.lines(Severity::Problem));
+        text += &section("warning", &self.0.health.lines(Severity::Warning));
+        text += &section("note", &self.0.health.lines(Severity::Note));
         text += &format!("\n{}", self.nodes_table());
         if !self.0.health.partitions.is_empty() {
             text += &format!("\n\n{}", partitions::text(&self.0.health.partitions));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use chronik_buckets::{AwsIdentity, AwsKeys};
+use chronik_buckets::{AwsIdentity, AwsKeys, SetupError};
 use chronik_client::{HostSigner, Secret, TokenError, TokenSource};
 use chronik_io::Clock;
 use chronik_io::task::BoxFuture;
@@ -65,9 +65,9 @@ pub(super) fn signer(settings: &Settings) -> Result<Arc<Signer>, Failure> {
             .variables
             .insert("AWS_PROFILE".to_owned(), profile.to_owned());
     }
-    let identity = AwsIdentity::new(access).map_err(|reason| match reason.starts_with("no credentials") {
-        true => usage("an IAM login has no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; or allow the machine's own identity with chronik.instance.credentials=true in the client.properties"),
-        false => usage(format!("an IAM login: {reason}")),
+    let identity = AwsIdentity::new(access).map_err(|reason| match reason {
+        SetupError::NoCredentials { .. } => usage("an IAM login has no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; or allow the machine's own identity with chronik.instance.credentials=true in the client.properties"),
+        SetupError::Invalid(reason) => usage(format!("an IAM login: {reason}")),
     })?;
     let in_name = settings
         .addresses()

@@ -89,11 +89,25 @@ impl RegistrySettings {
 
     /// Connects to the named registry, or else to the registry of the `target` cluster.
     pub(crate) async fn connect_beside(&self, target: &Target) -> Result<Registry, Failure> {
+        let registry = self.connect_if_present(target).await?;
+        registry.ok_or_else(|| discovery::not_found(discovery::NO_REGISTRY))
+    }
+
+    /// Like [`Self::connect_beside`], but returns `None` if no registry is named and no broker runs one.
+    pub(crate) async fn connect_if_present(
+        &self,
+        target: &Target,
+    ) -> Result<Option<Registry>, Failure> {
         let is_requested = self.settings.is_on(s::REGISTRY_KAFKA_LOGIN);
         if self.is_named() {
-            return self.open_named(is_requested.then_some(&target.security));
+            return self
+                .open_named(is_requested.then_some(&target.security))
+                .map(Some);
         }
         let (cluster_id, found) = Box::pin(discovery::find(target)).await?;
+        if found.is_empty() {
+            return Ok(None);
+        }
         let is_shared = is_requested || found.iter().all(|registry| registry.may_receive_login);
         let (urls, shared) = (
             found.iter().map(|registry| registry.url.as_str()),
@@ -123,18 +137,7 @@ impl RegistrySettings {
         }
         match own.is_empty() {
             true => Err(failure(reason)),
-            false => access.open(&own.join(",")),
-        }
-    }
-
-    /// Like [`Self::connect_beside`], but returns `None` if no registry is named and no broker runs one.
-    pub(crate) async fn connect_if_present(
-        &self,
-        target: &Target,
-    ) -> Result<Option<Registry>, Failure> {
-        match self.connect_beside(target).await {
-            Err(failure) if failure.message.starts_with(discovery::NO_REGISTRY) => Ok(None),
-            found => found.map(Some),
+            false => access.open(&own.join(",")).map(Some),
         }
     }
 

@@ -3,10 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_findings::{Finding, Severity, code};
 use chronik_types::Uuid;
 use chronik_types::words::{some_of, span};
 
+use super::cluster_finding;
 use crate::{NodeBackup, Operations};
+
+pub(super) fn findings(operations: &Operations) -> impl Iterator<Item = Finding> {
+    let finding = |cause| cluster_finding(code::BACKUP_FAILING, cause);
+    let problems = backup_problems(operations).into_iter().map(finding);
+    let warnings = backup_warnings(operations).into_iter().map(finding);
+    problems.chain(warnings.map(|finding| finding.with_severity(Severity::Warning)))
+}
 
 /// Reports the responding nodes that have no store, if other nodes have one or tiered topics need one.
 fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> {
@@ -19,14 +28,14 @@ fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> 
 }
 
 /// Warns of nodes that have no store yet, for example while the backup is being enabled node by node.
-pub(super) fn backup_warnings(operations: &Operations) -> Vec<String> {
+fn backup_warnings(operations: &Operations) -> Vec<String> {
     let warnings = nodes_without_store(operations).filter(|_| operations.tiered_topics.is_empty());
     warnings.collect()
 }
 
 /// Reports the nodes whose backup lags or fails, that write to different stores, or that lack the store that tiered
 /// topics need.
-pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
+fn backup_problems(operations: &Operations) -> Vec<String> {
     let tiered = &operations.tiered_topics;
     let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());
     let without = without.map(|text| {

@@ -2,21 +2,22 @@
 
 use chronik_findings::{Finding, Severity, Subject, code};
 
-use super::{Health, Overview};
+use super::Overview;
 
 /// A budget that is used to this percentage or more gets a warning. The alert rule has the same threshold.
 const WARNING_PERCENT: u64 = 90;
 /// A budget that is used to this percentage or more counts as exhausted, because the rest is too small to rely on.
 const EXHAUSTED_PERCENT: u64 = 99;
 
-pub(super) fn add_to(health: &mut Health, overview: &Overview) {
+pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
+    let mut findings = Vec::new();
     for (id, node) in &overview.nodes {
         let budgets = overview.image_of(*id).into_iter();
         for budget in budgets.flat_map(|image| &image.budgets) {
             let percent = budget.used.saturating_mul(100).checked_div(budget.limit);
             let (name, remedy) = (&budget.name, &budget.remedy);
             let mut add = |severity, cause| {
-                health.add(
+                findings.push(
                     Finding::new(code::BUDGET_USED, Subject::node(*id), cause)
                         .with_severity(severity),
                 )
@@ -46,4 +47,5 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
             }
         }
     }
+    findings
 }

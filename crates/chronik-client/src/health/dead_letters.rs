@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Health, Overview};
+use chronik_findings::Finding;
+
+use super::Overview;
 use crate::ShareDelivery;
 
-pub(super) fn add_to(health: &mut Health, overview: &Overview) {
+pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
     let mut groups = BTreeMap::<&str, ShareDelivery>::new();
     for report in overview
         .nodes
@@ -18,8 +20,5 @@ pub(super) fn add_to(health: &mut Health, overview: &Overview) {
             .and_modify(|sum| sum.add(report));
         sum.or_insert_with(|| report.clone());
     }
-    groups
-        .values()
-        .filter_map(ShareDelivery::finding)
-        .for_each(|finding| health.add(finding));
+    groups.values().filter_map(ShareDelivery::finding).collect()
 }

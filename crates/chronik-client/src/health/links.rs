@@ -1,9 +1,9 @@
 //! Reports faulty links between nodes, and the nodes that have stepped aside or are cut off from the controller.
 
-use chronik_findings::{Severity, code};
+use chronik_findings::{Finding, Severity, code};
 use chronik_types::{AsideCause, NodeId};
 
-use super::{Health, Node, Overview};
+use super::{Node, Overview, cluster_finding};
 use crate::FaultyLink;
 
 /// The maximum number of links named in the text, because a failed zone breaks too many to read. The JSON output lists
@@ -44,22 +44,32 @@ impl Overview {
     }
 }
 
-pub(super) fn add_to(health: &mut Health, overview: &Overview) {
+pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
+    let mut findings = Vec::new();
     for (is_problem, severity) in [(true, Severity::Problem), (false, Severity::Warning)] {
+        let mut add =
+            |cause| findings.push(cluster_finding(code::LINK_FAULT, cause).with_severity(severity));
         let mut links = overview
             .faulty_links()
             .filter(|(_, link)| link.is_problem == is_problem);
-        health.add_all_as(severity, code::LINK_FAULT, links.by_ref().take(LINKS_NAMED).map(|(from, link)| {
-            let FaultyLink { peer, address, reason, detail, .. } = link;
-            format!("the link from node {from} to node {peer} at {address} has a fault ({reason}): {detail}")
-        }));
+        for (from, link) in links.by_ref().take(LINKS_NAMED) {
+            let FaultyLink {
+                peer,
+                address,
+                reason,
+                detail,
+                ..
+            } = link;
+            add(format!(
+                "the link from node {from} to node {peer} at {address} has a fault ({reason}): {detail}"
+            ));
+        }
         let more = links.count();
-        health.add_all_as(
-            severity,
-            code::LINK_FAULT,
-            (more > 0).then(|| format!("further links with a fault: {more}")),
-        );
+        if more > 0 {
+            add(format!("further links with a fault: {more}"));
+        }
     }
+    findings
 }
 
 /// A node's connectivity problems, each phrased to follow the words "node N".

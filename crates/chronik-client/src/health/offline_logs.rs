@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use chronik_findings::{Finding, code};
 use chronik_types::NodeId;
 use chronik_types::words::some_of;
 
+use super::cluster_finding;
 use super::{Overview, PartitionProblem, State};
 
 /// Returns `None` unless a log that cannot be opened keeps a partition offline.
-pub(super) fn next_step(partitions: &[PartitionProblem], overview: &Overview) -> Option<String> {
+pub(super) fn next_step(partitions: &[PartitionProblem], overview: &Overview) -> Option<Finding> {
     let is_running = |id: &NodeId| {
         let registered = overview
             .nodes
@@ -50,11 +52,11 @@ pub(super) fn next_step(partitions: &[PartitionProblem], overview: &Overview) ->
         )
     };
     (!names.is_empty()).then(|| {
-        format!(
+        cluster_finding(code::NEXT_STEP, format!(
             "next step: the logs of {} are offline on {}; {first}stop each of these nodes in turn, run `chronik log salvage \
              DATA_DIR` if it has logged `log_offline`, and start it again",
             some_of(&names),
             nodes(&corrupt)
-        )
+        ))
     })
 }

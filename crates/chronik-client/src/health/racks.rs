@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use chronik_findings::{Finding, code};
 use chronik_types::NodeId;
 use chronik_types::words::some_of;
 
 use super::Overview;
+use super::cluster_finding;
 
-pub(super) fn warnings(overview: &Overview) -> Vec<String> {
+pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
     let rack_of = |id: &NodeId| overview.nodes.get(id)?.registered.as_ref()?.rack.as_deref();
     let registered = overview
         .nodes
@@ -28,7 +30,7 @@ pub(super) fn warnings(overview: &Overview) -> Vec<String> {
         );
         // A quorum of fewer than three voters gets a separate warning.
         if all > 2 && 2 * inside >= all {
-            warnings.push(format!("rack {rack:?} has {inside} of the {all} voters, so its loss leaves the cluster without a controller; spread the voters over three racks"));
+            warnings.push(cluster_finding(code::SINGLE_POINT_OF_FAILURE, format!("rack {rack:?} has {inside} of the {all} voters, so its loss leaves the cluster without a controller; spread the voters over three racks")));
         }
         let confined = overview.topics.iter().filter(|(_, topic)| {
             topic.partitions.values().any(|partition| {
@@ -37,7 +39,7 @@ pub(super) fn warnings(overview: &Overview) -> Vec<String> {
         });
         let confined = some_of(confined.map(|(name, _)| name));
         if !confined.is_empty() {
-            warnings.push(format!("rack {rack:?} has all replicas of a partition of {confined}; `chronik cluster rebalance` spreads them"));
+            warnings.push(cluster_finding(code::SINGLE_POINT_OF_FAILURE, format!("rack {rack:?} has all replicas of a partition of {confined}; `chronik cluster rebalance` spreads them")));
         }
     }
     warnings

@@ -9,7 +9,7 @@ use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, NodeId, Timestamp, TopicId, Uuid};
 use serde::{Serialize, Serializer};
 
-use super::Health;
+use super::cluster_finding;
 
 /// How long a gap causes a warning. The table keeps its record of the gap for longer.
 const GAP_WARNING_MS: i64 = 86_400_000;
@@ -29,10 +29,9 @@ pub struct TablesStatus {
     pub problems: Vec<String>,
     /// The warnings, each as a sentence.
     pub warnings: Vec<String>,
-    /// The problem that names the tables whose writers do not respond. The writers may be unreachable only from this
-    /// machine.
+    /// The findings for the cluster's status, from which `problems` and `warnings` are rendered.
     #[serde(skip)]
-    pub(super) unchecked: Option<String>,
+    pub(super) findings: Vec<Finding>,
 }
 
 /// One table. A figure is `None` until its writer knows it.
@@ -191,6 +190,14 @@ impl TablesStatus {
             status.check_stores(&responding);
             status.check_tables(now);
         }
+        for finding in &status.findings {
+            // A silent writer is only a note for the cluster, because it may be unreachable only from this machine.
+            let lines = match finding.severity {
+                Severity::Problem | Severity::Note => &mut status.problems,
+                Severity::Warning => &mut status.warnings,
+            };
+            lines.push(finding.cause.clone());
+        }
         status
     }
 
@@ -202,7 +209,8 @@ impl TablesStatus {
         if !without.is_empty() {
             let text =
                 "has no chronik.table.url, so a table fails while that node leads its partition 0";
-            self.warnings.push(format!("node {without} {text}"));
+            self.findings
+                .push(warning(format!("node {without} {text}")));
         }
         let [with, without] = [true, false].map(|has_registry| {
             let nodes = responses.iter().filter(|(_, response)| {
@@ -212,7 +220,8 @@ impl TablesStatus {
         });
         if !with.is_empty() && !without.is_empty() {
             let text = "has no schema registry, which tables need on every node; see chronik.console.registry.url";
-            self.warnings.push(format!("node {without} {text}"));
+            self.findings
+                .push(warning(format!("node {without} {text}")));
         }
         let urls = responses
             .values()
@@ -220,9 +229,9 @@ impl TablesStatus {
         let urls: BTreeSet<_> = urls.collect_btree();
         if urls.len() > 1 {
             let urls = some_of(urls);
-            self.problems.push(format!(
+            self.findings.push(cluster_finding(code::TABLE_FAILING, format!(
                 "the nodes write tables to different stores ({urls}): chronik.table.url must be the same on all"
-            ));
+            )));
         }
     }
 
@@ -239,56 +248,58 @@ impl TablesStatus {
         };
         let is_recent = |gap: &Gap| now.as_millis().saturating_sub(gap.found_ms) < GAP_WARNING_MS;
         let gaps = "tables with a gap from the last day, which `chronik table status` shows";
-        self.unchecked = naming("tables whose writer does not respond", &|table| {
+        let unchecked = naming("tables whose writer does not respond", &|table| {
             table.state == TableState::Unknown
         });
-        self.problems
-            .extend(first_errors(tables, |table| &table.error));
-        self.problems.extend(self.unchecked.clone());
-        self.warnings
-            .extend(first_errors(tables, |table| &table.upkeep_error));
-        self.warnings
-            .extend(naming("tables that are behind", &|table| {
-                table.state == TableState::Behind
-            }));
-        self.warnings
-            .extend(naming(gaps, &|table| table.gaps.iter().any(is_recent)));
-    }
-
-    /// Adds the findings to those of the cluster.
-    pub(super) fn add_to(&self, health: &mut Health) {
-        let known = self
-            .problems
-            .iter()
-            .filter(|problem| Some(*problem) != self.unchecked.as_ref());
-        for (text, severity) in known
-            .map(|text| (text, Severity::Problem))
-            .chain(self.warnings.iter().map(|text| (text, Severity::Warning)))
-        {
-            let topic = text
-                .strip_prefix("table ")
-                .and_then(|rest| rest.split_once(": "));
-            let subject = topic.map_or(Subject::Cluster, |(topic, _)| {
-                Subject::Topic(topic.to_owned())
-            });
-            health.add(Finding::new(code::TABLE_FAILING, subject, text).with_severity(severity));
-        }
-        health.add_all(code::NOT_CHECKED, self.unchecked.clone());
+        let behind = naming("tables that are behind", &|table| {
+            table.state == TableState::Behind
+        });
+        let with_gaps = naming(gaps, &|table| table.gaps.iter().any(is_recent));
+        let findings = &mut self.findings;
+        findings.extend(first_errors(tables, Severity::Problem, |table| {
+            &table.error
+        }));
+        findings.extend(unchecked.map(|cause| cluster_finding(code::NOT_CHECKED, cause)));
+        findings.extend(first_errors(tables, Severity::Warning, |table| {
+            &table.upkeep_error
+        }));
+        findings.extend(behind.into_iter().chain(with_gaps).map(warning));
     }
 }
 
+fn warning(cause: String) -> Finding {
+    cluster_finding(code::TABLE_FAILING, cause).with_severity(Severity::Warning)
+}
+
 /// Lists the first few errors and summarizes the rest, because one outage fails every table, each with its own message.
-fn first_errors(tables: &[TableStatus], of: fn(&TableStatus) -> &Option<String>) -> Vec<String> {
+fn first_errors(
+    tables: &[TableStatus],
+    severity: Severity,
+    of: fn(&TableStatus) -> &Option<String>,
+) -> Vec<Finding> {
     const NAMED_MAX: usize = 5;
     let failed = tables
         .iter()
         .filter_map(|table| Some((&table.topic, of(table).as_ref()?)));
     let others = some_of(failed.clone().skip(NAMED_MAX).map(|(topic, _)| topic));
-    let others = (!others.is_empty()).then(|| format!("more tables have errors: {others}"));
-    let named = failed
-        .take(NAMED_MAX)
-        .map(|(topic, error)| format!("table {topic}: {error}"));
-    named.chain(others).collect()
+    let others = (!others.is_empty()).then(|| {
+        cluster_finding(
+            code::TABLE_FAILING,
+            format!("more tables have errors: {others}"),
+        )
+    });
+    let named = failed.take(NAMED_MAX).map(|(topic, error)| {
+        let subject = Subject::Topic(topic.clone());
+        Finding::new(
+            code::TABLE_FAILING,
+            subject,
+            format!("table {topic}: {error}"),
+        )
+    });
+    named
+        .chain(others)
+        .map(|finding| finding.with_severity(severity))
+        .collect()
 }
 
 impl TableStatus {
@@ -346,6 +357,7 @@ impl TableStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::Health;
 
     /// A response in which node 1 writes table `a`, and node 2 writes table `b`.
     fn response(url: &str, report: TableReport) -> Option<Response> {
@@ -372,11 +384,11 @@ mod tests {
 
     fn evaluate(responses: [Option<Response>; 2]) -> (TablesStatus, Health) {
         let responses = [1, 2].map(NodeId::new).into_iter().zip(responses).collect();
-        let (status, mut health) = (
-            TablesStatus::of(&responses, Timestamp::default()),
-            Health::default(),
-        );
-        status.add_to(&mut health);
+        let status = TablesStatus::of(&responses, Timestamp::default());
+        let health = Health {
+            findings: status.findings.clone(),
+            ..Health::default()
+        };
         (status, health)
     }
 
@@ -386,9 +398,9 @@ mod tests {
         report.upkeep_error = Some("sweep: refused".into());
         let (status, health) = evaluate([response("s3://lake", report), None]);
         assert_eq!(status.problems, ["tables whose writer does not respond: b"]);
-        assert_eq!(health.problems, [""; 0]);
-        assert_eq!(health.warnings, ["table a: sweep: refused"]);
-        assert_eq!(health.remarks, status.problems);
+        assert_eq!(health.lines(Severity::Problem), [""; 0]);
+        assert_eq!(health.lines(Severity::Warning), ["table a: sweep: refused"]);
+        assert_eq!(health.lines(Severity::Note), status.problems);
     }
 
     #[test]
@@ -403,7 +415,9 @@ mod tests {
                 .iter()
                 .all(|table| table.state == TableState::Current)
         );
-        assert!(health.problems[0].contains("different stores (s3://lake, s3://other)"));
-        assert!(health.warnings[0].starts_with("node 2 has no schema registry"));
+        assert!(
+            health.lines(Severity::Problem)[0].contains("different stores (s3://lake, s3://other)")
+        );
+        assert!(health.lines(Severity::Warning)[0].starts_with("node 2 has no schema registry"));
     }
 }

@@ -109,10 +109,10 @@ fn check(change: impl FnOnce(&mut Overview), expected: Expect) {
     change(&mut overview);
     let health = Health::of(&overview);
     let mut text = String::new();
-    for problem in &health.problems {
+    for problem in &health.lines(Severity::Problem) {
         text += &format!("problem: {problem}\n");
     }
-    for remark in &health.remarks {
+    for remark in &health.lines(Severity::Note) {
         text += &format!("note: {remark}\n");
     }
     for unhealthy in &health.partitions {
@@ -150,7 +150,10 @@ fn three_caught_up_nodes_are_healthy() {
 fn a_voter_that_is_down_uses_up_the_tolerance_and_too_few_voters_are_only_a_warning() {
     let summary = |overview: &Overview| {
         let voters = Voters::of(overview).unwrap();
-        (voters.text(), Health::of(overview).warnings.len())
+        (
+            voters.text(),
+            Health::of(overview).lines(Severity::Warning).len(),
+        )
     };
     let mut overview = healthy();
     let expected = "3 voters, tolerates 1 failure";
@@ -177,7 +180,7 @@ fn add_voter_is_advised_only_if_no_running_node_is_being_promoted() {
         overview.quorum.as_mut().unwrap().replicas[2].voter = false;
         let third = overview.nodes.get_mut(&id(3)).unwrap();
         third.replica.as_mut().unwrap().voter = false;
-        Health::of(&overview).warnings.concat()
+        Health::of(&overview).lines(Severity::Warning).concat()
     };
     let promoted = warning([&[], &[], &[1, 2, 3]]);
     let expected = "controller; node 3 is being promoted to a voter";
@@ -401,7 +404,10 @@ fn fewer_registered_nodes_than_expected_are_a_problem() {
     health.expect(3, &overview);
     assert!(health.is_good());
     health.expect(4, &overview);
-    assert_eq!(health.problems, ["3 of 4 nodes have registered"]);
+    assert_eq!(
+        health.lines(Severity::Problem),
+        ["3 of 4 nodes have registered"]
+    );
 }
 
 #[test]
@@ -533,7 +539,7 @@ fn a_rack_whose_loss_stops_the_quorum_or_a_partition_is_a_warning() {
         }
         let partitions = &mut overview.topics.get_mut("orders").unwrap().partitions;
         partitions.insert(PartitionId::new(2), partition(Some(1), &[1, 2], &[1, 2]));
-        let warnings = Health::of(&overview).warnings;
+        let warnings = Health::of(&overview).lines(Severity::Warning);
         let found = warnings.iter().filter(|text| text.starts_with("rack"));
         assert_eq!(
             found

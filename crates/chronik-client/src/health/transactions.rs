@@ -2,34 +2,39 @@
 
 use std::time::Duration;
 
+use chronik_findings::{Finding, Severity, code};
 use chronik_types::Timestamp;
 use chronik_types::words::span;
 
 use super::Overview;
+use super::cluster_finding;
 use crate::{OpenTransaction, json};
 
 /// A transaction that has been open for this long is reported as a note.
 const LONG_RUNNING_AFTER: Duration = Duration::from_secs(10);
 
 /// Names the first hanging transaction, and counts the others.
-pub(super) fn hanging(overview: &Overview) -> Option<String> {
+pub(super) fn hanging(overview: &Overview) -> Option<Finding> {
     let mut hanging = overview
         .transactions
         .iter()
         .filter(|open| open.hanging.is_some());
     let first = hanging.next()?;
-    Some(format!(
-        "a hanging transaction of {} blocks read_committed consumers of {}-{} at offset {}{}: see `chronik txn find-hanging`",
-        producer(first),
-        first.topic,
-        first.partition,
-        first.start_offset,
-        others(hanging.count()),
+    Some(cluster_finding(
+        code::TRANSACTION_HANGING,
+        format!(
+            "a hanging transaction of {} blocks read_committed consumers of {}-{} at offset {}{}: see `chronik txn find-hanging`",
+            producer(first),
+            first.topic,
+            first.partition,
+            first.start_offset,
+            others(hanging.count()),
+        ),
     ))
 }
 
 /// Names the oldest transaction that has held a last stable offset for long, and counts the others.
-pub(super) fn long_running(overview: &Overview) -> Option<String> {
+pub(super) fn long_running(overview: &Overview) -> Option<Finding> {
     let age = |open: &OpenTransaction| {
         let millis = overview
             .taken_at
@@ -43,7 +48,17 @@ pub(super) fn long_running(overview: &Overview) -> Option<String> {
         .iter()
         .filter_map(|open| Some((age(open)?, open)));
     let (age, oldest) = long.clone().max_by_key(|(age, _)| *age)?;
-    Some(format!(
+    let blocks_group = overview
+        .reported
+        .findings
+        .iter()
+        .any(|finding| finding.is(code::GROUP_BLOCKED));
+    let severity = if blocks_group {
+        Severity::Warning
+    } else {
+        Severity::Note
+    };
+    Some(cluster_finding(code::TRANSACTION_OPEN, format!(
         "a transaction of {}, open for {}, holds the last stable offset of {}-{} at {}{}: see `chronik txn find-hanging --all`",
         producer(oldest),
         span(age),
@@ -51,7 +66,7 @@ pub(super) fn long_running(overview: &Overview) -> Option<String> {
         oldest.partition,
         oldest.start_offset,
         others(long.count() - 1),
-    ))
+    )).with_severity(severity))
 }
 
 fn producer(open: &OpenTransaction) -> String {

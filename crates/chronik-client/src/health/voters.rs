@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use chronik_findings::{Finding, code};
 use chronik_types::NodeId;
 use chronik_types::words::counted;
 
 use super::UNRESPONSIVE_AFTER;
+use super::cluster_finding;
 use super::overview::Overview;
 
 /// The voters of a quorum that has a leader.
@@ -44,7 +46,7 @@ impl Voters {
 }
 
 /// Warns if several nodes depend on a quorum that tolerates no failure even with all voters running.
-pub(super) fn single_point_of_failure(overview: &Overview) -> Option<String> {
+pub(super) fn single_point_of_failure(overview: &Overview) -> Option<Finding> {
     let voters = Voters::of(overview)?.count;
     let nodes = overview.nodes.values();
     let brokers = nodes.filter(|node| node.registered.is_some()).count();
@@ -59,9 +61,12 @@ pub(super) fn single_point_of_failure(overview: &Overview) -> Option<String> {
         }
         (true, None, _) => "; make three nodes voters with `chronik cluster add-voter`".into(),
     };
-    Some(format!(
-        "single point of failure: the metadata quorum has {}, so the loss of one leaves the cluster without a controller{advice}",
-        counted(voters, "voter")
+    Some(cluster_finding(
+        code::SINGLE_POINT_OF_FAILURE,
+        format!(
+            "single point of failure: the metadata quorum has {}, so the loss of one leaves the cluster without a controller{advice}",
+            counted(voters, "voter")
+        ),
     ))
 }
 

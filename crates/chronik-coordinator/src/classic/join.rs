@@ -11,6 +11,7 @@ use chronik_protocol::generated::JoinGroupResponse;
 use chronik_protocol::generated::group_metadata_value::GroupMetadataValue;
 use chronik_protocol::generated::join_group_response::JoinGroupResponseMember;
 use chronik_types::ErrorCode;
+use chronik_types::group_event::{self, MEMBER, REMOVED, STATIC_MEMBER};
 
 use super::{
     ClassicGroup, ClassicState, Pending, client_reason, join_error, respond_to_join,
@@ -88,7 +89,7 @@ impl ClassicGroup {
                 self.event(
                     shared,
                     now,
-                    format!("member {id} removed: the group has reached group.max.size"),
+                    format!("{MEMBER}{id} {REMOVED}: the group has reached group.max.size"),
                 );
                 self.maybe_complete_join(shared, now);
             }
@@ -237,11 +238,7 @@ impl ClassicGroup {
         self.insert(shared, member);
         let host = truncated(&join.client.host, 64);
         let client = truncated(&join.client.id, 256);
-        self.event(
-            shared,
-            now,
-            format!("member {id} (client {client} at {host}) joined"),
-        );
+        self.event(shared, now, group_event::joined(&id, &client, &host));
         let reason = format!("new member {id}; client reason: {}", join_reason(join));
         self.rebalance_or_complete(shared, now, &reason);
     }
@@ -300,7 +297,7 @@ impl ClassicGroup {
         self.replace(shared, now, &old, &new, &join);
         self.update(shared, &new, &join, ticket);
         let reason = format!(
-            "static member {new} rejoined with its group.instance.id; client reason: {}",
+            "{STATIC_MEMBER}{new} rejoined with its group.instance.id; client reason: {}",
             join_reason(&join)
         );
         self.rebalance_or_complete(shared, now, &reason);
@@ -344,7 +341,7 @@ impl ClassicGroup {
         self.event(
             shared,
             now,
-            format!("static member {old} replaced by {new}"),
+            format!("{STATIC_MEMBER}{old} replaced by {new}"),
         );
     }
 

@@ -4,6 +4,7 @@ use chronik_protocol::Str;
 use chronik_protocol::generated::LeaveGroupResponse;
 use chronik_protocol::generated::leave_group_response::MemberResponse;
 use chronik_types::ErrorCode;
+use chronik_types::group_event::{LEFT, MEMBER, TIMED_OUT};
 
 use super::{ClassicGroup, client_reason};
 use crate::clock::Now;
@@ -74,7 +75,7 @@ impl ClassicGroup {
         self.event(
             shared,
             now,
-            format!("member {id} left; client reason: {reason}"),
+            format!("{MEMBER}{id} {LEFT}; client reason: {reason}"),
         );
         Ok(Some(id.as_str().to_owned()))
     }
@@ -97,8 +98,8 @@ impl ClassicGroup {
             return;
         }
         self.drop_member(shared, id);
-        self.event(shared, now, format!("member {id} timed out"));
-        self.rebalance_or_complete(shared, now, &format!("member {id} timed out"));
+        self.event(shared, now, format!("{MEMBER}{id} {TIMED_OUT}"));
+        self.rebalance_or_complete(shared, now, &format!("{MEMBER}{id} {TIMED_OUT}"));
     }
 
     /// Removes a pending id if it has expired.

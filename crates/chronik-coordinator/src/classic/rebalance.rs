@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_protocol::Str;
-use chronik_types::{CollectBTree, ErrorCode, REBALANCE_STARTED};
+use chronik_types::group_event::{MEMBER, REBALANCE_STARTED, REBALANCE_TIMEOUT, REMOVED};
+use chronik_types::{CollectBTree, ErrorCode};
 
 use super::{ClassicGroup, ClassicState, JoinPhase, respond_to_join, respond_to_sync, sync_error};
 use crate::clock::Now;
@@ -120,7 +121,7 @@ impl ClassicGroup {
             self.event(
                 shared,
                 now,
-                format!("member {id} removed: it did not rejoin within the rebalance timeout"),
+                format!("{MEMBER}{id} {REMOVED}: it did not rejoin within the {REBALANCE_TIMEOUT}"),
             );
         }
         if !self.members.is_empty() && !self.elect_leader() {

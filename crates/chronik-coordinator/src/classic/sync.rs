@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_protocol::generated::{HeartbeatResponse, SyncGroupResponse};
+use chronik_types::group_event::{MEMBER, REMOVED};
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::join::park;
@@ -168,7 +169,7 @@ impl ClassicGroup {
             self.event(
                 shared,
                 now,
-                format!("member {id} removed: it did not send SyncGroup in time"),
+                format!("{MEMBER}{id} {REMOVED}: it did not send SyncGroup in time"),
             );
         }
         let reason = format!("{} members did not send SyncGroup in time", late.len());

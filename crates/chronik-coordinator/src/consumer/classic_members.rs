@@ -12,6 +12,7 @@ use chronik_protocol::generated::{
     ConsumerProtocolSubscription, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 use chronik_protocol::{Str, encode_assignment};
+use chronik_types::group_event::LEFT;
 use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, TopicId};
 
 use super::draft::Draft;
@@ -225,7 +226,7 @@ impl Draft<'_> {
         let id = id.cloned().ok_or(ErrorCode::UnknownMemberId)?;
         self.state.check_member(&id, instance)?;
         let reason = client_reason(leaver.reason.as_ref());
-        self.remove_member(&id, &format!("left; client reason: {reason}"));
+        self.remove_member(&id, &format!("{LEFT}; client reason: {reason}"));
         Ok(())
     }
 }

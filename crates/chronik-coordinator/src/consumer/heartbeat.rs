@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chronik_protocol::generated::ConsumerGroupHeartbeatResponse as Response;
 use chronik_protocol::generated::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use chronik_types::group_event::LEFT;
 use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::draft::Draft;
@@ -163,7 +164,7 @@ impl Draft<'_> {
         if beat.epoch == STATIC_LEAVE_EPOCH {
             self.stop_member(id);
         } else {
-            self.remove_member(id, "left");
+            self.remove_member(id, LEFT);
             self.advance_epoch();
         }
         Ok(Response {

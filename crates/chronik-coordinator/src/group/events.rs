@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use chronik_protocol::Str;
-use chronik_types::{REBALANCE_STARTED, Timestamp};
+use chronik_types::Timestamp;
+use chronik_types::group_event::REBALANCE_STARTED;
 
 use crate::clock::Now;
 use crate::group::request::truncated;

@@ -4,6 +4,7 @@
 //! are undone, because the state may only reflect records that were appended (I9).
 
 use chronik_protocol::Str;
+use chronik_types::group_event::{self, MEMBER, STATIC_MEMBER};
 use chronik_types::{ErrorCode, GroupProtocol};
 
 use super::current::{CurrentOf, STATIC_LEAVE_EPOCH};
@@ -136,7 +137,7 @@ impl<T: GroupType> Draft<'_, T> {
 
     pub(crate) fn note_new_member(&mut self, id: &Str, client: &str, host: &str) {
         let client = truncated(client, 256);
-        let event = format!("member {id} (client {client} at {host}) joined");
+        let event = group_event::joined(&id, &client, &host);
         self.outcome.events.push(event);
         self.needs_rebalance(|| format!("new member {id}"));
         self.has_new_member = true;
@@ -157,7 +158,7 @@ impl<T: GroupType> Draft<'_, T> {
         self.reconcile_to(id, self.state.current(id).released(STATIC_LEAVE_EPOCH));
         self.outcome.member = Some(id.clone());
         let units = T::UNITS;
-        let event = format!("static member {id} left, and keeps its {units} for its session");
+        let event = format!("{STATIC_MEMBER}{id} left, and keeps its {units} for its session");
         self.outcome.events.push(event);
     }
 
@@ -167,7 +168,7 @@ impl<T: GroupType> Draft<'_, T> {
         self.write_tombstones(id);
         let was_known = self.undo.len() > written;
         if was_known {
-            let event = format!("member {id} {what}");
+            let event = format!("{MEMBER}{id} {what}");
             self.needs_rebalance(|| event.clone());
             self.outcome.events.push(event);
         }
@@ -177,7 +178,7 @@ impl<T: GroupType> Draft<'_, T> {
     /// Deletes the keys of a static member whose instance has joined with a new id.
     pub(crate) fn delete_replaced(&mut self, old: &Str, new: &Str) {
         self.write_tombstones(old);
-        let event = format!("static member {old} replaced by {new}");
+        let event = format!("{STATIC_MEMBER}{old} replaced by {new}");
         self.outcome.events.push(event);
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_protocol::Str;
+use chronik_types::group_event::LEFT;
 use chronik_types::{CollectBTree, ErrorCode};
 
 use super::layout::{Layout, Problem};
@@ -32,7 +33,7 @@ impl StreamsGroup {
             match beat.request.member_epoch {
                 0.. => draft.update(beat, &layout)?,
                 STATIC_LEAVE_EPOCH => draft.stop_member(id),
-                _ => draft.remove_member(id, "left", &layout),
+                _ => draft.remove_member(id, LEFT, &layout),
             }
             Ok(())
         });

@@ -4,7 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::REBALANCE_STARTED;
+use chronik_types::group_event::{
+    MEMBER, REBALANCE_STARTED, REBALANCE_TIMEOUT, STATIC_MEMBER, TIMED_OUT, is_departure,
+    parse_joined,
+};
 
 use super::GroupSample;
 use crate::text::{argument, plain, span};
@@ -17,6 +20,16 @@ pub(super) const WINDOW: i64 = 60;
 const SUCCESSIONS: usize = 3;
 /// Rebalances in this many different rounds also count as a loop, if no member joined meanwhile.
 const REBALANCING_ROUNDS_MIN: usize = 8;
+/// This many rebalances without a joining member are a loop, however few rounds they span.
+const LOOP_REBALANCES: usize = 20;
+/// A rebalance, or the time at which the group last had no lag, is recent for this many rounds.
+const RECENT_ROUNDS: i64 = 6;
+/// A loop without joining members is only a note if the group has had no lag within this many rounds.
+const CAUGHT_UP_ROUNDS: i64 = 10;
+/// A loop has ended once no member has left for as long as the loop lasted, and for at least this many rounds.
+const QUIET_ROUNDS_MIN: i64 = 4;
+/// Clients use this word in their reason for leaving when `max.poll.interval.ms` has expired.
+const SLOW_POLL: &str = "poll";
 
 /// The membership of a member that has joined and left again.
 struct Membership<'a> {
@@ -24,12 +37,6 @@ struct Membership<'a> {
     left_ms: i64,
     client: &'a str,
     how: &'a str,
-}
-
-/// Parses a join event. Returns the prefix with which that member's later events begin, and its client.
-fn joined(event: &str) -> Option<(&str, &str)> {
-    let (member, client) = event.strip_suffix(") joined")?.split_once("(client ")?;
-    member.starts_with("member ").then_some((member, client))
 }
 
 /// Strips the reason that the client supplied, because it may name topics that the reader may not describe.
@@ -42,17 +49,11 @@ fn without_client_reason(event: &str) -> String {
     )
 }
 
-fn is_departure(how: &str) -> bool {
-    ["left", "timed out", "removed", "did not"]
-        .iter()
-        .any(|words| how.starts_with(words))
-}
-
 /// The longest chain of memberships in which each one began after the previous one had ended.
 fn successions(events: &[(i64, String)]) -> Vec<Membership<'_>> {
     let (mut present, mut memberships) = (Vec::new(), Vec::new());
     for (at_ms, event) in events {
-        present.extend(joined(event).map(|(member, client)| (member, client, *at_ms)));
+        present.extend(parse_joined(event).map(|(member, client)| (member, client, *at_ms)));
         let ended = present.iter().find_map(|&(member, client, joined_ms)| {
             let how = event.strip_prefix(member).filter(|how| is_departure(how))?;
             Some(Membership {
@@ -73,7 +74,7 @@ fn successions(events: &[(i64, String)]) -> Vec<Membership<'_>> {
 pub(super) fn has_departure(group: &GroupSample, since_ms: i64) -> bool {
     group.events.iter().any(|(at_ms, event)| {
         *at_ms >= since_ms
-            && event.starts_with("member ")
+            && event.starts_with(MEMBER)
             && event
                 .match_indices(' ')
                 .any(|(index, _)| is_departure(&event[index + 1..]))
@@ -100,7 +101,7 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, caught_up_ms: i64) -> Opti
     let memberships = successions(events);
     let Some([first, .., last]) = memberships.last_chunk::<SUCCESSIONS>() else {
         let starts = events.iter().rev().take_while(|(_, event)| {
-            !event.starts_with("member ") && !event.starts_with("static member ")
+            !event.starts_with(MEMBER) && !event.starts_with(STATIC_MEMBER)
         });
         let starts: Vec<_> = starts
             .filter_map(|(at_ms, event)| Some((*at_ms, event.strip_prefix(REBALANCE_STARTED)?)))
@@ -110,27 +111,27 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, caught_up_ms: i64) -> Opti
             .map(|(at_ms, _)| at_ms / now.interval_ms)
             .collect();
         let (_, reason) = starts.first().filter(|(at_ms, _)| {
-            now.is_within(6, *at_ms)
-                && (rounds.len() >= REBALANCING_ROUNDS_MIN || starts.len() >= 20)
+            now.is_within(RECENT_ROUNDS, *at_ms)
+                && (rounds.len() >= REBALANCING_ROUNDS_MIN || starts.len() >= LOOP_REBALANCES)
         })?;
         let found = finding(
             format!("the latest reason is: {}", without_client_reason(reason)),
             "check whether the consumers keep changing their subscriptions",
         );
-        return Some(found.as_note_if(now.is_within(10, caught_up_ms)));
+        return Some(found.as_note_if(now.is_within(CAUGHT_UP_ROUNDS, caught_up_ms)));
     };
     let lasted = last.left_ms - first.joined_ms;
-    if now.since(last.left_ms) > lasted.max(now.rounds(4)) {
+    if now.since(last.left_ms) > lasted.max(now.rounds(QUIET_ROUNDS_MIN)) {
         return None;
     }
-    let is_slow = ["poll", "rebalance timeout"]
+    let is_slow = [SLOW_POLL, REBALANCE_TIMEOUT]
         .iter()
         .any(|words| last.how.contains(words));
     let advice = match last.how {
         _ if is_slow => {
             "a batch takes longer than max.poll.interval.ms: raise that setting, or lower max.poll.records"
         }
-        "timed out" => {
+        TIMED_OUT => {
             "the consumer stops sending heartbeats: check for crashes and long pauses, or raise the session timeout"
         }
         _ => code::REBALANCE_LOOP.remedy,
@@ -144,7 +145,7 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, caught_up_ms: i64) -> Opti
     );
     // A group that keeps up is probably a job that runs every minute, or has consumers that an autoscaler adds and
     // removes.
-    let keeps_up = caught_up_ms > first.joined_ms.min(now.ms - now.rounds(6));
+    let keeps_up = caught_up_ms > first.joined_ms.min(now.ms - now.rounds(RECENT_ROUNDS));
     Some(
         finding(cause, advice)
             .since(memberships[0].joined_ms)

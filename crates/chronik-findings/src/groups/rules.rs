@@ -15,6 +15,33 @@ const CONSOLE_CLIENT_ID: &str = "console-consumer";
 /// The client id of `chronik consume`.
 const CLI_CLIENT_ID: &str = "chronik";
 
+/// How long a new coordinator keeps a finding of the previous one. Its own rules need that long to find it again.
+const INHERITED_ROUNDS: i64 = 14;
+/// How long a new coordinator keeps `group_falling_behind` without seeing the lag grow itself.
+const INHERITED_GROWTH_ROUNDS: i64 = 4;
+/// How many expired offsets a remedy lists.
+const OFFSETS_LISTED_MAX: usize = 20;
+/// Unread records are at risk once this share of their retention is used up.
+const AT_RISK_PERCENT: u64 = 75;
+/// Records that retention deletes within [`SOON_ROUNDS`] are at risk from this smaller share on.
+const SOON_PERCENT: u64 = 40;
+const SOON_ROUNDS: i64 = 10;
+/// The records of a group with members are at risk only after it has not reduced its lag for this long.
+const NO_PROGRESS_ROUNDS: i64 = 6;
+/// A group that had members has stopped once records have waited this long without any.
+const STOPPED_ROUNDS: i64 = 8;
+/// A group is falling behind once its lag has grown for this long, with commits in [`COMMIT_ROUNDS_MIN`] rounds.
+const GROWTH_ROUNDS_MIN: i64 = 10;
+const COMMIT_ROUNDS_MIN: u32 = 3;
+/// A growing lag is only a note for this long.
+const GROWTH_NOTE_ROUNDS: i64 = 60;
+/// Replaces [`GROWTH_NOTE_ROUNDS`] while the producers write far more than usual, which may be a backfill.
+const BACKFILL_NOTE_ROUNDS: i64 = 720;
+/// How long a topic may be without a consumer before that is reported.
+const UNASSIGNED_ROUNDS: i64 = 12;
+/// The expiry of offsets is reported at most a day ahead.
+const EXPIRY_NOTICE_MS_MAX: i64 = 86_400_000;
+
 /// A partition that the group reads, and whose leader has responded.
 struct Row<'a> {
     topic: &'a TopicSample,
@@ -63,7 +90,7 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<
         finding.is(code::GROUP_STOPPED)
             && finding
                 .cause
-                .contains(&format!("client {CONSOLE_CLIENT_ID} at"))
+                .contains(&describe_client(CONSOLE_CLIENT_ID, ""))
     };
     let is_abandoned = group.members.is_empty()
         && (case.was_read_by(CONSOLE_CLIENT_ID)
@@ -127,7 +154,7 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
         let offsets: Vec<_> = known
             .partitions
             .iter()
-            .take(20)
+            .take(OFFSETS_LISTED_MAX)
             .map(|partition| format!("{}={}", partition.partition, partition.offset))
             .collect();
         let first = known.partitions[0];
@@ -139,13 +166,14 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
     Some(finding)
 }
 
+/// Findings pass this text to a group's next coordinator, which may run another release, so its form must not change.
+fn describe_client(client_id: &str, host: &str) -> String {
+    format!("client {} at {}", plain(client_id), plain(host))
+}
+
 impl Member {
     fn describe(&self) -> String {
-        format!(
-            "client {} at {}",
-            plain(&self.client_id),
-            plain(self.host.trim_start_matches('/'))
-        )
+        describe_client(&self.client_id, self.host.trim_start_matches('/'))
     }
 }
 
@@ -230,19 +258,21 @@ impl<'a> Case<'a> {
         match inherited {
             finding if finding.is(code::RECORDS_LOST) => is_within(LINGER_ROUNDS),
             finding if finding.is(code::GROUP_FALLING_BEHIND) => {
-                is_within(4) || self.track.growth.is_some()
+                is_within(INHERITED_GROWTH_ROUNDS) || self.track.growth.is_some()
             }
             finding if finding.is(code::GROUP_STOPPED) => {
-                is_within(14) && self.group.members.is_empty() && self.track.advanced_ms[1] == 0
+                is_within(INHERITED_ROUNDS)
+                    && self.group.members.is_empty()
+                    && self.track.advanced_ms[1] == 0
             }
-            finding if finding.is(code::TOPIC_UNASSIGNED) => is_within(14),
+            finding if finding.is(code::TOPIC_UNASSIGNED) => is_within(INHERITED_ROUNDS),
             finding if finding.is(code::OFFSETS_EXPIRING) || finding.is(code::OFFSETS_EXPIRED) => {
                 false
             }
             finding if finding.is(code::REBALANCE_LOOP) => {
                 is_within(rebalances::WINDOW) && (is_behind || !self.group.events.is_empty())
             }
-            _ => is_within(14) && is_behind,
+            _ => is_within(INHERITED_ROUNDS) && is_behind,
         }
     }
 
@@ -308,7 +338,7 @@ impl<'a> Case<'a> {
         let rounds = if self.track.empty_since_ms.is_some() {
             1
         } else {
-            6
+            NO_PROGRESS_ROUNDS
         };
         if self
             .now
@@ -323,11 +353,12 @@ impl<'a> Case<'a> {
                     .records(row.track.read_upto.max(row.log.start), row.log.end)
                     > 0
             })?;
-            let is_soon = expiry.percent >= 40
+            let is_soon = expiry.percent >= SOON_PERCENT
                 && expiry
                     .left_ms
-                    .is_some_and(|left| left < self.now.rounds(10));
-            (expiry.percent >= 75 || is_soon).then(|| expiry.percent.try_into().unwrap_or(i64::MAX))
+                    .is_some_and(|left| left < self.now.rounds(SOON_ROUNDS));
+            (expiry.percent >= AT_RISK_PERCENT || is_soon)
+                .then(|| expiry.percent.try_into().unwrap_or(i64::MAX))
         })?;
         let (first, expiry) = (rows[0], rows[0].log.expiry?);
         let (setting, when) = match expiry.left_ms {
@@ -386,7 +417,7 @@ impl<'a> Case<'a> {
         // A group that never had a member may use manual partition assignment, which commits without membership, so it
         // gets the longer commit timeout.
         let timeout = if run.member.is_some() {
-            self.now.rounds(8)
+            self.now.rounds(STOPPED_ROUNDS)
         } else {
             self.track.timeout_ms(self.now)
         };
@@ -484,11 +515,9 @@ impl<'a> Case<'a> {
     }
 
     fn falling_behind(&self) -> Option<Finding> {
-        let growth = self
-            .track
-            .growth
-            .as_ref()
-            .filter(|growth| growth.rounds >= 10 && growth.rounds_with_commits >= 3)?;
+        let growth = self.track.growth.as_ref().filter(|growth| {
+            growth.rounds >= GROWTH_ROUNDS_MIN && growth.rounds_with_commits >= COMMIT_ROUNDS_MIN
+        })?;
         let rate = growth.produced / growth.rounds;
         // Small growth is ignored, because even the lag of a group that keeps up varies with the timing of its commits.
         let rows = self
@@ -505,7 +534,14 @@ impl<'a> Case<'a> {
         Some(
             self.finding(code::GROUP_FALLING_BEHIND, &rows, predicate)
                 .since(growth.since_ms)
-                .as_note_if(growth.rounds < if may_be_backfill { 720 } else { 60 }),
+                .as_note_if(
+                    growth.rounds
+                        < if may_be_backfill {
+                            BACKFILL_NOTE_ROUNDS
+                        } else {
+                            GROWTH_NOTE_ROUNDS
+                        },
+                ),
         )
     }
 
@@ -517,7 +553,8 @@ impl<'a> Case<'a> {
             .filter_map(|(name, topic)| Some((name, topic.unassigned_since_ms?)));
         // The finding is delayed, because a consumer may learn of a new topic only after `metadata.max.age.ms`, which
         // is 5 minutes.
-        let (topic, since) = topics.find(|(_, since)| !self.now.is_within(12, *since))?;
+        let (topic, since) =
+            topics.find(|(_, since)| !self.now.is_within(UNASSIGNED_ROUNDS, *since))?;
         let members: BTreeSet<_> = self.group.members.iter().map(Member::describe).collect();
         let predicate = format!(
             "has assigned topic {topic} to no member although one subscribes to it, as when applications with different topics share a group id; its members are {}",
@@ -534,7 +571,7 @@ impl<'a> Case<'a> {
         let left = self.group.expires_ms?.saturating_sub(self.now.ms);
         let retention = self.group.offsets_retention_ms;
         let notice = (retention / 4)
-            .min(86_400_000)
+            .min(EXPIRY_NOTICE_MS_MAX)
             .max(self.now.rounds(2).min(retention / 4 * 3));
         (left <= notice).then(|| {
             let when = if left > 0 { format!("in {}", span(left)) } else { "at the next check".to_owned() };

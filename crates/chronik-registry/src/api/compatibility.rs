@@ -1,6 +1,6 @@
 //! Checks a schema against earlier versions at the subject's level: `POST /compatibility/subjects/...`.
 
-use chronik_schema::{Incompatibility, Schema};
+use chronik_schema::{CANNOT_READ, Incompatibility, Schema};
 use serde_json::json;
 
 use super::candidate::{Candidate, SchemaBody};
@@ -103,7 +103,7 @@ impl Call<'_> {
         let (old_type, new_type) = (&version.content.schema_type, &new.content.schema_type);
         if old_type != new_type {
             return Ok(vec![format!(
-                "The new schema cannot read data written with version {number}: SCHEMA_TYPE_CHANGED: the \
+                "The new schema {CANNOT_READ} version {number}: SCHEMA_TYPE_CHANGED: the \
                  new schema is {new_type} and that version is {old_type}, which only the level NONE allows"
             )]);
         }
@@ -125,14 +125,14 @@ impl Call<'_> {
             let found = check(&new.schema, &old)?.into_iter().take(MESSAGES_MAX);
             messages.extend(found.map(|cause| {
                 let cause = name_roles(cause, NEW_NAME, &old_name);
-                format!("The new schema cannot read data written with version {number}: {cause}")
+                format!("The new schema {CANNOT_READ} version {number}: {cause}")
             }));
         }
         if level.is_forward() {
             let found = check(&old, &new.schema)?.into_iter().take(MESSAGES_MAX);
             messages.extend(found.map(|cause| {
                 let cause = name_roles(cause, &old_name, NEW_NAME);
-                format!("Version {number} cannot read data written with the new schema: {cause}")
+                format!("Version {number} {CANNOT_READ} the new schema: {cause}")
             }));
         }
         Ok(messages)

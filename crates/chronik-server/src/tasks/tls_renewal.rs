@@ -117,7 +117,7 @@ async fn check_with_peers(
     let chain = next.chain().to_vec();
     let candidate = Candidate { host, chain };
     let verdicts = broker.verdicts(&candidate).await;
-    let refusal = |judge: &str, why: &str| match why.contains("trust store") {
+    let refusal = |judge: &str, why: &str| match why.contains(chronik_tls::UNKNOWN_ISSUER) {
         true => format!("for {judge}, the new certificate {why}; {OTHER_CA}"),
         false => format!("for {judge}, the new certificate {why}"),
     };

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use chronik_client::ClientError;
+use chronik_client::health::Severity;
 use chronik_client::health::{Health, Overview};
 use chronik_io::{Clock, Env, Exit, Rng, Waits};
 use chronik_log::{LogManager, LogManagerOptions};
@@ -47,7 +48,7 @@ pub(super) fn salvage_offline_logs(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuc
         let notes = nodes.run_client("I12: the status does not end", async move {
             let client = connect(&addresses).await;
             let overview = Box::pin(Overview::take(&client, &[], ToString::to_string)).await;
-            overview.map(|overview| Health::of(&overview).remarks)
+            overview.map(|overview| Health::of(&overview).lines(Severity::Note))
         })?;
         let notes = notes.map_err(|error| Stuck(format!("the status fails: {error}")))?;
         let is_named = |note: &String| {

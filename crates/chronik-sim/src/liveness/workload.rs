@@ -6,6 +6,7 @@ use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
 
+use chronik_client::health::Severity;
 use chronik_client::health::{Health, Overview};
 use chronik_client::{
     Assignor, Client, ConfigChange, Fetcher, FetcherOptions, Membership, MembershipOptions,
@@ -148,7 +149,7 @@ impl Workload {
             let overview = Box::pin(Overview::take(&client, &[], ToString::to_string)).await;
             let problems = overview.map_or_else(
                 |error| vec![error.to_string()],
-                |overview| Health::of(&overview).problems,
+                |overview| Health::of(&overview).lines(Severity::Problem),
             );
             let mut observed = self.observed.borrow_mut();
             observed

@@ -29,7 +29,7 @@ struct Path {
     has_tls: bool,
 }
 
-/// Returns the cluster's id and at least one registry address.
+/// Returns the cluster's id and its registries. The list is empty if no broker runs a registry.
 pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>), Failure> {
     let client = cluster::connect_within(target, TIMEOUT).await?;
     let is_loopback =
@@ -39,16 +39,18 @@ pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>)
         has_tls: target.security.tls.is_some(),
     };
     let mut found = Vec::new();
-    let mut reason = NO_REGISTRY.to_owned();
+    let mut reason = None;
     for (id, broker) in &client.cluster().brokers {
         match client.describe_configs(&ConfigTarget::Broker(*id)).await {
             Ok(entries) => match locate(&entries, &broker.addr, path) {
                 Ok(one) => found.extend(one),
-                Err(why) => reason = why,
+                Err(why) => reason = Some(why),
             },
             Err(error) => {
                 let cause = cluster::words(&error);
-                reason = format!("cannot find the cluster's schema registry ({cause})");
+                reason = Some(format!(
+                    "cannot find the cluster's schema registry ({cause})"
+                ));
                 if matches!(error.root(), ClientError::Refused { .. }) {
                     break;
                 }
@@ -58,12 +60,16 @@ pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>)
             break;
         }
     }
-    if found.is_empty() {
-        return Err(failure(format!(
-            "{reason}; to name a registry, pass --registry-url URL"
-        )));
+    if let Some(reason) = reason.filter(|_| found.is_empty()) {
+        return Err(not_found(&reason));
     }
     Ok((client.cluster().id.clone(), found))
+}
+
+pub(super) fn not_found(reason: &str) -> Failure {
+    failure(format!(
+        "{reason}; to name a registry, pass --registry-url URL"
+    ))
 }
 
 /// The registry of the broker that clients reach at `advertised`.

@@ -19,10 +19,8 @@ fn split(message: &str) -> Option<Value> {
         rule,
         path,
         text,
-    } = Finding::parse(message)?;
-    direction
-        .contains(" cannot read ")
-        .then(|| json!({ "rule": rule, "field": path, "direction": direction, "message": text }))
+    } = Finding::parse(message).filter(Finding::is_built_in)?;
+    Some(json!({ "rule": rule, "field": path, "direction": direction, "message": text }))
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 //! clients, which get Kafka's behaviour.
 
 use chronik_controller::acl::{
-    Acl, AclFilter, AclOperation, Acls, Action, Resource, ResourceType, UNGUARDED_CLIENT_ID,
-    authorize,
+    Acl, AclFilter, AclOperation, Acls, Action, LOCK_OUT_PREFIX, Resource, ResourceType,
+    UNGUARDED_CLIENT_ID, authorize,
 };
 use chronik_controller::{ApiError, ItemResult};
 use chronik_types::ErrorCode;
@@ -50,7 +50,7 @@ pub(super) fn check(context: &Context, added: &[Acl], removed: &[AclFilter]) -> 
         return Ok(());
     }
     let text = format!(
-        "This locks out {principal}: no ACL would allow it ALTER on the cluster, so it could not undo the change."
+        "{LOCK_OUT_PREFIX} {principal}: no ACL would allow it ALTER on the cluster, so it could not undo the change."
     );
     Err(ApiError::new(ErrorCode::PolicyViolation, text))
 }
