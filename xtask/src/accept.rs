@@ -46,16 +46,21 @@ pub(crate) fn run_shown(name: &str, args: &PassthroughArgs) -> Result<(), String
         .iter()
         .any(|flag| args.has(flag))
         || !NAMES.contains(&name);
-    let node_profile = match args.has("--quick") {
-        _ if is_short => "debug",
-        true => "experiment",
-        false => "release",
+    let node_profile = if is_short {
+        "debug"
+    } else if args.has("--quick") {
+        "experiment"
+    } else {
+        "release"
     };
     let is_optimised = node_profile == "release" && OWN_LOAD.contains(&name);
     let runner_profile = if is_optimised { "release" } else { "debug" };
-    let build = |profile, package| match args.has("--no-build") {
-        true => Ok(()),
-        false => build(profile, package),
+    let build = |profile, package| {
+        if args.has("--no-build") {
+            Ok(())
+        } else {
+            build(profile, package)
+        }
     };
     build(runner_profile, "chronik-accept")?;
     let mut run = runner(
@@ -165,7 +170,8 @@ fn runner(
     is_short: bool,
     kafka_version: Option<&str>,
 ) -> Result<Command, String> {
-    let (program, output) = (built(profile, "accept"), target().join("accept"));
+    let program = built(profile, "accept");
+    let output = target().join("accept");
     let mut run = match network_namespace_wrapper().filter(|_| name == CLUSTER) {
         Some(words) => {
             let mut run = command(words[0]);
@@ -222,9 +228,10 @@ fn commit(is_foreign: bool) -> Result<String, String> {
     let git = |args: &[&str]| {
         let output = command("git").args(args).output();
         let output = output.map_err(|e| format!("cannot start git: {e}"))?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-            false => Err(format!("git {args:?}: {}", output.status)),
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        } else {
+            Err(format!("git {args:?}: {}", output.status))
         }
     };
     let head = git(&["rev-parse", "--short=12", "HEAD"])?;

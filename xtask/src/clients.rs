@@ -142,9 +142,10 @@ pub(crate) fn run(options: &Options, log: &Path) -> Result<(), String> {
         return run_open(options, log);
     }
     let mut names = options.only.iter();
-    let open = match options.only.is_empty() || names.any(|name| !secured::owns(name)) {
-        true => run_open(options, log),
-        false => Ok(()),
+    let open = if options.only.is_empty() || names.any(|name| !secured::owns(name)) {
+        run_open(options, log)
+    } else {
+        Ok(())
     };
     let secured = secured::run(options, log);
     open.and(secured)

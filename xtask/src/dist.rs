@@ -60,9 +60,10 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
     for file in package(args.binary.as_deref())? {
         println!("{}", file.display());
     }
-    match args.check {
-        true => run_shown_to_end(&mut check(&[])),
-        false => Ok(()),
+    if args.check {
+        run_shown_to_end(&mut check(&[]))
+    } else {
+        Ok(())
     }
 }
 
@@ -126,9 +127,10 @@ fn package(binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
             .lines()
             .map(str::to_owned),
     );
-    match image::has_static_busybox() {
-        true => names.push(image::build(&release, &name, image::Variant::Shell)?),
-        false => eprintln!("warning: skipped the image with a shell; install busybox-static"),
+    if image::has_static_busybox() {
+        names.push(image::build(&release, &name, image::Variant::Shell)?)
+    } else {
+        eprintln!("warning: skipped the image with a shell; install busybox-static")
     }
     let sums = output(command("sha256sum").args(&names).current_dir(&release.out))?;
     write(&release.out.join("SHA256SUMS"), sums)?;

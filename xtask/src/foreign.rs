@@ -99,7 +99,8 @@ fn go_programs(programs: &[&str], log: &Path) -> Result<(), String> {
 pub(crate) fn kafka_python_own(python: &Path, log: &Path) -> Result<(), String> {
     let (sources, folder) = client_dirs("kafka_python_own");
     let pins = sources.join("requirements.txt");
-    let (stamp, source) = (folder.join("installed.txt"), folder.join("source"));
+    let stamp = folder.join("installed.txt");
+    let source = folder.join("source");
     if !same(&pins, &stamp) {
         recreate_dir(&source)?;
         let mut pip = command(python);

@@ -65,7 +65,8 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
 }
 
 fn fuzz(args: &Args, run: impl Fn(&mut Command) -> Result<(), String>) -> Result<(), String> {
-    let (folder, host) = (target().join("fuzz"), host()?);
+    let folder = target().join("fuzz");
+    let host = host()?;
     // With an explicit `--target`, cargo compiles the build scripts without `RUSTFLAGS`.
     let mut build = cargo(["build", "--locked", "--manifest-path=fuzz/Cargo.toml"]);
     build.args(["--target", &host, "--target-dir"]).arg(&folder);

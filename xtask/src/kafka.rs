@@ -199,9 +199,10 @@ impl Plan {
     }
 
     fn format_if_new(&self) -> Result<(), String> {
-        match self.node_dir(1).join("server.properties").exists() {
-            true => Ok(()),
-            false => self.format(),
+        if self.node_dir(1).join("server.properties").exists() {
+            Ok(())
+        } else {
+            self.format()
         }
     }
 
@@ -277,7 +278,8 @@ impl Plan {
     }
 
     fn properties(&self, node: u16, controllers: &[String]) -> String {
-        let (address, controller) = (self.address_of(node), self.controller_of(node));
+        let address = self.address_of(node);
+        let controller = self.controller_of(node);
         let mut listeners = format!("PLAINTEXT://{address},CONTROLLER://{controller}");
         listeners.extend(self.more_listeners.iter().map(|more| format!(",{more}")));
         let mut lines = vec![

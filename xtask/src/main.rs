@@ -173,7 +173,8 @@ fn fix() -> Result<(), String> {
         "--allow-staged",
         "--all-targets",
     ];
-    let (mut product, mut sim) = (cargo(clippy), cargo(clippy));
+    let mut product = cargo(clippy);
+    let mut sim = cargo(clippy);
     product.args(process::PACKAGES);
     sim.args(["-p", "chronik-sim", "--features=sim"]);
     for mut command in [product, sim, cargo(["fmt", "--all"])] {

@@ -112,10 +112,8 @@ pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
         deadline,
     )?;
     create_dir(&folder())?;
-    let (emulated, binary) = (
-        folder().join("emulated"),
-        folder().join(ARM64).join("debug/chronik"),
-    );
+    let emulated = folder().join("emulated");
+    let binary = folder().join(ARM64).join("debug/chronik");
     let evidence = folder().join("emulated-runs");
     let _ = std::fs::remove_file(&evidence);
     let script = format!(
@@ -128,10 +126,8 @@ pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
         .map_err(|error| format!("cannot write {}: {error}", emulated.display()))?;
     // The path of the binary is compiled into the tests. They run in their own mount namespace, in which the emulation
     // script is mounted over that path.
-    let (shell, native) = (
-        r#"mount --bind "$0" "$1" && shift && exec "$@""#,
-        built("debug", "chronik"),
-    );
+    let shell = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
+    let native = built("debug", "chronik");
     let runner = serde_json::json!([
         "unshare",
         "--map-root-user",

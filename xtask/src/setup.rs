@@ -224,13 +224,12 @@ fn packages(log: &Path, install: bool, is_full: bool) -> Result<(), String> {
 }
 
 fn apt_get(args: &[&str], log: &Path) -> Result<(), String> {
-    let mut apt = match std::env::var_os("USER").is_none_or(|user| user == "root") {
-        true => command("apt-get"),
-        false => {
-            let mut sudo = command("sudo");
-            sudo.args(["-n", "apt-get"]);
-            sudo
-        }
+    let mut apt = if std::env::var_os("USER").is_none_or(|user| user == "root") {
+        command("apt-get")
+    } else {
+        let mut sudo = command("sudo");
+        sudo.args(["-n", "apt-get"]);
+        sudo
     };
     apt.args(args).env("DEBIAN_FRONTEND", "noninteractive");
     run_logged(&mut apt, log, STEP_MAX)

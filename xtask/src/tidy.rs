@@ -10,6 +10,7 @@ mod layers;
 mod links;
 mod modules;
 mod rules;
+mod style;
 #[cfg(test)]
 mod tests;
 
@@ -66,6 +67,7 @@ pub(crate) fn paths() -> Vec<String> {
 
 fn check_files(files: &[SourceFile]) -> Report {
     let mut findings = rules::check(files);
+    findings.extend(style::check(files));
     findings.extend(layers::check(files));
     findings.extend(links::check(files));
     findings.extend(modules::check(files));
@@ -115,7 +117,7 @@ impl SourceFile {
     }
 
     fn is_generated(&self) -> bool {
-        self.path.contains("/generated/")
+        self.path.contains("/generated/") || self.path.ends_with("/generated.rs")
     }
 
     /// The crate below `crates/` that the file belongs to.

@@ -144,13 +144,17 @@ fn run_stages(stages: &[Stage], args: &Args) -> ExitCode {
         return ExitCode::from(2);
     }
     let started = Instant::now();
-    let is_chosen = |stage: &&Stage| match args.only.is_empty() {
-        true => args.full || args.seeds || !stage.is_long,
-        false => args.only.iter().any(|name| name == stage.name),
+    let is_chosen = |stage: &&Stage| {
+        if args.only.is_empty() {
+            args.full || args.seeds || !stage.is_long
+        } else {
+            args.only.iter().any(|name| name == stage.name)
+        }
     };
     let chosen: Vec<&Stage> = stages.iter().filter(is_chosen).collect();
     let results = run_in_order(&chosen, |stage| run_stage(stage, args));
-    let (mut total, mut failed) = (Counts::default(), Vec::new());
+    let mut total = Counts::default();
+    let mut failed = Vec::new();
     for (stage, (counts, result)) in chosen.iter().zip(results) {
         total.add(counts);
         if result.is_err() {

@@ -30,7 +30,8 @@ impl CappedVolume {
 
     /// Creates the volume's image file and mount point in `folder`, and mounts the volume.
     pub(crate) fn mount(folder: &Path) -> Result<Self, Failure> {
-        let (image, path) = (folder.join("image"), folder.join("volume"));
+        let image = folder.join("image");
+        let path = folder.join("volume");
         let created = std::fs::File::create(&image).and_then(|file| file.set_len(VOLUME_BYTES));
         created.map_err(Failure::io(image.display()))?;
         std::fs::create_dir(&path).map_err(Failure::io(path.display()))?;

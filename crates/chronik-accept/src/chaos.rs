@@ -7,7 +7,8 @@
 //! ```
 //! The seed determines the faults, but not the timing of the processes.
 //!
-//! With `--transactions` it runs the workload of `chaos/transactions.rs` instead, and with `--outages` `chaos/outages.rs`.
+//! With `--transactions` it runs the workload of `chaos/transactions.rs` instead, and with `--outages`
+//! `chaos/outages.rs`.
 //!
 //! Checks I1, I2, I7, I9, I12 and I21. Absent: network partitions and disk faults, which the simulation
 //! has; throughput.

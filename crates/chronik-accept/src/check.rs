@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_regression_fails_and_a_missed_goal_is_only_shown() {
-        let (cpu, speed) = (Check::at_most(0.8, 0.5), Check::at_least(1.5, 2.0));
+        let cpu = Check::at_most(0.8, 0.5);
+        let speed = Check::at_least(1.5, 2.0);
         for (check, value, passes, target) in [
             (cpu, 0.5, true, "at most 0.92; the goal of 0.5 is reached"),
             (

@@ -24,7 +24,7 @@ pub(crate) use view::{PartitionView, Phase, View, WatchResult, watch_metadata};
 pub(crate) const NODES: [i32; 3] = [1, 2, 3];
 
 /// How long any wait may take on a busy machine before the run fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 /// The interval at which the nodes' metadata is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -82,9 +82,10 @@ impl Cluster {
         let is_kafka = system == System::Kafka || setup.against_kafka;
         let name = format!("{name}{}", if is_kafka { "-kafka" } else { "" });
         let folder = setup.folder(&name)?;
-        let mut nodes = match is_kafka {
-            true => kafka_nodes(setup, addresses, folder.path())?,
-            false => chronik_testkit::Cluster::of_voters(addresses, setup.chronik(), folder.path()),
+        let mut nodes = if is_kafka {
+            kafka_nodes(setup, addresses, folder.path())?
+        } else {
+            chronik_testkit::Cluster::of_voters(addresses, setup.chronik(), folder.path())
         };
         let logs = setup.work.join("logs");
         for id in NODES {
@@ -118,9 +119,10 @@ impl Cluster {
     /// Gives a node a setting for its next start.
     pub(crate) fn set(&mut self, id: i32, name: &str, value: &str) {
         let launcher = self.nodes.launcher_mut(index(id));
-        match self.is_kafka {
-            true => launcher.args(["--override", &format!("{name}={value}")]),
-            false => launcher.setting(name, value),
+        if self.is_kafka {
+            launcher.args(["--override", &format!("{name}={value}")])
+        } else {
+            launcher.setting(name, value)
         };
     }
 
@@ -206,9 +208,9 @@ impl Cluster {
                 Ok(views) if holds(&views) => return Ok(views),
                 last => last,
             };
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > WAIT_LIMIT {
                 return Err(Failure::new(format!(
-                    "timed out after {PATIENCE:?} waiting for: {what}; last metadata: {last:?}; {}",
+                    "timed out after {WAIT_LIMIT:?} waiting for: {what}; last metadata: {last:?}; {}",
                     self.log_hint()
                 )));
             }
@@ -277,7 +279,8 @@ fn kafka_nodes(
 ) -> Result<chronik_testkit::Cluster, Failure> {
     // The delete delay is short, so that deleted files are gone before the next run.
     let properties = ["log.segment.delete.delay.ms=100"];
-    let (hosts, port) = (&addresses.hosts, addresses.first_port);
+    let hosts = &addresses.hosts;
+    let port = addresses.first_port;
     let commands = kafka::commands(setup, folder, hosts, port, &properties)?;
     Ok(chronik_testkit::Cluster::new(addresses, |id| {
         let words = &commands[id - 1];

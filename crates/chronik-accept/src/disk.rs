@@ -62,7 +62,8 @@ pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
 pub(crate) fn wait_for_idle_disk(folder: &Path) -> Result<(), Failure> {
     const SLOW: Duration = Duration::from_millis(20);
     let file = tempfile::tempfile_in(folder).map_err(Failure::io(folder.display()))?;
-    let (began, mut calm_since) = (Instant::now(), Instant::now());
+    let began = Instant::now();
+    let mut calm_since = Instant::now();
     while calm_since.elapsed() < Duration::from_secs(1) {
         if began.elapsed() > Duration::from_secs(120) {
             progress("the idle disk still has slow syncs");

@@ -58,9 +58,9 @@ pub(crate) async fn check_history(
     write_once(kafka, workload).await?;
     let client = connect(kafka).await?;
     let partitions = workload.partitions();
-    let asked: Vec<_> = partitions.map(|p| (p, OffsetSpec::Latest)).collect();
+    let requested: Vec<_> = partitions.map(|p| (p, OffsetSpec::Latest)).collect();
     let invoked = recorder.stamp();
-    let found = client.list_offsets(&workload.topic, &asked).await?;
+    let found = client.list_offsets(&workload.topic, &requested).await?;
     let mut ends = Vec::new();
     for (partition, listed) in found {
         let offset = listed

@@ -13,9 +13,10 @@ pub(crate) struct Latencies(Vec<Duration>);
 impl Latencies {
     pub(crate) fn new(mut all: Vec<Duration>) -> Result<Self, Failure> {
         all.sort_unstable();
-        match all.is_empty() {
-            true => Err(Failure::new("nothing was measured")),
-            false => Ok(Self(all)),
+        if all.is_empty() {
+            Err(Failure::new("nothing was measured"))
+        } else {
+            Ok(Self(all))
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::{Failure, Setup, tools};
 
 /// How long a wait for acknowledgements may take before the run fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// The librdkafka client program.
 #[derive(Clone, Debug)]
@@ -92,7 +92,8 @@ impl Sender {
         stream: u32,
         extra_args: &[&str],
     ) -> Result<Self, Failure> {
-        let (partition, stream) = (partition.to_string(), stream.to_string());
+        let partition = partition.to_string();
+        let stream = stream.to_string();
         let place = ["--topic", topic, "--partition", &partition];
         let words = ["steady", "--bootstrap", bootstrap, "--stream", &stream];
         Self::spawn(program, &[&words[..], &place, extra_args].concat())
@@ -135,19 +136,20 @@ impl Sender {
         let enough =
             |deliveries: &Deliveries| deliveries.ended || deliveries.acknowledged.len() >= wanted;
         let reached = self.until(enough).await?;
-        match reached {
-            true => Ok(()),
-            false => Err(Failure::new("a sender ended by itself")),
+        if reached {
+            Ok(())
+        } else {
+            Err(Failure::new("a sender ended by itself"))
         }
     }
 
     /// Waits until `holds` is true. Returns whether the sender was still running at that point.
     async fn until(&mut self, holds: impl FnMut(&Deliveries) -> bool) -> Result<bool, Failure> {
-        let reached = tokio::time::timeout(PATIENCE, self.deliveries.wait_for(holds)).await;
+        let reached = tokio::time::timeout(WAIT_LIMIT, self.deliveries.wait_for(holds)).await;
         match reached {
             Ok(Ok(deliveries)) => Ok(!deliveries.ended),
             _ => Err(Failure::new(format!(
-                "timed out after {PATIENCE:?} waiting for acknowledgements"
+                "timed out after {WAIT_LIMIT:?} waiting for acknowledgements"
             ))),
         }
     }
@@ -157,9 +159,10 @@ impl Sender {
         drop(self.stdin.take());
         self.until(|deliveries| deliveries.ended).await?;
         let status = self.child.wait().map_err(Failure::io("a sender"))?;
-        match status.success() {
-            true => Ok(self.deliveries.borrow().clone()),
-            false => Err(Failure::new(format!("a sender exited with {status}"))),
+        if status.success() {
+            Ok(self.deliveries.borrow().clone())
+        } else {
+            Err(Failure::new(format!("a sender exited with {status}")))
         }
     }
 }

@@ -75,7 +75,8 @@ impl Machine {
 fn filesystem_of(location: &Path, mounts: &str) -> Option<String> {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
-        let (point, kind) = (fields.next()?, fields.next()?);
+        let point = fields.next()?;
+        let kind = fields.next()?;
         location.starts_with(point).then_some((point.len(), kind))
     });
     above

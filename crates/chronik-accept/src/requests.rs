@@ -201,7 +201,8 @@ pub(crate) fn expect_no_errors<T: Response>(response: &T) -> Result<(), Failure>
         return Ok(());
     };
     let name = ErrorCode::from_code(*first).map_or("unknown", ErrorCode::name);
-    let (api, count) = (T::KEY, errors.len());
+    let api = T::KEY;
+    let count = errors.len();
     Err(Failure::new(format!(
         "{api} is answered with {count} errors, {name} first"
     )))
@@ -210,8 +211,9 @@ pub(crate) fn expect_no_errors<T: Response>(response: &T) -> Result<(), Failure>
 /// Checks that `codes` has exactly one entry, and that it is no error.
 fn expect_none(api: &str, codes: impl Iterator<Item = i16>) -> Result<(), Failure> {
     let codes: Vec<i16> = codes.collect();
-    match codes == [0] {
-        true => Ok(()),
-        false => Err(Failure::new(format!("{api} is answered with {codes:?}"))),
+    if codes == [0] {
+        Ok(())
+    } else {
+        Err(Failure::new(format!("{api} is answered with {codes:?}")))
     }
 }

@@ -124,9 +124,10 @@ impl Setup {
 
     /// Brings up the loopback interface, which is down in a new network namespace.
     pub fn raise_loopback(&self) -> Result<(), Failure> {
-        match self.own_network {
-            true => tools::run(Command::new("ip").args(["link", "set", "lo", "up"])).map(drop),
-            false => Ok(()),
+        if self.own_network {
+            tools::run(Command::new("ip").args(["link", "set", "lo", "up"])).map(drop)
+        } else {
+            Ok(())
         }
     }
 

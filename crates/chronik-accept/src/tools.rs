@@ -38,12 +38,13 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Failure> {
         .stdin(Stdio::null())
         .output()
         .map_err(Failure::io(&shown))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(Failure::new(format!(
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(Failure::new(format!(
             "{shown}: {}: {}",
             output.status,
             String::from_utf8_lossy(&output.stderr).trim()
-        ))),
+        )))
     }
 }

@@ -55,8 +55,13 @@ impl Export {
             }
             fields["partitions"] = topic.replicas.len().into();
             match topic.replicas.iter().min() {
-                Some(count) if topic.replicas.iter().all(|other| other == count) => fields["replicas"] = json!(count),
-                _ => export.notes.push(format!("left out: the replication factor of {name}, which differs between its partitions")),
+                Some(count) if topic.replicas.iter().all(|other| other == count) => {
+                    fields["replicas"] = json!(count)
+                }
+                _ => export.notes.push(format!(
+                    "left out: the replication factor of {name}, which differs between \
+                    its partitions"
+                )),
             }
             export.section("topics")[name] = fields;
         }
@@ -67,7 +72,11 @@ impl Export {
                 .flat_map(|topic| topic.inherited.keys()),
         );
         if !inherited.is_empty() {
-            export.notes.push(format!("the topics list these defaults of the brokers as `inherited`; for further topics, set them on the other cluster too: {}", some_of(inherited)));
+            export.notes.push(format!(
+                "the topics list these defaults of the brokers as `inherited`; for further topics, set them on the \
+                 other cluster too: {}",
+                some_of(inherited)
+            ));
         }
         for (name, settings) in &state.groups {
             if let Some(fields) = export.settings(settings) {
@@ -118,7 +127,8 @@ impl Export {
                 .collect();
         }
         if !state.users.is_empty() {
-            self.notes.push("left out: passwords; to create the users elsewhere, add `password` to each, or pass --password-dir".to_owned());
+            self.notes.push("left out: passwords; to create the users elsewhere, add `password` to each, or pass \
+                             --password-dir".to_owned());
         }
         let mut rules = BTreeMap::<_, Value>::new();
         for acl in &state.acls {
@@ -172,7 +182,10 @@ impl Export {
                 .map_or(Value::Null, |level| json!({ "compatibility": level }));
             if let Some(latest) = &subject.latest {
                 if left_out.contains(name) {
-                    self.notes.push(format!("left out: the subject {name}, which refers to a version that is not in the export"));
+                    self.notes.push(format!(
+                        "left out: the subject {name}, which refers to a version that is not in \
+                        the export"
+                    ));
                     continue;
                 }
                 fields["type"] = latest.definition.type_name().to_lowercase().into();
@@ -191,7 +204,8 @@ impl Export {
             }
         }
         if self.document.contains_key("schemas") {
-            self.notes.push("left out: the ids, earlier versions, metadata and rules of schemas; `chronik schema import` copies those".to_owned());
+            self.notes.push("left out: the ids, earlier versions, metadata and rules of schemas; `chronik schema \
+                             import` copies those".to_owned());
         }
     }
 }
@@ -199,7 +213,8 @@ impl Export {
 /// The subjects that directly or indirectly reference a version other than the latest. In another registry, that
 /// version number would denote a different schema.
 fn unexportable(state: &State) -> BTreeSet<&String> {
-    let (mut found, mut referrers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut found = Vec::new();
+    let mut referrers = BTreeMap::<_, Vec<_>>::new();
     for (name, subject) in &state.subjects {
         for reference in subject
             .latest

@@ -228,7 +228,8 @@ impl Spec {
             account.acls.retain(|acl, _| has(Key::acl(acl)));
             let user = principal.strip_prefix("User:").unwrap_or_default();
             if !has(Key::of("password", user)) && !has(Key::of("credentials", user)) {
-                (account.source, account.password) = (None, None);
+                account.source = None;
+                account.password = None;
                 account.mechanisms.clear();
             }
         }

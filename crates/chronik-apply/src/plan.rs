@@ -90,15 +90,14 @@ impl Plan {
     }
 
     fn schemas(&mut self, spec: &Spec, state: &State) {
-        let (mut unchecked, mut changes_default) = (Vec::new(), false);
+        let mut unchecked = Vec::new();
+        let mut changes_default = false;
         for name in spec.subject_rounds.iter().flatten() {
-            let (
-                Listed {
-                    origin,
-                    value: wanted,
-                },
-                found,
-            ) = (&spec.subjects[name], &state.subjects[name]);
+            let Listed {
+                origin,
+                value: wanted,
+            } = &spec.subjects[name];
+            let found = &state.subjects[name];
             let level = wanted
                 .compatibility
                 .filter(|level| found.compatibility.as_deref() != Some(level));
@@ -141,7 +140,8 @@ impl Plan {
                 definition: state.pin_references(name, definition),
             }));
         }
-        self.note_names("schemas that are checked only when they are registered, because their references or levels change first", unchecked);
+        self.note_names("schemas that are checked only when they are registered, because their references or levels \
+                         change first", unchecked);
     }
 
     fn quotas(&mut self, spec: &Spec, state: &State) {

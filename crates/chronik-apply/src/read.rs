@@ -187,7 +187,8 @@ impl Reader {
             );
             return Ok(());
         }
-        let (mut all, own) = (settings_at(fields, "inherited")?, settings(fields)?);
+        let mut all = settings_at(fields, "inherited")?;
+        let own = settings(fields)?;
         let inherited = all
             .keys()
             .filter(|name| !own.contains_key(*name))
@@ -367,9 +368,15 @@ fn settings_at(fields: &Fields<'_>, key: &str) -> Result<Settings, String> {
 
 /// Parses a `password` entry. The error quotes nothing, because the YAML node may contain the password itself.
 fn password_source(node: &Node, directory: &Path) -> Result<PasswordSource, String> {
-    match node.fields(&["file", "env"]).map(|fields| (fields.get("file"), fields.get("env"))) {
+    match node
+        .fields(&["file", "env"])
+        .map(|fields| (fields.get("file"), fields.get("env")))
+    {
         Ok((Some(file), None)) => Ok(PasswordSource::File(directory.join(file.name()?))),
         Ok((None, Some(variable))) => Ok(PasswordSource::Variable(variable.name()?.to_owned())),
-        _ => node.error("write `password: {file: PATH}` or `password: {env: VARIABLE}`; the file never has the password itself"),
+        _ => node.error(
+            "write `password: {file: PATH}` or `password: {env: VARIABLE}`; the file never has the \
+                         password itself",
+        ),
     }
 }

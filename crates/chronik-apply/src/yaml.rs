@@ -46,7 +46,10 @@ impl Node {
     }
 
     pub(crate) fn is_null(&self) -> bool {
-        matches!(&self.value, Value::Scalar { text, is_quoted: false } if matches!(&**text, "" | "~" | "null" | "Null" | "NULL"))
+        matches!(
+            &self.value,
+            Value::Scalar { text, is_quoted: false } if matches!(&**text, "" | "~" | "null" | "Null" | "NULL")
+        )
     }
 
     pub(crate) fn text(&self) -> Result<&str, String> {

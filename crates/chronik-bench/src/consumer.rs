@@ -70,7 +70,8 @@ pub(crate) struct Consumer {
 impl Consumer {
     /// Connects a consumer to the partition leaders. Consumer ids start at 0.
     pub(crate) async fn connect(context: Arc<Context>, id: u32) -> Result<Self, String> {
-        let (options, target) = (&context.options, &context.target);
+        let options = &context.options;
+        let target = &context.target;
         Ok(Self {
             router: Router::connect(target.clone(), options.timeout).await?,
             assigned: (id as usize..target.partitions)
@@ -114,7 +115,8 @@ impl Consumer {
                 }
             };
             let Some(fetched) = event else { continue };
-            let (sent_ns, received_ns) = (fetched.sent_ns, self.context.now_ns());
+            let sent_ns = fetched.sent_ns;
+            let received_ns = self.context.now_ns();
             let received = self.receive(fetched).await?;
             self.send_fetches(ends.as_deref());
             // Lets the connection write the next request while the records are checked.
@@ -187,7 +189,8 @@ impl Consumer {
         let response = fetched.response.and_then(|response| {
             ClientError::check(ApiKey::Fetch, "", response.error_code, None).map(|()| response)
         });
-        let (mut batches, mut out_of_range) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut out_of_range = Vec::new();
         match response {
             Ok(response) => {
                 for data in response
@@ -264,7 +267,8 @@ impl Consumer {
 
     /// Continues at the nearest offset that the log still has. The records in between count as lost.
     async fn reset(&mut self, partition: usize) -> Result<(), ClientError> {
-        let (target, id) = (&self.context.target, PartitionId::new(partition as i32));
+        let target = &self.context.target;
+        let id = PartitionId::new(partition as i32);
         let position = &mut self.cursors[partition].position;
         for (spec, clamp) in [
             (OffsetSpec::Latest, i64::min as fn(_, _) -> _),
@@ -363,7 +367,8 @@ mod tests {
 
     #[test]
     fn every_record_of_a_batch_with_a_wrong_crc_is_corrupt_and_lost() {
-        let (payloads, mut value) = (Payloads::new(50, 0, 0), Vec::new());
+        let payloads = Payloads::new(50, 0, 0);
+        let mut value = Vec::new();
         let mut builder = BatchBuilder::new(Codec::None);
         let mut numbers = Numbers::default();
         for number in 0..3 {

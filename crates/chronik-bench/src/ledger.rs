@@ -133,7 +133,8 @@ mod tests {
             batches in vec((0..60_u64, 1..6_u64), 0..20),
             reads in vec(0..70_u64, 0..100),
         ) {
-            let (mut numbers, mut expected) = (Numbers::default(), BTreeSet::new());
+            let mut numbers = Numbers::default();
+            let mut expected = BTreeSet::new();
             for (start, count) in batches {
                 let repeated = (start..start + count).filter(|n| !expected.insert(*n)).count();
                 prop_assert_eq!(numbers.insert(start..start + count), repeated as u64);

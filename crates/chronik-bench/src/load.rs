@@ -90,7 +90,9 @@ impl Load {
         if options.producers == 0 {
             return Err("a load needs at least one producer".to_owned());
         }
-        let (mut topics, mut producers, mut consumers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut topics = Vec::new();
+        let mut producers = Vec::new();
+        let mut consumers = Vec::new();
         let epoch = Instant::now();
         for destination in destinations {
             options.check(destination.partitions)?;
@@ -153,7 +155,8 @@ impl Load {
         if let Some(error) = produced.error {
             return Err(error);
         }
-        let (is_followed, mut tally) = (!following.is_empty(), Tally::default());
+        let is_followed = !following.is_empty();
+        let mut tally = Tally::default();
         for (topic, (ends, tasks)) in self.topics.iter().zip(following) {
             ends.send_replace(Some(high_watermarks(&topic.target).await?.into()));
             tally.merge(join_consumers(tasks).await?);
@@ -179,7 +182,8 @@ impl Load {
 impl Written {
     /// Reads the topics from offset 0 to their high watermarks, and checks every record.
     pub async fn read_back(&self) -> Result<Checked, String> {
-        let (unused, mut tally) = (meter(&self.topics, 0, Duration::ZERO), Tally::default());
+        let unused = meter(&self.topics, 0, Duration::ZERO);
+        let mut tally = Tally::default();
         for topic in &self.topics {
             let ends = watch::Sender::new(Some(high_watermarks(&topic.target).await?.into()));
             let consumers = connect_consumers(topic).await?;

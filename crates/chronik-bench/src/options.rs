@@ -193,7 +193,7 @@ impl Options {
                 ..ConnectionOptions::default()
             },
             patience: self.timeout,
-            unknown_topic_patience: self.timeout,
+            unknown_topic_timeout: self.timeout,
             backoff_min: Duration::from_millis(10),
             backoff_max: Duration::from_millis(100),
             ..ClientOptions::default()

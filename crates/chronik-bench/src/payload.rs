@@ -134,7 +134,9 @@ mod tests {
 
     #[test]
     fn any_change_of_value_key_or_partition_makes_a_record_corrupt() {
-        let (payloads, key, mut value) = (Payloads::new(100, 50, 0), key(2, 9, 1000), Vec::new());
+        let payloads = Payloads::new(100, 50, 0);
+        let key = key(2, 9, 1000);
+        let mut value = Vec::new();
         payloads.write(&mut value, STAMP, Some(&key));
         assert_eq!(value.len(), 100);
         assert_eq!(payloads.read(5, Some(&key), &value), Some(STAMP));
@@ -156,7 +158,8 @@ mod tests {
     #[test]
     fn a_codec_saves_about_the_requested_percentage() {
         for percent in [0, 70] {
-            let (payloads, mut value) = (Payloads::new(1024, percent, 0), Vec::new());
+            let payloads = Payloads::new(1024, percent, 0);
+            let mut value = Vec::new();
             let mut batch = BatchBuilder::new(Codec::Zstd);
             for number in 0..200 {
                 payloads.write(&mut value, Stamp { number, ..STAMP }, None);

@@ -87,16 +87,18 @@ pub(crate) struct Producer {
 impl Producer {
     /// Connects to the leaders and obtains a producer id in advance, so that neither step is part of the measurement.
     pub(crate) async fn connect(context: Arc<Context>, id: u32) -> Result<Self, String> {
-        let (options, target) = (&context.options, &context.target);
-        let identity = match options.idempotent {
-            true => Some(
+        let options = &context.options;
+        let target = &context.target;
+        let identity = if options.idempotent {
+            Some(
                 target
                     .client
                     .init_producer_id()
                     .await
                     .map_err(|e| e.to_string())?,
-            ),
-            false => None,
+            )
+        } else {
+            None
         };
         let partition = |index| Partition::new(index, options.codec, identity);
         Ok(Self {
@@ -147,9 +149,10 @@ impl Producer {
                 break;
             }
             // Once the schedule has ended, no batch can get more records, so none needs to linger.
-            let lingered_ns = match next == Next::Done {
-                true => Some(u64::MAX),
-                false => now_ns.checked_sub(nanos(self.context.options.linger)),
+            let lingered_ns = if next == Next::Done {
+                Some(u64::MAX)
+            } else {
+                now_ns.checked_sub(nanos(self.context.options.linger))
             };
             self.send_requests(lingered_ns).map_err(invalid)?;
             let has_more = matches!(next, Next::Due(_)) && self.has_buffer_space();
@@ -200,7 +203,8 @@ impl Producer {
     fn create_records(&mut self, schedule: &mut Schedule, now_ns: u64) -> Result<(), BatchError> {
         let context = Arc::clone(&self.context);
         let options = &context.options;
-        let (count, timestamp_ms) = (self.partitions.len(), content::now().as_millis());
+        let count = self.partitions.len();
+        let timestamp_ms = content::now().as_millis();
         let full_above = options
             .batch_size
             .saturating_sub(context.record_bytes() + RECORD_OVERHEAD);
@@ -262,8 +266,10 @@ impl Producer {
         link: LinkId,
         lingered_ns: Option<u64>,
     ) -> Result<Vec<Batch>, BatchError> {
-        let (count, first) = (self.partitions.len(), self.first_in_request);
-        let (mut batches, mut bytes) = (Vec::new(), 0);
+        let count = self.partitions.len();
+        let first = self.first_in_request;
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         for index in (first..count).chain(0..first) {
             if self.router.leader(index) != Some(link) {
                 continue;
@@ -301,7 +307,8 @@ impl Producer {
     }
 
     fn handle_results(&mut self, results: Results, meter: &Meter) -> Result<(), String> {
-        let (now_ns, mut fatal) = (self.context.now_ns(), None);
+        let now_ns = self.context.now_ns();
+        let mut fatal = None;
         for (batch, result) in results {
             let index = batch.partition;
             let partition = &mut self.partitions[index];

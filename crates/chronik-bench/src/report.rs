@@ -240,7 +240,8 @@ impl Report {
             && (produce.records_per_second < rate as f64 * expected || self.unsent_records > 0)
         {
             self.warnings.push(format!(
-                "the rate of {rate} records/s was not reached ({} records were never sent), so latencies include the time in the producers' backlog",
+                "the rate of {rate} records/s was not reached ({} records were never sent), so latencies include the \
+                 time in the producers' backlog",
                 self.unsent_records
             ));
         }

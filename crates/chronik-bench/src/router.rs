@@ -66,7 +66,8 @@ impl<T> Router<T> {
         match tokio::time::timeout(timeout, all).await {
             Ok(connected) => connected.map(|()| router),
             Err(_) => Err(format!(
-                "cannot connect to the leader of every partition within {timeout:?}: check the brokers' advertised listeners"
+                "cannot connect to the leader of every partition within {timeout:?}: check the brokers' advertised \
+                 listeners"
             )),
         }
     }

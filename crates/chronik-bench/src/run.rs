@@ -140,7 +140,8 @@ pub fn run<'a>(
             options,
             Instant::now(),
         );
-        let (mut producers, mut writers) = (Vec::new(), Vec::new());
+        let mut producers = Vec::new();
+        let mut writers = Vec::new();
         for id in 0..options.producers {
             let context = Arc::clone(&context);
             match options.workload {
@@ -201,9 +202,10 @@ impl Run<'_> {
     ) -> Result<(), String> {
         let context = Arc::clone(&self.context);
         let is_followed = context.options.workload.consumes_while_producing();
-        let consumers = match is_followed {
-            true => connect_consumers(&self.context).await?,
-            false => Vec::new(),
+        let consumers = if is_followed {
+            connect_consumers(&self.context).await?
+        } else {
+            Vec::new()
         };
         let begin_ns = context.now_ns();
         let [written, read] = [(); 2].map(|()| context.meter(begin_ns, context.options.warmup));
@@ -231,7 +233,8 @@ impl Run<'_> {
         };
         let (produced, failover, followed) = self.observe(&phase, Box::pin(work)).await;
 
-        let (report, now_ns) = (&mut self.report, context.now_ns());
+        let report = &mut self.report;
+        let now_ns = context.now_ns();
         report.produce = written.finish(now_ns).filter(|_| !is_filling);
         report.consume = read.finish(now_ns);
         report.retried_batches = produced.retried_batches;
@@ -268,7 +271,8 @@ impl Run<'_> {
         let work = transactions::transact(writers, begin_ns, &meters);
         let transacted = self.observe(&phase, work).await;
 
-        let (report, now_ns) = (&mut self.report, context.now_ns());
+        let report = &mut self.report;
+        let now_ns = context.now_ns();
         let commits = meters.commits.finish(now_ns).unwrap_or_default();
         report.produce = meters.records.finish(now_ns);
         report.unsent_records = transacted.unsent;
@@ -318,7 +322,8 @@ impl Run<'_> {
             .values()
             .map(|numbers| numbers.count())
             .sum();
-        let (mut previous, mut changed) = (Vec::new(), Instant::now());
+        let mut previous = Vec::new();
+        let mut changed = Instant::now();
         loop {
             let ends = high_watermarks(target).await?;
             let has_all = ends
@@ -338,7 +343,8 @@ impl Run<'_> {
     }
 
     async fn read_back(&mut self, ends: &watch::Sender<EndOffsets>) -> Result<Tally, String> {
-        let (options, context) = (&self.context.options, &self.context);
+        let options = &self.context.options;
+        let context = &self.context;
         if options.workload == Workload::Share {
             let offsets = ends
                 .borrow()
@@ -416,9 +422,10 @@ impl Run<'_> {
                 _ = ticks.tick() => {}
             }
             let now_ns = self.context.now_ns();
-            let (name, since_ns) = match now_ns < start_ns {
-                true => ("warming up", begin_ns),
-                false => (phase.name, start_ns),
+            let (name, since_ns) = if now_ns < start_ns {
+                ("warming up", begin_ns)
+            } else {
+                (phase.name, start_ns)
             };
             (self.progress)(Progress {
                 phase: name,

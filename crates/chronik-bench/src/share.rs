@@ -20,7 +20,8 @@ const RECORDS_PER_POLL: u32 = 500;
 
 /// Creates the group at offset 0, and returns its members once each has an assignment.
 pub(crate) async fn join(context: &Context) -> Result<Vec<ShareConsumer>, String> {
-    let (client, topic) = (&context.target.client, &context.target.topic);
+    let client = &context.target.client;
+    let topic = &context.target.topic;
     let mut offsets = GroupOffsets::new();
     for id in 0..context.target.partitions as i32 {
         offsets.insert((topic.clone(), PartitionId::new(id)), Offset::new(0));
@@ -48,8 +49,10 @@ pub(crate) async fn read(
     let stop = watch::Sender::new(false);
     let mut running = JoinSet::new();
     for mut member in members {
-        let (context, meter) = (Arc::clone(context), Arc::clone(meter));
-        let (tally, stop) = (tally.clone(), stop.clone());
+        let context = Arc::clone(context);
+        let meter = Arc::clone(meter);
+        let tally = tally.clone();
+        let stop = stop.clone();
         running.spawn(async move {
             let mut stopped = stop.subscribe();
             let consumed = tokio::select! {

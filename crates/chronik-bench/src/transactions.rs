@@ -62,7 +62,8 @@ impl Writer {
         load: TransactionLoad,
         id: u32,
     ) -> Result<Self, String> {
-        let (options, target) = (&context.options, &context.target);
+        let options = &context.options;
+        let target = &context.target;
         let client = target.client.with_own_connections();
         let transaction = TransactionOptions {
             protocol: load.protocol,
@@ -96,7 +97,8 @@ impl Writer {
         let context = Arc::clone(&self.context);
         let options = &context.options;
         let start_ns = meters.records.start_ns();
-        let (records, producers) = (u64::from(self.load.records), u64::from(options.producers));
+        let records = u64::from(self.load.records);
+        let producers = u64::from(options.producers);
         // At a fixed rate the producers take turns.
         let period_ns = options.rate.map(|rate| records as f64 * 1e9 / rate as f64);
         let (end_ns, mut remaining) = match options.limit {
@@ -170,10 +172,8 @@ impl Writer {
 
     /// The partitions of a transaction, each with its number of records.
     fn shares(&self, number: u64) -> Vec<(usize, u64)> {
-        let (records, width) = (
-            u64::from(self.load.records),
-            u64::from(self.load.partitions),
-        );
+        let records = u64::from(self.load.records);
+        let width = u64::from(self.load.partitions);
         let first = (number + u64::from(self.id)) * width;
         let share = |index| {
             let partition = (first + index) % self.numbers.len() as u64;
@@ -244,7 +244,8 @@ pub(crate) async fn transact(
 
 /// Reads the topic with `read_committed`. Returns the tally, and how many aborted records were read.
 pub(crate) async fn read_back(context: &Context) -> Result<(Tally, u64), String> {
-    let (target, limit) = (&context.target, context.options.timeout);
+    let target = &context.target;
+    let limit = context.options.timeout;
     wait_for_markers(context).await?;
     let range = |partition| PartitionRange {
         topic: target.topic.clone(),
@@ -260,17 +261,16 @@ pub(crate) async fn read_back(context: &Context) -> Result<(Tally, u64), String>
     let failed = |error| format!("cannot read the topic back: {error}");
     let fetcher = Fetcher::open(target.client.clone(), &ranges, options).await;
     let mut fetcher = fetcher.map_err(failed)?;
-    let (mut tally, mut aborted) = (Tally::default(), 0);
+    let mut tally = Tally::default();
+    let mut aborted = 0;
     loop {
         let next = timeout(limit, fetcher.next()).await;
         let next = next.map_err(|_| format!("the read-back made no progress for {limit:?}"))?;
         let Some(record) = next.map_err(failed)? else {
             return Ok((tally, aborted));
         };
-        let (partition, value) = (
-            record.partition.get().unsigned_abs(),
-            record.value.unwrap_or_default(),
-        );
+        let partition = record.partition.get().unsigned_abs();
+        let value = record.value.unwrap_or_default();
         match context
             .payloads
             .read(partition, record.key.as_deref(), &value)
@@ -285,7 +285,8 @@ pub(crate) async fn read_back(context: &Context) -> Result<(Tally, u64), String>
 /// Waits until the last stable offsets reach the high watermarks, because a coordinator responds to EndTxn before it
 /// writes the markers.
 async fn wait_for_markers(context: &Context) -> Result<(), String> {
-    let (target, limit) = (&context.target, context.options.timeout);
+    let target = &context.target;
+    let limit = context.options.timeout;
     let ends = high_watermarks(target).await?;
     let ids = (0..target.partitions as i32).map(PartitionId::new);
     let latest: Vec<_> = ids.map(|id| (id, OffsetSpec::Latest)).collect();

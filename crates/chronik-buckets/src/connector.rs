@@ -75,12 +75,13 @@ fn from_pool_error(error: &legacy::Error, address: &str) -> HttpError {
     let cause = error
         .source()
         .map_or_else(|| error.to_string(), ToString::to_string);
-    match error.is_connect() {
-        true => failed(
+    if error.is_connect() {
+        failed(
             HttpErrorKind::Connect,
             format!("cannot connect to {address}: {cause}"),
-        ),
-        false => failed(HttpErrorKind::Request, format!("{address}: {cause}")),
+        )
+    } else {
+        failed(HttpErrorKind::Request, format!("{address}: {cause}"))
     }
 }
 

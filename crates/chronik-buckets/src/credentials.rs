@@ -200,11 +200,12 @@ fn require(is_found: bool, access: &Access, variables: &'static str) -> Result<(
 
 /// Rejects an endpoint that is not a URL, because `object_store` panics on some such endpoints.
 fn check_endpoint(endpoint: Option<&String>, variable: &str) -> Result<(), String> {
-    match endpoint.is_none_or(|url| chronik_http::Url::parse(url).is_some()) {
-        true => Ok(()),
-        false => Err(format!(
+    if endpoint.is_none_or(|url| chronik_http::Url::parse(url).is_some()) {
+        Ok(())
+    } else {
+        Err(format!(
             "{variable} must be a URL with http:// or https://, and without a user"
-        )),
+        ))
     }
 }
 
@@ -223,7 +224,8 @@ fn check_google_type(text: &str, variable: &str) -> Result<(), String> {
     match json["type"].as_str() {
         None | Some("service_account" | "authorized_user") => Ok(()),
         Some(other) => Err(format!(
-            "{} has credentials of the type {:.60}, which is not supported; use the key of a service account, or on GKE and Compute Engine chronik.remote.instance.credentials=true",
+            "{} has credentials of the type {:.60}, which is not supported; use the key of a service account, or on \
+             GKE and Compute Engine chronik.remote.instance.credentials=true",
             variable.to_ascii_uppercase(),
             other.escape_debug().to_string()
         )),

@@ -12,7 +12,8 @@ use crate::Access;
 pub enum SetupError {
     /// Nothing names credentials, and the machine's own identity is not allowed.
     #[error(
-        "no credentials: set {variables}; or allow the machine's own identity with chronik.remote.instance.credentials=true, or --instance-credentials for a command"
+        "no credentials: set {variables}; or allow the machine's own identity with \
+         chronik.remote.instance.credentials=true, or --instance-credentials for a command"
     )]
     NoCredentials {
         /// The variables that would name them.
@@ -117,7 +118,8 @@ pub(crate) fn to_io_error(error: &object_store::Error, access: &Access) -> io::E
         {
             (
                 io::ErrorKind::PermissionDenied,
-                "; check that AWS_SSE_CUSTOMER_KEY_BASE64 is the backup's key, and the credentials and their permissions",
+                "; check that AWS_SSE_CUSTOMER_KEY_BASE64 is the backup's key, and the credentials and their \
+                 permissions",
             )
         }
         _ if cause.starts_with("400") && cause.to_ascii_lowercase().contains("encryption") => (

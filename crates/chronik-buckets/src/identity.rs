@@ -41,7 +41,8 @@ fn find(access: &Access) -> Result<(AwsCredentialProvider, Option<String>), Setu
 impl AwsIdentity {
     /// Finds the source of credentials, without making a request. Fails if no credentials are configured.
     pub fn new(access: Access) -> Result<Self, SetupError> {
-        let ((provider, region), clock) = (find(&access)?, Clock::real());
+        let (provider, region) = find(&access)?;
+        let clock = Clock::real();
         Ok(Self {
             provider: Mutex::new((provider, clock.now())),
             access,

@@ -109,13 +109,11 @@ fn refusal(code: &str, rest: &str) -> String {
 #[tokio::test]
 async fn a_listing_follows_every_page_below_the_prefix() {
     let server = Server::start(|head| {
-        let page = match head.contains("continuation-token=next") {
-            false => {
-                "<CommonPrefixes><Prefix>p/a/1/</Prefix></CommonPrefixes><NextContinuationToken>next</NextContinuationToken>"
-            }
-            true => {
-                "<Contents><Key>p/a/2</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
-            }
+        let page = if head.contains("continuation-token=next") {
+            "<Contents><Key>p/a/2</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        } else {
+            "<CommonPrefixes><Prefix>p/a/1/</Prefix></CommonPrefixes>\
+             <NextContinuationToken>next</NextContinuationToken>"
         };
         (200, format!("<ListBucketResult>{page}</ListBucketResult>"))
     });
@@ -204,13 +202,13 @@ async fn no_error_repeats_a_secret_of_the_request() {
 
 #[tokio::test]
 async fn a_rotated_credentials_file_is_read_after_a_failure() {
-    let server =
-        Server::start(
-            |head| match head.contains("Credential=new/") && head.contains("/eu-1/") {
-                true => (200, String::new()),
-                false => (403, refusal("InvalidAccessKeyId", "")),
-            },
-        );
+    let server = Server::start(|head| {
+        if head.contains("Credential=new/") && head.contains("/eu-1/") {
+            (200, String::new())
+        } else {
+            (403, refusal("InvalidAccessKeyId", ""))
+        }
+    });
     let server = server.await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("credentials");

@@ -44,14 +44,16 @@ pub(crate) fn command() -> Command {
             .mut_group("operations", |group| group.required(true)),
         selection::with_options(Command::new("remove"))
             .about("Remove the ACLs that match all given options")
-            .after_help("Without --deny it removes only ACLs that allow. Without --prefixed, a resource selects only literal ACLs.")
+            .after_help("Without --deny it removes only ACLs that allow. Without --prefixed, a resource selects only \
+                         literal ACLs.")
             .args(selection::rule_options())
             .arg(flag("dry-run", "Show the ACLs without removing them"))
             .arg(yes_flag())
             .arg(flag("if-exists", "Succeed if no ACL matches")),
         selection::with_options(Command::new("list"))
             .about("List all ACLs, or those that apply to a principal or resource")
-            .after_help("A principal also selects the ACLs of User:*, and a resource those with a wildcard or a prefix of its name."),
+            .after_help("A principal also selects the ACLs of User:*, and a resource those with a wildcard or a \
+                         prefix of its name."),
         check::command(),
     ];
     Command::new("acl")
@@ -76,7 +78,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 /// Parses `TYPE:NAME`. A name without a colon is a user name.
 pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
     let principal = Principal::parse(text).unwrap_or_else(|| Principal::user(text));
-    let (kind, name) = (principal.principal_type(), principal.name());
+    let kind = principal.principal_type();
+    let name = principal.name();
     match ["User", "Group", "Oidc"]
         .into_iter()
         .find(|known| known.eq_ignore_ascii_case(kind))
@@ -201,7 +204,8 @@ async fn fetch(client: &Client) -> Result<Vec<Acl>, Failure> {
     if acls.len() < count {
         let unknown = count - acls.len();
         output::note(&format!(
-            "chronik: warning: {unknown} ACLs are left out, because this version does not know their resource type or operation"
+            "chronik: warning: {unknown} ACLs are left out, because this version does not know their resource type \
+             or operation"
         ));
     }
     acls.sort();

@@ -27,7 +27,8 @@ pub(crate) fn command() -> Command {
     let codes =
         PossibleValuesParser::new(code::ALL.iter().map(|code| code.name).chain([ALL_CODES]));
     let selection = [
-Arg::new("CODE").required(true).value_parser(codes).hide_possible_values(true).help("Code of a finding, such as group_stopped, or all"),
+Arg::new("CODE").required(true).value_parser(codes).hide_possible_values(true).help("Code of a finding, such as \
+    group_stopped, or all"),
 Arg::new("SUBJECT").help("Name of one group, topic or other subject, or the id of a node [default: every subject]"),
 ];
     let commands = [
@@ -134,7 +135,9 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
             .since_ms
             .map(|ms| format!(", since {}", rfc3339(ms)))
             .unwrap_or_default();
-        let (severity, code, subject) = (finding.severity.name(), &finding.code, &finding.subject);
+        let severity = finding.severity.name();
+        let code = &finding.code;
+        let subject = &finding.subject;
         lines.push(format!(
             "{severity} {code}: {subject}{since}, alert: {alert}\n  cause:  {}\n  remedy: {}",
             printable(&finding.summary()),
@@ -167,7 +170,12 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
             some_of(&without)
         )),
     });
-    let json = json!({ "findings": listed, "mutes": reported.mutes, "nodes_without_url": without, "unavailable": reported.unavailable });
+    let json = json!({
+        "findings": listed,
+        "mutes": reported.mutes,
+        "nodes_without_url": without,
+        "unavailable": reported.unavailable
+    });
     output::result(args, &json, &lines.join("\n"))
 }
 
@@ -175,7 +183,9 @@ async fn test(args: &ArgMatches, client: &Client) -> Outcome {
     let mut unavailable = Unavailable::default();
     let results = client.alter_alerts(&Change::Test, &mut unavailable).await;
     note_unavailable(&unavailable, !results.is_empty())?;
-    let (mut items, mut lines, mut is_good) = (Vec::new(), Vec::new(), unavailable.is_empty());
+    let mut items = Vec::new();
+    let mut lines = Vec::new();
+    let mut is_good = unavailable.is_empty();
     for (node, deliveries) in &results {
         let missing = deliveries
             .iter()
@@ -234,14 +244,12 @@ async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
         )));
     }
     for Mute { code, subject, .. } in changed {
-        let (change, mut unavailable) = (
-            Change::Mute {
-                code: code.clone(),
-                subject: subject.clone(),
-                duration_ms,
-            },
-            Unavailable::default(),
-        );
+        let change = Change::Mute {
+            code: code.clone(),
+            subject: subject.clone(),
+            duration_ms,
+        };
+        let mut unavailable = Unavailable::default();
         // One responding node is enough, because the other nodes copy the change when they come back.
         if client
             .alter_alerts(&change, &mut unavailable)

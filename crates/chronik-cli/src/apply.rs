@@ -34,27 +34,36 @@ pub(crate) fn commands() -> [Command; 3] {
     .num_args(1..)
     .action(ArgAction::Append)
     .value_parser(value_parser!(PathBuf));
-    let password_dir = option("password-dir", "DIR", "A directory with a password file for each user name; these replace `password` in the files")
-        .value_parser(value_parser!(PathBuf));
+    let password_dir = option(
+        "password-dir",
+        "DIR",
+        "A directory with a password file for each user name; these \
+        replace `password` in the files",
+    )
+    .value_parser(value_parser!(PathBuf));
     let apply = Command::new("apply")
         .about("Make topics, users, ACLs, quotas, schemas and settings match YAML files")
         .after_help("What the files do not list stays as it is; no topic is ever deleted.\n\
-            Exit codes: 0 the cluster matches the files; 2 the files are refused, or a change needs --yes; 1 another error.\n\
+            Exit codes: 0 the cluster matches the files; 2 the files are refused, or a change needs --yes; 1 another \
+            error.\n\
             Example: chronik apply -f cluster.yaml")
         .args([
             file.clone().required_unless_present("json-schema"),
             password_dir.clone(),
             flag("dry-run", "Check everything and show the plan, and change nothing"),
-            yes_flag().help("Confirm the plan's warnings, such as deleted records or keys that move to other partitions"),
+            yes_flag().help("Confirm the plan's warnings, such as deleted records or keys that move to other \
+                             partitions"),
             flag("reset-passwords", "Also set the passwords that cannot be compared by a login"),
-            option("caller", "PRINCIPAL", "This command's own principal, if it logs in with a certificate or a token").value_parser(crate::acl::parse_principal),
+            option("caller", "PRINCIPAL", "This command's own principal, if it logs in with a certificate or a \
+                                           token").value_parser(crate::acl::parse_principal),
             flag("super-user", "This command runs as one of super.users, which Kafka does not reveal"),
             wait_option(),
             flag("json-schema", "Print the JSON Schema of the files, for an editor").conflicts_with("file"),
         ]);
     let diff = Command::new("diff")
         .about("Show how a cluster differs from YAML files, and change nothing")
-        .after_help("Exit codes: 0 the cluster matches the files; 1 it differs; 2 the files cannot be applied, or another error.")
+        .after_help("Exit codes: 0 the cluster matches the files; 1 it differs; 2 the files cannot be applied, or \
+                     another error.")
         .args([file.required(true), password_dir]);
     let export = Command::new("export")
         .about("Print topics, users, ACLs, quotas, schemas and settings as YAML, without secrets")
@@ -115,8 +124,8 @@ async fn apply(args: &ArgMatches) -> Outcome {
         return Ok(());
     }
     if !plan.risks.is_empty() && !args.get_flag("yes") {
-        let answer = confirm("the warnings above need a confirmation", "apply the plan");
-        answer.map_err(|refusal| {
+        let response = confirm("the warnings above need a confirmation", "apply the plan");
+        response.map_err(|refusal| {
             if plan.risks_may_pass {
                 failure(refusal.message + "; or repeat the command once all nodes respond")
             } else {
@@ -160,7 +169,8 @@ async fn record(client: &Client, spec: &Spec) {
     };
     if let Err(error) = recorded.await {
         note(&format!(
-            "note: this run is not recorded, so a node that has these files in chronik.apply repeats their changes at its next start: {}",
+            "note: this run is not recorded, so a node that has these files in chronik.apply repeats their changes \
+             at its next start: {}",
             cluster::words(&error)
         ));
     }

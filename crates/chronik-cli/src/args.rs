@@ -30,9 +30,12 @@ pub(crate) fn value<T: Clone + Send + Sync + 'static>(args: &ArgMatches, name: &
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     match text {
         "0" => Ok(Duration::ZERO),
-        _ => parse_duration(text).and_then(|duration| match duration <= DURATION_MAX {
-            true => Ok(duration),
-            false => Err("the limit is 7d".to_owned()),
+        _ => parse_duration(text).and_then(|duration| {
+            if duration <= DURATION_MAX {
+                Ok(duration)
+            } else {
+                Err("the limit is 7d".to_owned())
+            }
         }),
     }
 }

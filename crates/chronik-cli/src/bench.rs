@@ -100,9 +100,10 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
         report.bench_version = version.to_owned();
         let written = html.map_or(Ok(()), |file| file.write(&report.to_html()));
         print(&report, args.get_flag("json"))?;
-        match report.passed {
-            true => written,
-            false => Err(failure(report.errors.join("; "))),
+        if report.passed {
+            written
+        } else {
+            Err(failure(report.errors.join("; ")))
         }
     })
 }
@@ -197,7 +198,8 @@ fn describe(progress: Progress) -> String {
         let p99 = sample
             .latency_ms
             .map_or_else(|| "-".to_owned(), |latency| number(latency.p99));
-        let (records, megabytes) = (sample.records_per_second, number(sample.mb_per_second));
+        let records = sample.records_per_second;
+        let megabytes = number(sample.mb_per_second);
         Some(format!(
             " | {name} {records:.0}/s, {megabytes} MB/s, p99 {p99} ms"
         ))

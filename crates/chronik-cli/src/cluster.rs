@@ -146,7 +146,8 @@ fn explain_at(addresses: &[String], error: &ClientError) -> Failure {
 fn message_for_addresses(addresses: &[String], error: &ClientError) -> String {
     match (error.root(), addresses) {
         (ClientError::Connect { .. }, [others @ .., last]) if !others.is_empty() => format!(
-            "cannot reach a broker at {} or {last}: start them, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT",
+            "cannot reach a broker at {} or {last}: start them, or pass other brokers with --bootstrap \
+             HOST:PORT,HOST:PORT",
             others.join(", ")
         ),
         _ => words(error),
@@ -236,7 +237,8 @@ pub(crate) fn words(error: &ClientError) -> String {
             if *kind == std::io::ErrorKind::ConnectionRefused =>
         {
             format!(
-                "connection refused by {addr}: start that node, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT"
+                "connection refused by {addr}: start that node, or pass other brokers with --bootstrap \
+                 HOST:PORT,HOST:PORT"
             )
         }
         ClientError::Connect { addr, message, .. } => format!(
@@ -252,21 +254,24 @@ pub(crate) fn words(error: &ClientError) -> String {
             ..
         } if !code.is_retriable() => format!("{message} ({code})"),
         ClientError::Refused { code, .. } if *code == ErrorCode::MessageTooLarge => format!(
-            "the record batch is larger than the topic allows ({code}): raise its max.message.bytes with `chronik topic alter`"
+            "the record batch is larger than the topic allows ({code}): raise its max.message.bytes with `chronik \
+             topic alter`"
         ),
         ClientError::OffsetOutOfRange {
             topic,
             partition,
             offset,
         } => format!(
-            "offset {offset} is out of range for {topic}-{partition}: `chronik topic describe {topic}` shows the start and end offsets"
+            "offset {offset} is out of range for {topic}-{partition}: `chronik topic describe {topic}` shows the \
+             start and end offsets"
         ),
         other @ ClientError::NotKafka { .. } => format!(
             "{other}: pass the port for Kafka clients with --bootstrap HOST:PORT (a node's --listen, by default 9092)"
         ),
         ClientError::Closed { addr, .. } if matches!(error, ClientError::Closed { .. }) => {
             format!(
-                "{error}; either the node is still waiting for other voters (its log names them), or {addr} is not a Kafka listener, such as the port between nodes in --voters"
+                "{error}; either the node is still waiting for other voters (its log names them), or {addr} is not a \
+                 Kafka listener, such as the port between nodes in --voters"
             )
         }
         _ => error.to_string(),
@@ -284,7 +289,8 @@ mod tests {
             kind: std::io::ErrorKind::ConnectionRefused,
             message: "refused".into(),
         };
-        let expected = "connection refused by h:1: start that node, or pass other brokers with --bootstrap HOST:PORT,HOST:PORT";
+        let expected = "connection refused by h:1: start that node, or pass other brokers with --bootstrap \
+                        HOST:PORT,HOST:PORT";
         assert_eq!(words(&error), expected);
         let after_a_while = ClientError::GaveUp {
             after: std::time::Duration::from_secs(30),

@@ -74,7 +74,8 @@ pub(crate) fn with_settings(command: Command) -> Command {
         .long("set")
         .value_name("NAME=VALUE")
         .action(ArgAction::Append)
-        .help("Any setting by its name; repeatable. Other users of the machine can read a command line, so keep passwords in a file or variable");
+        .help("Any setting by its name; repeatable. Other users of the machine can read a command line, so keep \
+               passwords in a file or variable");
     with_flags(command, SETTINGS.iter()).arg(set)
 }
 
@@ -221,7 +222,8 @@ fn read_all(
         mut given,
         is_properties,
     } = read_file(path)?;
-    let (in_file, has_secrets) = (given.len(), given.iter().any(is_secret));
+    let in_file = given.len();
+    let has_secrets = given.iter().any(is_secret);
     if is_properties {
         properties::check_pem_values(given.iter().map(|(name, ..)| name)).map_err(invalid)?;
         remove_unused(&mut given, &mut remarks).map_err(invalid)?;
@@ -246,7 +248,10 @@ fn read_all(
     let mut config = resolve(given).map_err(invalid)?;
     config.file_with_secrets = path.filter(|_| has_secrets).map(expanded);
     for name in config.stray_listener_settings() {
-        remarks.push(format!("{name} is ignored: this node has no such listener or mechanism, or its security protocol does not use the setting"));
+        remarks.push(format!(
+            "{name} is ignored: this node has no such listener or mechanism, or its security \
+                              protocol does not use the setting"
+        ));
     }
     for name in SINGLE_ADDRESSES {
         if kafka::items(config.text(name)).count() > 1 {
@@ -337,7 +342,11 @@ fn read_secrets(config: &mut NodeConfig) -> Result<(), Failure> {
     } else if let Some(previous) = &config.previous_cluster_secret
         && *previous == config.cluster_secret
     {
-        return Err(usage("chronik.cluster.previous.secret equals the current secret; put the new secret into chronik.cluster.secret.file".to_owned()));
+        return Err(usage(
+            "chronik.cluster.previous.secret equals the current secret; put the new secret into \
+                          chronik.cluster.secret.file"
+                .to_owned(),
+        ));
     }
     Ok(())
 }
@@ -347,7 +356,8 @@ fn read_secret(
     what: &str,
     take: impl FnOnce(&[u8]) -> Result<(), String>,
 ) -> Result<(), Failure> {
-    let (shown, mut bytes) = (path.display(), Vec::new());
+    let shown = path.display();
+    let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(SECRET_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| usage(format!("cannot read the {what} file {shown}: {error}")))?;

@@ -32,8 +32,8 @@ pub(crate) fn confirm(plan: &str, verb: &str) -> Outcome {
         return Err(Failure::new(ExitCode::Usage, text));
     }
     note(&format!("This cannot be undone. Type \"yes\" to {verb}:"));
-    let mut answer = String::new();
-    if io::stdin().read_line(&mut answer).is_err() || answer.trim() != "yes" {
+    let mut response = String::new();
+    if io::stdin().read_line(&mut response).is_err() || response.trim() != "yes" {
         return Err(Failure::new(ExitCode::Failure, "nothing was changed"));
     }
     Ok(())

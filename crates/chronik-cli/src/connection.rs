@@ -171,7 +171,8 @@ fn layered_on(
         return Ok(settings);
     };
     let mut default = complete(default)?;
-    let (named, own) = (settings.addresses(), default.addresses());
+    let named = settings.addresses();
+    let own = default.addresses();
     let is_own = !named.is_empty() && named.iter().all(|address| own.contains(address));
     if settings.get(BOOTSTRAP).is_some() && !is_own {
         return Ok(settings);

@@ -52,7 +52,8 @@ pub(crate) fn command() -> Command {
              chronik consume orders --group billing --from-beginning -e       what the group has not read yet\n  \
              chronik consume jobs --share-group workers --count 1             take one record from a queue\n  \
              chronik consume orders --from-beginning --count 3 --timeout 5s   for scripts\n\
-             --filter: compare fields with =, !=, <, <=, >, >=, in (...), contains or exists; combine with and, or, not. \
+             --filter: compare fields with =, !=, <, <=, >, >=, in (...), contains or exists; combine with and, \
+             or, not. \
              Fields: customer.id, items[0].sku, $key, $value, $headers.NAME, $partition, $offset, $timestamp.\n\
              --format: %t topic, %p partition, %o offset, %T timestamp in ms, %D timestamp as RFC 3339, \
              %k key, %v or %s value, %K key size, %V or %S value size, %h headers, %{NAME} one header, \
@@ -68,7 +69,8 @@ pub(crate) fn command() -> Command {
                 .value_name("GROUP")
                 .value_parser(NonEmptyStringValueParser::new())
                 .conflicts_with_all(["partition", "last", "to"])
-                .help("Join this consumer group, commit what is printed, and wait for new records; a start position applies only to partitions without a committed offset"),
+                .help("Join this consumer group, commit what is printed, and wait for new records; a start position \
+                       applies only to partitions without a committed offset"),
         )
         .arg(
             Arg::new("share-group")
@@ -76,7 +78,9 @@ pub(crate) fn command() -> Command {
                 .value_name("GROUP")
                 .value_parser(NonEmptyStringValueParser::new())
                 .conflicts_with("group")
-                .help("Join this share group and consume as from a queue: a record is accepted once it is printed, and the others are released. A new group starts at the latest offset unless its share.auto.offset.reset is set"),
+                .help("Join this share group and consume as from a queue: a record is accepted once it is printed, \
+                       and the others are released. A new group starts at the latest offset unless its \
+                       share.auto.offset.reset is set"),
         )
         .arg(flag("from-beginning", "Start at the earliest offset"))
         .arg(
@@ -101,7 +105,8 @@ pub(crate) fn command() -> Command {
                 .long("from")
                 .value_name("TIME")
                 .allow_hyphen_values(true)
-                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, now, or milliseconds since 1970"),
+                .help("Start at the first record at or after TIME: 2026-11-21 (UTC), 2026-11-21T16:00:00Z, -15m, \
+                       now, or milliseconds since 1970"),
         )
         .group(ArgGroup::new("start").args(["from-beginning", "offset", "from", "last"]))
         .arg(
@@ -262,7 +267,8 @@ impl Plan {
         };
         let is_member = args.contains_id("group");
         if is_member && (before_end.is_some() || matches!(start, Start::Offset(_))) {
-            return Err("with --group, --offset must be earliest or latest; `chronik group reset-offsets` moves a group".to_owned());
+            return Err("with --group, --offset must be earliest or latest; `chronik group reset-offsets` moves a \
+                        group".to_owned());
         }
         let count = args.get_one("count").copied();
         let timeout = args.get_one("timeout").copied();
@@ -376,7 +382,8 @@ async fn give_up_on_output(signals: &Signals) -> Failure {
         () = grace_period => {}
         () = signals.wait_for(2) => {}
     }
-    let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will receive all records since its last commit or acknowledgement again";
+    let text = "interrupted while standard output was blocked; the last record may be incomplete, and the group will \
+                receive all records since its last commit or acknowledgement again";
     Failure::new(ExitCode::Failure, text)
 }
 
@@ -456,7 +463,8 @@ fn warn_of_storage_error(error: &ClientError) {
         && WARNED.lock().insert(subject.clone())
     {
         output::note(&format!(
-            "chronik: warning: cannot read {subject}: KAFKA_STORAGE_ERROR; retrying. `chronik cluster status` shows the cause"
+            "chronik: warning: cannot read {subject}: KAFKA_STORAGE_ERROR; retrying. `chronik cluster status` shows \
+             the cause"
         ));
     }
 }

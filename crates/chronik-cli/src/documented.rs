@@ -10,7 +10,9 @@ use clap::error::{ContextKind, ErrorKind};
 
 /// The words of a shell command, up to the first operator or comment.
 fn words(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     let mut depth = 0;
     for c in text.chars() {
         match (quote, c) {
@@ -52,7 +54,8 @@ fn has_flag(command: &Command, flag: &str) -> bool {
 
 /// Checks that the subcommands and flags among these words exist.
 fn check_names(root: &Command, words: &[String]) -> Result<(), String> {
-    let (mut command, mut words) = (root, words.iter().peekable());
+    let mut command = root;
+    let mut words = words.iter().peekable();
     while let Some(word) = words.next_if(|word| command.has_subcommands() && !word.starts_with('-'))
     {
         match command.find_subcommand(word) {
@@ -199,7 +202,8 @@ fn assert_valid(
     files: &[PathBuf],
     check: impl Fn(&str) -> Vec<(String, Result<(), String>)>,
 ) -> usize {
-    let (mut count, mut wrong) = (0, Vec::new());
+    let mut count = 0;
+    let mut wrong = Vec::new();
     for path in files {
         let name = path.strip_prefix(repository()).unwrap().display();
         for (command, result) in check(&std::fs::read_to_string(path).unwrap()) {

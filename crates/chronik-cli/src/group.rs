@@ -99,7 +99,8 @@ async fn delete(args: &ArgMatches) -> Outcome {
     for name in names {
         let result = client.delete_group(name).await.map_err(|error| match error.code() {
             Some(ErrorCode::NonEmptyGroup) => format!(
-                "group {name} has active members: stop them first (`chronik group describe {}` lists them)", shell_word(name)
+                "group {name} has active members: stop them first (`chronik group describe {}` lists \
+                 them)", shell_word(name)
             ),
             Some(ErrorCode::GroupIdNotFound) => missing(name),
             _ => cluster::words(&error),

@@ -117,10 +117,8 @@ pub(crate) async fn preview_settings(
     target: &ConfigTarget,
     changes: &[ConfigChange],
 ) -> (Vec<String>, Vec<String>) {
-    let (mut lines, mut at_risk) = (
-        Vec::from_iter(Box::pin(shorter_window(client, target, changes)).await),
-        Vec::new(),
-    );
+    let mut lines = Vec::from_iter(Box::pin(shorter_window(client, target, changes)).await);
+    let mut at_risk = Vec::new();
     if !affects_topics(target, changes) {
         return (lines, at_risk);
     }

@@ -86,15 +86,17 @@ async fn report(args: &ArgMatches) -> Outcome {
         let json = json!({ "check": probe.route, "healthy": is_healthy, "detail": detail });
         // A closed pipe must not turn a failed check into the exit code 0.
         let mut out = output::Output::with_clean_up();
-        let written = match args.get_flag("json") {
-            true => out.json(&json),
-            false => out.line(&detail),
+        let written = if args.get_flag("json") {
+            out.json(&json)
+        } else {
+            out.line(&detail)
         };
         let _ = written.and_then(|()| out.flush());
     }
-    match is_healthy {
-        true => Ok(()),
-        false => Err(failure(detail)),
+    if is_healthy {
+        Ok(())
+    } else {
+        Err(failure(detail))
     }
 }
 
@@ -186,7 +188,8 @@ fn tls(
 
 /// Returns whether the status is 200, together with the first line of the body.
 fn summarize(response: &Response) -> (bool, String) {
-    let (status, body) = (response.status, String::from_utf8_lossy(&response.body));
+    let status = response.status;
+    let body = String::from_utf8_lossy(&response.body);
     let detail = body.lines().next().filter(|line| !line.is_empty());
     let detail = detail.map_or_else(|| format!("HTTP status {status}"), str::to_owned);
     (status == 200, detail)

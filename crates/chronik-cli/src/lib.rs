@@ -84,7 +84,8 @@ pub struct Server {
 /// The notice that a binary shows if it was built without optimisation.
 pub const UNOPTIMISED: Option<&str> = if chronik_types::IS_DEBUG_BUILD {
     Some(
-        "this build is unoptimised and many times slower than a release, which `cargo install --locked --path crates/chronik` builds",
+        "this build is unoptimised and many times slower than a release, which `cargo install --locked --path \
+         crates/chronik` builds",
     )
 } else {
     None

@@ -18,7 +18,8 @@ pub(crate) fn command() -> Command {
     let path = || {
         Arg::new("PATH")
             .required(true)
-            .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory containing such files")
+            .help("A file (.log, .index, .timeindex, .snapshot, .journal, leader-epoch-checkpoint) or a directory \
+                   containing such files")
     };
     Command::new("log")
         .about("Inspect or salvage the log segments and journal of a stopped node")
@@ -48,7 +49,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     };
     let path: &String = args.get_one("PATH").expect("clap requires the path");
     let mut out = Output::new();
-    let (as_json, mut file) = (args.get_flag("json"), String::new());
+    let as_json = args.get_flag("json");
+    let mut file = String::new();
     let inspection = inspect_path(Path::new(path), |line| match (print, as_json) {
         (false, _) => Ok(()),
         (true, false) => out.line(line),
@@ -76,7 +78,12 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
                 .iter()
                 .map(|path| path.to_string_lossy()),
         );
-        out.json(&json!({ "files": inspection.files, "corrupt": corrupt.collect::<Vec<_>>(), "incomplete": incomplete, "unverified": unverified }))?;
+        out.json(&json!({
+            "files": inspection.files,
+            "corrupt": corrupt.collect::<Vec<_>>(),
+            "incomplete": incomplete,
+            "unverified": unverified
+        }))?;
     } else if !print {
         for damage in &inspection.damage {
             out.line(&damage.to_string())?;

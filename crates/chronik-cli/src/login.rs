@@ -81,10 +81,8 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     }
     let profile = with_options(&name, profile, args)?;
     // Wrong settings are refused before the user goes to the browser.
-    let (login, target) = (
-        SavedLogin::of(&profile)?,
-        Target::of_profile(profile.clone())?,
-    );
+    let login = SavedLogin::of(&profile)?;
+    let target = Target::of_profile(profile.clone())?;
     if target.security.sasl.is_none() {
         return Err(usage(
             "a login needs --security-protocol SASL_SSL or SASL_PLAINTEXT",
@@ -109,7 +107,8 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     let tokens = login.tokens_in(&response).map_err(explain)?;
     let Some(claims) = unverified_claims(&tokens.access_token) else {
         return Err(failure(format!(
-            "{OPAQUE}; nothing was saved. Some providers issue a JWT with --audience, with --sasl-scope, or by a setting of the client"
+            "{OPAQUE}; nothing was saved. Some providers issue a JWT with --audience, with --sasl-scope, or by a \
+             setting of the client"
         )));
     };
     let lock = login.file.lock().await.map_err(failure)?;
@@ -118,7 +117,8 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     drop(lock);
     if tokens.refresh_token.is_none() {
         note(
-            "chronik: warning: the provider issued no refresh token, so this login ends with its access token; try --sasl-scope offline_access",
+            "chronik: warning: the provider issued no refresh token, so this login ends with its access token; try \
+             --sasl-scope offline_access",
         );
     }
     let client = target
@@ -142,9 +142,10 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     let user = ["preferred_username", "email", "sub"]
         .into_iter()
         .find_map(|claim| claims[claim].as_str());
-    let usage = match is_default {
-        true => format!("commands use it through the default profile, {name}"),
-        false => format!("use it with --profile {}", shell_word(&name)),
+    let usage = if is_default {
+        format!("commands use it through the default profile, {name}")
+    } else {
+        format!("use it with --profile {}", shell_word(&name))
     };
     let text = format!(
         "logged in{}; {usage}",
@@ -152,7 +153,12 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
     );
     output::result(
         args,
-        &json!({ "profile": name, "user": user, "principal": principal.as_ref().map(Principal::as_str), "groups": groups.map(|groups| Vec::from_iter(groups.names())) }),
+        &json!({
+            "profile": name,
+            "user": user,
+            "principal": principal.as_ref().map(Principal::as_str),
+            "groups": groups.map(|groups| Vec::from_iter(groups.names()))
+        }),
         &printable(&text),
     )
 }
@@ -179,9 +185,10 @@ pub(crate) async fn log_out(args: &ArgMatches) -> Outcome {
             )),
         }
     }
-    let text = match existed {
-        true => format!("logged out of profile {name}"),
-        false => format!("profile {name} was not logged in"),
+    let text = if existed {
+        format!("logged out of profile {name}")
+    } else {
+        format!("profile {name} was not logged in")
     };
     output::result(
         args,
@@ -230,10 +237,8 @@ fn connection_problem(error: &ClientError, claims: &Value) -> String {
 
 /// Revokes a refresh token (RFC 7009).
 async fn revoke(login: &SavedLogin, token: &str) -> Result<(), ProviderError> {
-    let (provider, fields) = (
-        login.provider().await?,
-        [("token", token), ("token_type_hint", "refresh_token")],
-    );
+    let provider = login.provider().await?;
+    let fields = [("token", token), ("token_type_hint", "refresh_token")];
     provider
         .post("revocation_endpoint", login.registration(), &fields)
         .await
@@ -256,7 +261,8 @@ fn chosen_profile(args: &ArgMatches) -> Result<(String, Settings), Failure> {
 
 fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<Settings, Failure> {
     let mut given = Settings::given(args, ValueSource::CommandLine)?;
-    let (named, own) = (given.addresses(), profile.addresses());
+    let named = given.addresses();
+    let own = profile.addresses();
     let is_other_cluster =
         !named.is_empty() && !own.is_empty() && !named.iter().any(|address| own.contains(address));
     if profile.has_other_login() {
@@ -266,7 +272,8 @@ fn with_options(name: &str, mut profile: Settings, args: &ArgMatches) -> Result<
     }
     if is_other_cluster && args.value_source("profile") != Some(ValueSource::CommandLine) {
         return Err(usage(format!(
-            "profile {name} has other brokers; name a new profile with --profile NAME, or pass --profile {} to replace them",
+            "profile {name} has other brokers; name a new profile with --profile NAME, or pass --profile {} to \
+             replace them",
             shell_word(name)
         )));
     }

@@ -102,18 +102,20 @@ pub(crate) fn deletions(
         .iter()
         .filter_map(|(_, result)| result.clone().err());
     let failures: Vec<String> = failures.collect();
-    match failures.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(ExitCode::Failure, failures.join("; "))),
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(ExitCode::Failure, failures.join("; ")))
     }
 }
 
 /// Prints the whole result of a command that has `--json`.
 pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str) -> Outcome {
     let mut out = Output::new();
-    match args.get_flag("json") {
-        true => out.json(json)?,
-        false => out.line(text)?,
+    if args.get_flag("json") {
+        out.json(json)?
+    } else {
+        out.line(text)?
     }
     out.flush()
 }
@@ -166,10 +168,13 @@ fn escape<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
 fn check(written: io::Result<()>, exits_when_closed: bool) -> Result<(), Failure> {
     match written {
         Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => match exits_when_closed {
-            true => std::process::exit(0),
-            false => Err(Failure::new(ExitCode::Success, "standard output is closed")),
-        },
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => {
+            if exits_when_closed {
+                std::process::exit(0)
+            } else {
+                Err(Failure::new(ExitCode::Success, "standard output is closed"))
+            }
+        }
         Err(error) => Err(Failure::new(
             ExitCode::Failure,
             format!("cannot write to standard output: {error}"),

@@ -49,14 +49,20 @@ pub(crate) fn command() -> Command {
              echo 'user-1:login' | chronik produce events --key-separator :\n  \
              echo '{\"id\": 1}' | chronik produce orders --encode\n  \
              chronik consume a --from-beginning --json | chronik produce b --json\n\
-             JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\"timestamp\":\"-1h\",\"partition\":0}; \
-             all fields are optional. A number as timestamp is milliseconds since 1970. Use key_base64 and value_base64 for binary data. \
+             JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\
+             \"timestamp\":\"-1h\",\"partition\":0}; \
+             all fields are optional. A number as timestamp is milliseconds since 1970. Use key_base64 and \
+             value_base64 for binary data. \
              A key or value that is an object, array, number or boolean is produced as its JSON text. \
-             A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and otherwise gets another. \
-             key_decoded and value_decoded are used only for a part that is encoded with a subject; otherwise the bytes are produced.\n\
-             Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first failed line.",
+             A line with an offset, as `consume --json` prints it, keeps its partition if the topic has it, and \
+             otherwise gets another. \
+             key_decoded and value_decoded are used only for a part that is encoded with a subject; otherwise the \
+             bytes are produced.\n\
+             Exit codes: 0 all records were acknowledged; 1 a record failed, and the error names the first \
+             failed line.",
         )
-        .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and auto.create.topics.enable is true"))
+        .arg(Arg::new("TOPIC").required(true).help("Topic to produce to; created if it does not exist and \
+            auto.create.topics.enable is true"))
         .arg(
             Arg::new("key-separator")
                 .long("key-separator")
@@ -64,7 +70,8 @@ pub(crate) fn command() -> Command {
                 .value_name("TEXT")
                 .value_parser(|text: &str| unescape(text))
                 .conflicts_with_all(["json", "file"])
-                .help("Separator between key and value in each line; a line without it is an error, unless it is blank"),
+                .help("Separator between key and value in each line; a line without it is an error, unless it is \
+                       blank"),
         )
         .arg(
             Arg::new("key")
@@ -80,7 +87,8 @@ pub(crate) fn command() -> Command {
                 .short('p')
                 .value_name("N")
                 .value_parser(value_parser!(i32).range(0..))
-                .help("Partition to produce to [default: by key hash, as in Kafka; records without a key are spread over the partitions]"),
+                .help("Partition to produce to [default: by key hash, as in Kafka; records without a key are spread \
+                       over the partitions]"),
         )
         .arg(
             Arg::new("compression")
@@ -111,7 +119,8 @@ pub(crate) fn command() -> Command {
             Arg::new("json")
                 .long("json")
                 .action(ArgAction::SetTrue)
-                .help("Read JSON objects in the format of `chronik consume --json`: one per line, indented, or in an array"),
+                .help("Read JSON objects in the format of `chronik consume --json`: one per line, indented, or in an \
+                       array"),
         )
         .arg(
             Arg::new("ignore")
@@ -121,7 +130,8 @@ pub(crate) fn command() -> Command {
                 .action(ArgAction::Append)
                 .value_parser(["partition", "timestamp"])
                 .requires("json")
-                .help("Ignore these fields of the JSON input, so that the key chooses the partition, or the records get the current time"),
+                .help("Ignore these fields of the JSON input, so that the key chooses the partition, or the records \
+                       get the current time"),
         )
         .arg(
             Arg::new("null-value")
@@ -192,12 +202,13 @@ fn input(args: &ArgMatches) -> Input {
     if let Some(paths) = args.get_many::<String>("file") {
         return Input::Files(paths.cloned().collect());
     }
-    Input::Lines(match args.get_flag("json") {
-        true => LineFormat::Json,
-        false => LineFormat::Text {
+    Input::Lines(if args.get_flag("json") {
+        LineFormat::Json
+    } else {
+        LineFormat::Text {
             separator: text("key-separator"),
             null: text("null-value"),
-        },
+        }
     })
 }
 
@@ -353,7 +364,9 @@ async fn send_all(
 ) -> Result<(), (InputLocation, String)> {
     let clock = Clock::real();
     let mut pieces = reader::start(&input);
-    let (mut is_first, mut has_warned, mut has_uncommitted) = (true, false, false);
+    let mut is_first = true;
+    let mut has_warned = false;
+    let mut has_uncommitted = false;
     while let Some(batch) = pieces.recv().await {
         for (location, piece) in batch {
             // Input after a failure is not produced, because the order of the records would then differ from the input.
@@ -371,20 +384,23 @@ async fn send_all(
             {
                 has_warned = true;
                 super::output::note(&format!(
-                    "chronik: warning: {location}: {warning}. Retention counts from the timestamp, so an old record may be deleted at once"
+                    "chronik: warning: {location}: {warning}. Retention counts from the timestamp, so an old record \
+                     may be deleted at once"
                 ));
             }
             if given.is_uncommitted && !std::mem::replace(&mut has_uncommitted, true) {
                 super::output::note(&format!(
-                    "chronik: warning: {location}: this record's transaction was not committed, but consumers will receive its copy"
+                    "chronik: warning: {location}: this record's transaction was not committed, but consumers will \
+                     receive its copy"
                 ));
             }
             let sending = send(producer, topic, common, given, now);
             // Only the first record needs a timeout here: it waits for the topic's metadata, whereas later records wait
             // only for earlier records.
-            let sent = match std::mem::take(&mut is_first) {
-                true => timeout(limit + GRACE, sending).await,
-                false => Ok(sending.await),
+            let sent = if std::mem::take(&mut is_first) {
+                timeout(limit + GRACE, sending).await
+            } else {
+                Ok(sending.await)
             };
             match sent {
                 // The send cannot fail, because the collector runs until this sender is dropped.
@@ -446,9 +462,10 @@ async fn collect(
             Err(_) => (timed_out(limit), true),
         };
         failed.send_replace(true);
-        let unsure = match maybe_written {
-            true => "; the record may still have been written",
-            false => "",
+        let unsure = if maybe_written {
+            "; the record may still have been written"
+        } else {
+            ""
         };
         summary.fail(location, format!("{reason}{unsure}"));
     }

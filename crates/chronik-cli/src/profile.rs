@@ -35,7 +35,11 @@ pub(crate) fn command() -> Command {
                 .args([
                     name(),
                     flag("use", "Make it the default profile"),
-                    flag("save-password", "Save the password itself, from --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt"),
+                    flag(
+                        "save-password",
+                        "Save the password itself, from --sasl-password-file, \
+                                           CHRONIK_SASL_PASSWORD or a prompt",
+                    ),
                     json_flag(),
                 ])
                 .args(options.map(|option| option.env(None::<&str>))),
@@ -49,7 +53,9 @@ pub(crate) fn command() -> Command {
             Command::new("list")
                 .about("List the profiles and their settings, without passwords")
                 .arg(flag("json", "Print one line of JSON instead of a table")),
-            Command::new("delete").about("Delete a profile").args([name(), json_flag()]),
+            Command::new("delete")
+                .about("Delete a profile")
+                .args([name(), json_flag()]),
         ])
 }
 
@@ -126,9 +132,10 @@ fn list(file: &Profiles, as_json: bool) -> Outcome {
     } else {
         let mut rows = Vec::new();
         for (name, settings) in &file.profiles {
-            let mut title = match is_default(name) {
-                true => format!("{name} (default)"),
-                false => name.clone(),
+            let mut title = if is_default(name) {
+                format!("{name} (default)")
+            } else {
+                name.clone()
             };
             let mut settings: Vec<_> = settings.displayed().into_iter().collect();
             if settings.is_empty() {

@@ -32,14 +32,15 @@ impl ProgressLine {
             return;
         }
         self.last.set(Some(Instant::now()));
-        match self.is_terminal {
+        if self.is_terminal {
             // Line wrapping is turned off while the line is printed, because a narrow terminal would otherwise scroll.
-            true => drop(write!(
+            drop(write!(
                 std::io::stderr(),
                 "{}\x1b[?7l{line}\x1b[?7h",
                 Self::ERASE
-            )),
-            false => note(line),
+            ))
+        } else {
+            note(line)
         }
     }
 

@@ -17,8 +17,10 @@ use crate::failure;
 #[rustfmt::skip]
 const ENTITIES: [[&str; 5]; 3] = [
     ["user", "default-user", "NAME", "A user", "Each user that has no quota of its own"],
-    ["client-id", "default-client-id", "ID", "A client id, alone or together with a user", "Each client id that has no quota of its own"],
-    ["ip", "default-ip", "ADDRESS", "An IP address, for connection_creation_rate", "Each IP address that has no quota of its own"],
+    ["client-id", "default-client-id", "ID", "A client id, alone or together with a user", "Each client id that has \
+        no quota of its own"],
+    ["ip", "default-ip", "ADDRESS", "An IP address, for connection_creation_rate", "Each IP address that has no \
+        quota of its own"],
 ];
 
 const LIMITS: [&str; 5] = [
@@ -82,9 +84,10 @@ fn with_entity(mut command: Command, is_required: bool) -> Command {
 
 fn parse_name(text: &str) -> Result<String, String> {
     let name = text.replace('-', "_");
-    match LIMITS.contains(&name.as_str()) {
-        true => Ok(name),
-        false => Err(format!("the limits are {}", LIMITS.join(", "))),
+    if LIMITS.contains(&name.as_str()) {
+        Ok(name)
+    } else {
+        Err(format!("the limits are {}", LIMITS.join(", ")))
     }
 }
 
@@ -117,7 +120,8 @@ async fn set(args: &ArgMatches) -> Outcome {
         .get_many::<(String, f64)>("LIMIT")
         .into_iter()
         .flatten();
-    let (entity, limits): (_, QuotaLimits) = (entity(args), limits.cloned().collect_btree());
+    let entity = entity(args);
+    let limits: QuotaLimits = limits.cloned().collect_btree();
     let changes = limits
         .iter()
         .map(|(name, value)| (name.clone(), Some(*value)));
@@ -174,9 +178,10 @@ async fn list(args: &ArgMatches) -> Outcome {
             rows.push([names.to_vec(), vec![name.clone(), value.to_string()]].concat());
         }
     }
-    let text = match rows.is_empty() {
-        true => "no quotas".to_owned(),
-        false => table(&["USER", "CLIENT ID", "IP", "LIMIT", "VALUE"], &[4], rows),
+    let text = if rows.is_empty() {
+        "no quotas".to_owned()
+    } else {
+        table(&["USER", "CLIENT ID", "IP", "LIMIT", "VALUE"], &[4], rows)
     };
     let quotas = quotas
         .iter()

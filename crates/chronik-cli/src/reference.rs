@@ -13,12 +13,16 @@ the Kafka protocol version and the disk format. Errors go to standard error.
 
 - A **duration** is an integer with a unit: `500ms`, `5s`, `2m`, `1h`, `7d`.
 - A **time** is RFC 3339 (`2026-11-21T16:00:00Z`), a date (`2026-11-21`, meaning 00:00), `now`, or a duration before
-  now (`-15m`). Without a time zone it is UTC. `--from`, `--to` of `consume`, and `--before` also take milliseconds since 1970.
-- A **name** may be given as an option, as for Kafka's tools: `consume --topic orders`, `group describe --group billing`.
+  now (`-15m`). Without a time zone it is UTC. `--from`, `--to` of `consume`, and `--before` also take milliseconds \
+  since 1970.
+- A **name** may be given as an option, as for Kafka's tools: `consume --topic orders`, `group describe --group \
+billing`.
   `chronik topic produce` and `chronik topic consume` are the same as `chronik produce` and `chronik consume`.
 - `chronik backup` is the same as `chronik remote`, and `chronik cluster info` as `chronik cluster status`.
-- A **text file** or standard input may be UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and may have CRLF line ends.
-  A configuration file may also be ISO 8859-1. Binary input, `produce --file`, PKCS#12 and JKS stores and cluster secrets keep their bytes.
+- A **text file** or standard input may be UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and may have \
+CRLF line ends.
+  A configuration file may also be ISO 8859-1. Binary input, `produce --file`, PKCS#12 and JKS stores and cluster \
+  secrets keep their bytes.
 ";
 
 const ENVIRONMENT: &str = "
@@ -29,14 +33,21 @@ A flag takes precedence over its variable.
 | Variable | Description |
 |---|---|
 | `CHRONIK_BOOTSTRAP` | Default for `--bootstrap`. |
-| `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN`, `CHRONIK_SASL_CLIENT_SECRET` | The password of `--sasl-username`, an OAuth access token, and the secret of `--sasl-client-id`. |
-| `CHRONIK_TLS_KEY_PASSWORD`, `CHRONIK_TLS_CA_PASSWORD` | The passwords of `--tls-cert` or `--tls-key`, and of a PKCS#12 `--tls-ca`. |
-| `CHRONIK_REGISTRY_PASSWORD`, `CHRONIK_REGISTRY_TOKEN`, `CHRONIK_REGISTRY_KEY_PASSWORD`, `CHRONIK_REGISTRY_CA_PASSWORD` | The same for the schema registry: the password of `--registry-username`, a Bearer token, and the passwords of its key and its PKCS#12 `--registry-ca`. |
-| `CHRONIK_SOURCE_PASSWORD`, `CHRONIK_SOURCE_TOKEN` | The password or the Bearer token for the source of `chronik schema import`. |
+| `CHRONIK_SASL_PASSWORD`, `CHRONIK_SASL_TOKEN`, `CHRONIK_SASL_CLIENT_SECRET` | The password of `--sasl-username`, \
+an OAuth access token, and the secret of `--sasl-client-id`. |
+| `CHRONIK_TLS_KEY_PASSWORD`, `CHRONIK_TLS_CA_PASSWORD` | The passwords of `--tls-cert` or `--tls-key`, and of a \
+PKCS#12 `--tls-ca`. |
+| `CHRONIK_REGISTRY_PASSWORD`, `CHRONIK_REGISTRY_TOKEN`, `CHRONIK_REGISTRY_KEY_PASSWORD`, \
+`CHRONIK_REGISTRY_CA_PASSWORD` | The same for the schema registry: the password of `--registry-username`, a Bearer \
+token, and the passwords of its key and its PKCS#12 `--registry-ca`. |
+| `CHRONIK_SOURCE_PASSWORD`, `CHRONIK_SOURCE_TOKEN` | The password or the Bearer token for the source of `chronik \
+schema import`. |
 | `CHRONIK_NEW_PASSWORD` | The password for `chronik user create` and `set-password`. |
 | `CHRONIK_CONFIG` | Default for `--config FILE` of `chronik start` and `chronik cluster`. |
-| other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). Unknown ones are ignored, with a warning for a likely typo. |
-| `KAFKA_*` | Node settings as in Kafka's container image, below `CHRONIK_*`; see [operations.md](operations.md#using-a-kafka-configuration). |
+| other `CHRONIK_*` | One per node setting, listed in [configurations.md](configurations.md). Unknown ones are \
+ignored, with a warning for a likely typo. |
+| `KAFKA_*` | Node settings as in Kafka's container image, below `CHRONIK_*`; see \
+[operations.md](operations.md#using-a-kafka-configuration). |
 | `NOTIFY_SOCKET`, `WATCHDOG_USEC` | Set by systemd. `chronik start` reports readiness and sends watchdog pings. |
 ";
 

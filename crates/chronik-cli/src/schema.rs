@@ -68,7 +68,8 @@ async fn connect(args: &ArgMatches) -> Result<Registry, Failure> {
 async fn warn_of_import_mode(registry: &Registry) {
     if registry.mode("").await.is_ok_and(|mode| mode == "IMPORT") {
         note(
-            "chronik: warning: the registry is in the mode IMPORT and refuses new schemas; finish the import, or run `chronik schema mode --set READWRITE`",
+            "chronik: warning: the registry is in the mode IMPORT and refuses new schemas; finish the import, or run \
+             `chronik schema mode --set READWRITE`",
         );
     }
 }

@@ -70,7 +70,9 @@ async fn collect(
     // The nodes are not taken from the Metadata response, because it omits nodes that are fenced or lack the listener
     // of this connection.
     let nodes = client.poll_operations(false).await.map_err(explain)?.nodes;
-    let (known, mut reports, mut findings) = (client.cluster(), Vec::new(), Findings::new());
+    let known = client.cluster();
+    let mut reports = Vec::new();
+    let mut findings = Findings::new();
     for node in nodes.keys() {
         let mut add = |code: &str, message: String| {
             let nodes = findings.entry((code.to_owned(), message)).or_default();
@@ -176,10 +178,22 @@ fn editors_of_internal_topics(acls: &[Acl]) -> Vec<String> {
         })
     };
     let unprotected = acls.iter().filter_map(|acl| {
-        let lacking: BTreeSet<_> = Role::Editor.exceptions(acl).into_iter().filter(|denial| !has(denial)).map(|denial| denial.name).collect();
-        let admin = Acl { resource_type: ResourceType::Cluster, name: CLUSTER_NAME.to_owned(), operation: AclOperation::Alter, ..acl.clone() };
-        (!lacking.is_empty() && !has(&admin)).then(|| format!(
-            "{acl} also allows changing and deleting internal topics; run `chronik acl add --deny --principal {} --topic {} --operation write,create,delete,alter-configs`",
+        let denials = Role::Editor.exceptions(acl).into_iter();
+        let lacking = denials.filter(|denial| !has(denial));
+        let lacking: BTreeSet<_> = lacking.map(|denial| denial.name).collect();
+        let admin = Acl {
+            resource_type: ResourceType::Cluster,
+            name: CLUSTER_NAME.to_owned(),
+            operation: AclOperation::Alter,
+            ..acl.clone()
+        };
+        if lacking.is_empty() || has(&admin) {
+            return None;
+        }
+        Some(format!(
+            "{acl} also allows changing and deleting internal topics; \
+             run `chronik acl add --deny --principal {} \
+             --topic {} --operation write,create,delete,alter-configs`",
             shell_word(&acl.principal),
             Vec::from_iter(lacking).join(" --topic ")
         ))
@@ -188,7 +202,8 @@ fn editors_of_internal_topics(acls: &[Acl]) -> Vec<String> {
 }
 
 fn to_text(reports: &[Report], findings: &Findings) -> String {
-    let (mut entries, mut certificates) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut certificates = Vec::new();
     for report in reports {
         let node = report.node_id.to_string();
         let row = |cells: &[&str]| -> Vec<_> {
@@ -221,12 +236,14 @@ fn to_text(reports: &[Report], findings: &Findings) -> String {
     }
     let lines = findings.iter().map(|((code, message), nodes)| {
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
-        let (nodes, message) = (node_ids(nodes.iter().copied()), printable(message));
+        let nodes = node_ids(nodes.iter().copied());
+        let message = printable(message);
         format!("{code} ({noun} {nodes}): {message}")
     });
-    parts.push(match findings.is_empty() {
-        true => "no findings".to_owned(),
-        false => lines.collect::<Vec<_>>().join("\n"),
+    parts.push(if findings.is_empty() {
+        "no findings".to_owned()
+    } else {
+        lines.collect::<Vec<_>>().join("\n")
     });
     parts.join("\n\n")
 }

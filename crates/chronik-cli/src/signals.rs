@@ -16,7 +16,8 @@ impl Signals {
             SignalKind::terminate(),
             SignalKind::hangup(),
         ] {
-            let (mut signal, count) = (os::signals(kind)?, count.clone());
+            let mut signal = os::signals(kind)?;
+            let count = count.clone();
             chronik_io::task::spawn(async move {
                 while signal.recv().await.is_some() {
                     count.send_modify(|count| *count += 1);

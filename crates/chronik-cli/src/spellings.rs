@@ -90,12 +90,14 @@ pub(crate) fn parse(mut root: Command, mut args: Vec<OsString>) -> Result<ArgMat
 
 /// Returns the subcommand that the leading arguments select, and the index of the first argument after it.
 fn selected<'a>(root: &'a Command, args: &[OsString]) -> (&'a Command, usize) {
-    let (mut command, mut count) = (root, 1);
+    let mut command = root;
+    let mut count = 1;
     while let Some(child) = args
         .get(count)
         .and_then(|word| command.find_subcommand(word))
     {
-        (command, count) = (child, count + 1);
+        command = child;
+        count += 1;
     }
     (command, count)
 }
@@ -158,7 +160,11 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
     let unknown = error.get(ContextKind::InvalidArg)?.to_string();
     match (args.get(1)?.to_str()?, command.get_name(), unknown.as_str()) {
         ("group", "delete", "--topic") => {
-            return Some("`chronik group delete-offsets NAME --topic TOPIC` deletes the offsets of one topic".to_owned());
+            return Some(
+                "`chronik group delete-offsets NAME --topic TOPIC` deletes the offsets of one \
+                         topic"
+                    .to_owned(),
+            );
         }
         ("group", "reset-offsets", "--dry-run") => {
             return Some("without --execute, the command is a dry run".to_owned());
@@ -217,7 +223,8 @@ mod tests {
 
     /// Parses a line, and returns the command's words followed by the values of its positional argument `id`.
     fn read(line: &str, id: &str) -> String {
-        let (mut words, matches) = (Vec::new(), parse_line(line).unwrap());
+        let mut words = Vec::new();
+        let matches = parse_line(line).unwrap();
         let mut args = &matches;
         while let Some((name, inner)) = args.subcommand() {
             words.push(name);

@@ -32,13 +32,15 @@ pub(crate) fn command() -> Command {
     let command = Command::new("start")
         .about("Start a node (broker and controller)")
         .after_help(
-            "Precedence, highest first: flags, CHRONIK_* environment variables, KAFKA_* variables, the configuration file, defaults. \
+            "Precedence, highest first: flags, CHRONIK_* environment variables, KAFKA_* variables, the configuration \
+             file, defaults. \
              `chronik config reference` lists all settings; `chronik config check` validates a file.",
         )
         .arg(config_sources::file_option())
         .arg(flag(
             "dev",
-            "For development and tests: use a temporary data directory unless one is set, let consumer groups start without a delay, and print the addresses when ready",
+            "For development and tests: use a temporary data directory unless one is set, let consumer groups start \
+             without a delay, and print the addresses when ready",
         ))
         .arg(flag(
             "demo",
@@ -59,9 +61,10 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     let file = args
         .get_one::<String>(config_sources::FILE)
         .map(String::as_str);
-    let defaults = match args.get_flag("dev") {
-        true => development_defaults(args.get_flag("demo")),
-        false => RawSettings::new(),
+    let defaults = if args.get_flag("dev") {
+        development_defaults(args.get_flag("demo"))
+    } else {
+        RawSettings::new()
     };
     let Configured {
         mut config,
@@ -69,9 +72,10 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         ..
     } = config_sources::read_with_defaults(file, args, defaults)?;
     // The directory is deleted when this is dropped, after the node has stopped.
-    let temporary = match args.get_flag("dev") && config.given("log.dirs").is_none() {
-        true => Some(use_temporary_directory(&mut config)?),
-        false => None,
+    let temporary = if args.get_flag("dev") && config.given("log.dirs").is_none() {
+        Some(use_temporary_directory(&mut config)?)
+    } else {
+        None
     };
     if args.get_flag("demo") {
         let dir = temporary.as_ref().ok_or_else(|| {

@@ -19,7 +19,8 @@ const POLL: Duration = Duration::from_millis(250);
 pub(crate) fn command() -> Command {
     Command::new("table")
         .about("Check the Iceberg tables of topics, resume them, and erase rows")
-        .after_help("A topic becomes a table in the nodes' chronik.table.url with:\n  chronik topic alter orders --config chronik.table=append")
+        .after_help("A topic becomes a table in the nodes' chronik.table.url with:\n  chronik topic alter orders \
+                     --config chronik.table=append")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands([status::command(), resume::command(), erase::command()])
@@ -58,7 +59,8 @@ async fn observe(client: &Client, topics: Option<&[String]>) -> Result<TablesSta
     let is_table = |name: &&String| status.tables.iter().any(|table| table.topic == **name);
     match topics.into_iter().flatten().find(|name| !is_table(name)) {
         Some(name) => Err(failure(format!(
-            "{name:?} is no table: the topic lacks chronik.table=append, does not exist, or this user may not describe it"
+            "{name:?} is no table: the topic lacks chronik.table=append, does not exist, or this user may not \
+             describe it"
         ))),
         None => Ok(status),
     }

@@ -29,7 +29,8 @@ pub(crate) fn read_standard_input(decode: Decoder) -> Result<String, String> {
 }
 
 fn read_all(source: impl Read, decode: Decoder) -> Result<String, String> {
-    let (mut bytes, bytes_max) = (Vec::new(), FILE_MIB_MAX << 20);
+    let mut bytes = Vec::new();
+    let bytes_max = FILE_MIB_MAX << 20;
     match source.take(bytes_max + 1).read_to_end(&mut bytes) {
         Ok(size) if size as u64 > bytes_max => Err(format!("it is larger than {FILE_MIB_MAX} MiB")),
         Ok(_) => decode(&bytes).map_err(|error| error.to_string()),

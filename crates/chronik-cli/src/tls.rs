@@ -34,16 +34,19 @@ pub(crate) fn command() -> Command {
     let repeated = |name: &'static str| Arg::new(name).long(name).action(ArgAction::Append);
     let init = Command::new("init")
         .about("Create a certificate authority (CA), and certificates for nodes and clients")
-        .after_help("Writes ca.pem, ca-key.pem, node-HOST.pem and client-NAME.pem; the last two hold a private key and its certificates. \
+        .after_help("Writes ca.pem, ca-key.pem, node-HOST.pem and client-NAME.pem; the last two hold a private key \
+                     and its certificates. \
             Run it again with the same directory to add certificates. No file is overwritten.\n\
             Example: chronik tls init --host kafka-1,10.0.0.1 --host kafka-2,10.0.0.2 --client admin")
         .arg(Arg::new("dir").long("dir").value_name("DIR").value_hint(ValueHint::DirPath).default_value("chronik-tls")
             .help("Directory for the files; created with mode 0700 if missing"))
         .arg(repeated("host").value_name("HOST,...")
-            .help(format!("One node certificate for these host names and IP addresses; repeatable [default with a new CA: {DEFAULT_HOSTS}]")))
+            .help(format!("One node certificate for these host names and IP addresses; repeatable [default with a \
+                           new CA: {DEFAULT_HOSTS}]")))
         .arg(repeated("client").value_name("NAME").value_delimiter(',')
             .help("A client certificate for the principal User:CN=NAME; repeatable"))
-        .arg(Arg::new("days").long("days").value_name("DAYS").value_parser(value_parser!(u32).range(1..=3650)).default_value("825")
+        .arg(Arg::new("days").long("days").value_name("DAYS")
+            .value_parser(value_parser!(u32).range(1..=3650)).default_value("825")
             .help("Validity of node and client certificates; the CA is valid for ten years"))
         .arg(output::json_flag());
     Command::new("tls")
@@ -75,8 +78,8 @@ fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
             .flatten()
             .map(String::as_str)
     };
-    let (mut nodes, clients): (Vec<_>, Vec<_>) =
-        (values("host").collect(), values("client").collect());
+    let mut nodes: Vec<_> = values("host").collect();
+    let clients: Vec<_> = values("client").collect();
     let days = *args.get_one::<u32>("days").expect("it has a default");
     let mut files: Vec<NewFile> = Vec::new();
     let mut add = |name: &str, text: String, purpose: String| {
@@ -200,13 +203,15 @@ fn report(dir: &Path, files: &[NewFile]) -> String {
     let first = |prefix| files.iter().find(|file| name(file).starts_with(prefix));
     let quoted = |path: &Path| toml::Value::String(path.display().to_string());
     let width = files.iter().map(|file| name(file).len()).max().unwrap_or(0);
-    let (mut text, ca) = (format!("Created in {}:\n", dir.display()), dir.join(CA));
+    let mut text = format!("Created in {}:\n", dir.display());
+    let ca = dir.join(CA);
     for file in files {
         text += &format!("  {:width$}  {}\n", name(file), file.purpose);
     }
     if let Some(node) = first("node-") {
         text += &format!(
-            "\nSettings of a node (TOML), each with its own key store:\n  listeners = \"SSL://:9093\"\n  ssl.keystore.location = {}\n  ssl.truststore.location = {}\n  chronik.internal.tls = \"require\"\n",
+            "\nSettings of a node (TOML), each with its own key store:\n  listeners = \"SSL://:9093\"\n  \
+             ssl.keystore.location = {}\n  ssl.truststore.location = {}\n  chronik.internal.tls = \"require\"\n",
             quoted(&node.path),
             quoted(&ca)
         );
@@ -222,6 +227,7 @@ fn report(dir: &Path, files: &[NewFile]) -> String {
         librdkafka += &format!("  ssl.certificate.location={path}\n  ssl.key.location={path}\n");
     }
     format!(
-        "{text}\nSettings of a Java client (client.properties):\n  security.protocol=SSL\n{java}\nSettings of a librdkafka client:\n  security.protocol=SSL\n{librdkafka}"
+        "{text}\nSettings of a Java client (client.properties):\n  security.protocol=SSL\n{java}\nSettings of a \
+         librdkafka client:\n  security.protocol=SSL\n{librdkafka}"
     )
 }

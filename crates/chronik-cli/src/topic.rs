@@ -87,7 +87,8 @@ fn create_command() -> Command {
                 .short('r')
                 .value_name("N")
                 .value_parser(value_parser!(i16).range(1..))
-                .help("Number of replicas of each partition [default: the broker's default.replication.factor; if unset, the number of brokers, up to 3]"),
+                .help("Number of replicas of each partition [default: the broker's default.replication.factor; if \
+                       unset, the number of brokers, up to 3]"),
         )
         .arg(config_arg())
         .arg(flag(
@@ -127,7 +128,8 @@ fn alter_command() -> Command {
                 .help("New number of replicas of each partition; --wait and --timeout apply only to this change"),
         )
         .args([backup::wait_option(), yes_flag()])
-        .arg(dry_run.conflicts_with("partitions").help("Show what the settings would delete, or the moves and the load of each node, and change nothing"))
+        .arg(dry_run.conflicts_with("partitions").help("Show what the settings would delete, or the moves and the \
+            load of each node, and change nothing"))
         .args(waits.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
         .arg(output::json_flag())
         .group(

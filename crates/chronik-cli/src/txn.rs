@@ -49,7 +49,8 @@ pub(crate) fn command() -> Command {
             option(
                 "older-than",
                 "DURATION",
-                "List only transactions that started longer ago, such as 5m; implies --state Ongoing unless --state is given",
+                "List only transactions that started longer ago, such as 5m; implies --state Ongoing unless --state \
+                 is given",
             )
             .value_parser(parse_duration),
         ]);

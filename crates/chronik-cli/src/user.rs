@@ -215,12 +215,13 @@ async fn create(args: &ArgMatches) -> Outcome {
     let mut user = User::find(args).await?;
     let name = user.name.clone();
     if !user.credentials.is_empty() {
-        return match args.get_flag("if-not-exists") {
-            true => user.report(args, false, &format!("user {name} already exists")),
-            false => Err(failure(format!(
+        return if args.get_flag("if-not-exists") {
+            user.report(args, false, &format!("user {name} already exists"))
+        } else {
+            Err(failure(format!(
                 "user {name} already exists: `chronik user set-password {}` changes the password",
                 shell_word(&name)
-            ))),
+            )))
         };
     }
     user.set_password(args, ScramMechanism::ALL.to_vec())
@@ -252,9 +253,10 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let mut user = User::find(args).await?;
     let name = user.name.clone();
     if user.credentials.is_empty() {
-        return match args.get_flag("if-exists") {
-            true => user.report(args, false, &format!("user {name} does not exist")),
-            false => Err(user.missing()),
+        return if args.get_flag("if-exists") {
+            user.report(args, false, &format!("user {name} does not exist"))
+        } else {
+            Err(user.missing())
         };
     }
     guard::ask(
@@ -293,9 +295,10 @@ async fn list(args: &ArgMatches) -> Outcome {
             .collect();
         vec![name.clone(), names.join(",")]
     });
-    let text = match users.is_empty() {
-        true => "no users; create one with `chronik user create NAME`".to_owned(),
-        false => table(&["USER", "MECHANISMS"], &[], rows),
+    let text = if users.is_empty() {
+        "no users; create one with `chronik user create NAME`".to_owned()
+    } else {
+        table(&["USER", "MECHANISMS"], &[], rows)
     };
     let users = users
         .iter()
@@ -329,8 +332,9 @@ fn new_password(args: &ArgMatches, user: &str) -> Result<Secret, Failure> {
             "no new password: pass --password-file FILE or set {PASSWORD_VARIABLE}"
         )));
     };
-    match secret::prompt("Repeat it: ")?.as_ref() == Some(&password) {
-        true => Ok(password),
-        false => Err(usage("the passwords differ; nothing was changed")),
+    if secret::prompt("Repeat it: ")?.as_ref() == Some(&password) {
+        Ok(password)
+    } else {
+        Err(usage("the passwords differ; nothing was changed"))
     }
 }

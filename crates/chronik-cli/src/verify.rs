@@ -29,7 +29,8 @@ pub(crate) fn command() -> Command {
     Command::new("verify")
         .about("Check a Kafka-compatible cluster for lost, duplicated or reordered records")
         .after_help(
-            "Idempotent producers (acks=all) and consumer groups run on a new topic. Meanwhile, kill brokers or cut the network or the power, \
+            "Idempotent producers (acks=all) and consumer groups run on a new topic. Meanwhile, kill brokers or cut \
+             the network or the power, \
              and let the cluster recover. Ctrl-C ends the duration early and still prints the verdict.\n\
              Exit codes: 0 no anomaly; 1 an anomaly was found, or the check could not be completed.",
         )
@@ -62,7 +63,8 @@ pub(crate) fn command() -> Command {
         ])
         .args(load_test::topic_args("6", u8::MAX.into()))
         .args([
-            option("recovery-timeout", "DURATION", "Time limit for each step after the duration: pending sends, final read, group commits")
+            option("recovery-timeout", "DURATION", "Time limit for each step after the duration: pending sends, \
+                final read, group commits")
                 .default_value("60s")
                 .value_parser(positive_duration),
             option("history", "FILE", "Write every operation as JSON lines; entry N of the verdict is line N+1"),
@@ -120,9 +122,10 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         let (verdict, history) = Box::pin(verify(args, &target, options)).await?;
         let written = history_file.map_or(Ok(()), |file| file.write(&history.to_json_lines()));
         let mut out = Output::new();
-        match args.get_flag("json") {
-            true => out.json(&verdict)?,
-            false => print(&mut out, &verdict)?,
+        if args.get_flag("json") {
+            out.json(&verdict)?
+        } else {
+            print(&mut out, &verdict)?
         }
         out.flush()?;
         let names: Vec<_> = verdict.anomalies.iter().map(|found| found.name).collect();
@@ -158,7 +161,8 @@ async fn verify(
     let run = Run::new(addresses, &topic, options);
     let work = async {
         if !args.get_flag("quiet") {
-            let (name, factor) = (&topic.name, topic.replication_factor);
+            let name = &topic.name;
+            let factor = topic.replication_factor;
             note(&format!(
                 "writing to {name} (replication factor {factor}) for {duration:?}; cause faults now"
             ));
@@ -197,13 +201,15 @@ async fn show_progress(
     duration: Duration,
     signals: &Signals,
 ) -> std::convert::Infallible {
-    let (line, begin) = (ProgressLine::new(args), Instant::now());
+    let line = ProgressLine::new(args);
+    let begin = Instant::now();
     let mut before = 0;
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let is_writing = begin.elapsed() < duration && signals.count() == 0;
         let phase = if is_writing { "writing" } else { "checking" };
-        let (seconds, acknowledged) = (begin.elapsed().as_secs(), run.acknowledged());
+        let seconds = begin.elapsed().as_secs();
+        let acknowledged = run.acknowledged();
         let new = acknowledged - std::mem::replace(&mut before, acknowledged);
         line.show(&format!(
             "{phase} {seconds} s | {acknowledged} records acknowledged (+{new})"

@@ -68,13 +68,13 @@ impl Retry {
 mod tests {
     use super::*;
 
-    fn retry(patience: u64) -> Retry {
+    fn retry(wait_limit: u64) -> Retry {
         let backoff = Backoff {
             min: Duration::from_millis(100),
             max: Duration::from_millis(400),
             on_retry: |_| {},
         };
-        Retry::new(&Clock::real(), backoff, Duration::from_millis(patience))
+        Retry::new(&Clock::real(), backoff, Duration::from_millis(wait_limit))
     }
 
     #[tokio::test(start_paused = true)]

@@ -91,7 +91,7 @@ pub struct ClientOptions {
     pub patience: Duration,
     /// How long a topic may be unknown before it counts as missing. The metadata of one node may not yet include a
     /// topic that was created through another node.
-    pub unknown_topic_patience: Duration,
+    pub unknown_topic_timeout: Duration,
     /// The first wait between two attempts; each further wait is twice as long.
     pub backoff_min: Duration,
     /// The longest wait between two attempts.
@@ -109,7 +109,7 @@ impl Default for ClientOptions {
             connection: ConnectionOptions::default(),
             patience: Duration::from_secs(30),
             clock: Clock::real(),
-            unknown_topic_patience: Duration::from_secs(1),
+            unknown_topic_timeout: Duration::from_secs(1),
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(1),
             on_retry: |_| {},
@@ -259,11 +259,11 @@ impl Client {
         Box::pin(async move {
             let mut retry = self.retry();
             // A topic that is being auto-created gets more time to appear.
-            let patience = match missing {
-                IfMissing::Fail => self.options().unknown_topic_patience,
-                IfMissing::Create => self.options().unknown_topic_patience * 5,
+            let wait_limit = match missing {
+                IfMissing::Fail => self.options().unknown_topic_timeout,
+                IfMissing::Create => self.options().unknown_topic_timeout * 5,
             };
-            let mut unknown = Retry::new(self.clock(), self.backoff(), patience);
+            let mut unknown = Retry::new(self.clock(), self.backoff(), wait_limit);
             loop {
                 match self.refresh(Some(&[name]), missing).await {
                     Ok(cluster) => match cluster.topics.get(name) {
@@ -476,7 +476,12 @@ impl Client {
 
 /// Returns the later error, unless it only shows that a node is down while the earlier error came from a running node.
 fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
-    let is_refused = |error: &ClientError| matches!(error, ClientError::Connect { kind, .. } if *kind == ErrorKind::ConnectionRefused);
+    let is_refused = |error: &ClientError| {
+        matches!(
+            error,
+            ClientError::Connect { kind, .. } if *kind == ErrorKind::ConnectionRefused
+        )
+    };
     let is_running = match &earlier {
         ClientError::Connect { kind, .. } => {
             matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
@@ -488,9 +493,10 @@ fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
     };
     // One wrong address must not stop the retries at the other addresses.
     let is_retried = earlier.is_retriable() && matches!(later, ClientError::WrongBroker { .. });
-    match is_retried || (is_running && is_refused(&later)) {
-        true => earlier,
-        false => later,
+    if is_retried || (is_running && is_refused(&later)) {
+        earlier
+    } else {
+        later
     }
 }
 

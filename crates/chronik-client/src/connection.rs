@@ -155,7 +155,8 @@ impl Connection {
                     transport::carry(transport, queue, &shared).await
                 }));
             }
-            let (limit, sasl) = (options.connect_timeout, options.security.sasl.clone());
+            let limit = options.connect_timeout;
+            let sasl = options.security.sasl.clone();
             let opened = timeout(limit, Self::open(addr, options)).await;
             let opened = opened.unwrap_or_else(|_| {
                 let message = format!("timed out after {limit:?}");
@@ -262,7 +263,8 @@ impl Connection {
                 confirmed: identity::Confirmed::default(),
             }),
         });
-        let (running, panicked) = (Arc::clone(&shared), Arc::clone(&shared));
+        let running = Arc::clone(&shared);
+        let panicked = Arc::clone(&shared);
         let carrying = carry(queue, Arc::clone(&shared));
         let work = async move { running.fail(&carrying.await) };
         let task =
@@ -434,7 +436,8 @@ impl Shared {
         api: ApiKey,
         sent: Result<oneshot::Receiver<Result<Bytes, ClientError>>, ClientError>,
     ) -> RawResponse {
-        let (shared, after) = (Arc::clone(self), self.options.request_timeout);
+        let shared = Arc::clone(self);
+        let after = self.options.request_timeout;
         let raw_response = sent.map(|receiver| timeout(after, receiver));
         Box::pin(async move {
             match raw_response?.await {

@@ -105,7 +105,8 @@ impl Client {
     }
 
     pub(crate) async fn findings_of(&self, nodes: Vec<NodeId>, group: Option<&str>) -> Reported {
-        let (mut all, mut round) = (Reported::default(), None);
+        let mut all = Reported::default();
+        let mut round = None;
         let queries = nodes
             .into_iter()
             .map(|node| {
@@ -126,8 +127,9 @@ impl Client {
             all.has_url.insert(node, report.has_url);
             all.warm_nodes.extend(report.is_warm.then_some(node));
             if round < Some(report.ledger_round) {
-                (round, all.alerts, all.mutes) =
-                    (Some(report.ledger_round), report.alerts, report.mutes);
+                round = Some(report.ledger_round);
+                all.alerts = report.alerts;
+                all.mutes = report.mutes;
             }
         }
         all.findings = chronik_findings::combine(all.findings);
@@ -222,7 +224,8 @@ impl Client {
         let calls = Vec::from_iter(queries.iter().map(|(node, query)| {
             self.exchange(*node, ApiKey::DescribeDiagnostics, report::encode(query))
         }));
-        let (responses, mut reports) = (join_all(calls).await, BTreeMap::new());
+        let responses = join_all(calls).await;
+        let mut reports = BTreeMap::new();
         for ((node, _), response) in queries.into_iter().zip(responses) {
             let report = response.and_then(|bytes| report::decode(&bytes));
             reports.extend(
@@ -269,7 +272,7 @@ impl Client {
             self.addr_of(node)
         };
         let addr = addr.ok_or("it has no address")?;
-        let asked = async {
+        let requested = async {
             let connection = self.connection(&addr).await?;
             let (code, message, report) = match connection.pick(api) {
                 Err(_) => return Ok(None),
@@ -295,7 +298,7 @@ impl Client {
         } else {
             NODE_TIMEOUT
         };
-        let response = tokio::time::timeout(limit, Box::pin(asked))
+        let response = tokio::time::timeout(limit, Box::pin(requested))
             .await
             .map_err(|_| format!("no response within {} s", limit.as_secs()))?;
         Ok(response

@@ -54,14 +54,15 @@ pub type Sizes = BTreeMap<NamedPartition, BTreeMap<NodeId, Size>>;
 impl Client {
     /// Sends each node its request on a new connection, so that no request queues behind an earlier request that has
     /// timed out.
-    pub async fn ask_each<R: Request + 'static>(
+    pub async fn request_from_each<R: Request + 'static>(
         &self,
         requests: Vec<(NodeId, R)>,
         version: i16,
         unavailable: &mut Unavailable,
     ) -> Vec<(NodeId, R::Response)> {
         let mut options = self.options().connection.clone();
-        (options.connect_timeout, options.request_timeout) = (NODE_TIMEOUT, NODE_TIMEOUT);
+        options.connect_timeout = NODE_TIMEOUT;
+        options.request_timeout = NODE_TIMEOUT;
         let mut pending = Vec::new();
         for (node, request) in requests {
             let addr = if options.transport.is_some() {
@@ -116,7 +117,7 @@ impl Client {
         // A node that has just timed out would only delay the result again.
         requests.retain(|(node, _)| !unavailable.contains(*node));
         let mut offsets = BTreeMap::new();
-        for (_, response) in self.ask_each(requests, 8, unavailable).await {
+        for (_, response) in self.request_from_each(requests, 8, unavailable).await {
             for topic in response.topics {
                 for found in topic.partitions.into_iter().filter(|p| p.error_code == 0) {
                     let partition = PartitionId::new(found.partition_index);
@@ -143,7 +144,7 @@ impl Client {
         for node in self.cluster().brokers.keys().copied() {
             requests.push((node, request.clone()));
         }
-        for (node, response) in self.ask_each(requests, 4, unavailable).await {
+        for (node, response) in self.request_from_each(requests, 4, unavailable).await {
             for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
                 for replica in &topic.partitions {
                     let partition_key = (

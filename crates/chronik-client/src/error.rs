@@ -290,7 +290,11 @@ impl fmt::Display for ClientError {
                 match node {
                     Some(node) => write!(
                         f,
-                        "node {node} of cluster {cluster} advertises {addr}, but from here that address leads to {other}, which was left alone. After the first connection, clients use each node's advertised.listeners and not the bootstrap address. Work from where that address is right, or correct it; in Chronik with `chronik config set --broker {node} advertised.listeners=HOST:PORT` and that node as --bootstrap"
+                        "node {node} of cluster {cluster} advertises {addr}, but from here that address leads to \
+                         {other}, which was left alone. After the first connection, clients use each node's \
+                         advertised.listeners and not the bootstrap address. Work from where that address is right, \
+                         or correct it; in Chronik with `chronik config set --broker {node} \
+                         advertised.listeners=HOST:PORT` and that node as --bootstrap"
                     ),
                     None => write!(
                         f,
@@ -299,10 +303,13 @@ impl fmt::Display for ClientError {
                 }
             }
             Self::Closed { addr, reason } => write!(f, "connection to {addr} closed: {reason}"),
-            Self::NotKafka { addr, is_http } => match is_http {
-                true => write!(f, "{addr} is an HTTP port, not a Kafka listener"),
-                false => write!(f, "{addr} is not a Kafka listener: it responds with text"),
-            },
+            Self::NotKafka { addr, is_http } => {
+                if *is_http {
+                    write!(f, "{addr} is an HTTP port, not a Kafka listener")
+                } else {
+                    write!(f, "{addr} is not a Kafka listener: it responds with text")
+                }
+            }
             Self::TimedOut { addr, api, after } => {
                 write!(f, "{api} request to {addr} timed out after {after:?}")
             }

@@ -140,11 +140,11 @@ impl Fake {
             if fault == Fault::Lost {
                 return;
             }
-            let answer = self.answer(&frame, fault);
+            let response = self.answer(&frame, fault);
             if fault == Fault::ResponseLost {
                 return;
             }
-            if let Some(mut rope) = answer
+            if let Some(mut rope) = response
                 && stream.write_all_buf(&mut rope).await.is_err()
             {
                 return;
@@ -161,7 +161,8 @@ impl Fake {
             _ => 0,
         };
         let mut state = self.lock();
-        let (id, version) = (frame.correlation_id, frame.version);
+        let id = frame.correlation_id;
+        let version = frame.version;
         let rope = match frame.api_key {
             ApiKey::ApiVersions => {
                 encode_response(id, version, &state.transactions.offer(api_versions()))

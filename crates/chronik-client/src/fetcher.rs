@@ -401,15 +401,14 @@ impl Fetcher {
             }
             let opened = check_crc(&header, &batch).and_then(|()| {
                 // Markers and aborted batches are skipped without being decompressed, unless the caller wants them.
-                match (header.is_control() || is_aborted) && !self.options.shows_transactions {
-                    true => Ok(None),
-                    false => {
-                        let memory_max = self.options.batch_memory_max;
-                        if let Some(headers_max) = self.options.headers_max {
-                            headers::check(&header, &batch, headers_max, memory_max)?;
-                        }
-                        RecordIter::new(&batch, memory_max).map(Some)
+                if (header.is_control() || is_aborted) && !self.options.shows_transactions {
+                    Ok(None)
+                } else {
+                    let memory_max = self.options.batch_memory_max;
+                    if let Some(headers_max) = self.options.headers_max {
+                        headers::check(&header, &batch, headers_max, memory_max)?;
                     }
+                    RecordIter::new(&batch, memory_max).map(Some)
                 }
             });
             match opened {

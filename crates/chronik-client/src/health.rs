@@ -111,16 +111,14 @@ impl PartitionProblem {
             .iter()
             .map(|id| format!("node {id}"))
             .collect();
-        match leader_candidates.is_empty() {
-            true => {
-                format!("{missing}; needs an unclean election, which may lose records: `{command}`")
-            }
-            false => {
-                let leader_candidates = leader_candidates.join(" or ");
-                format!(
-                    "{missing}; restart {leader_candidates}, or run an unclean election, which may lose records: `{command}`"
-                )
-            }
+        if leader_candidates.is_empty() {
+            format!("{missing}; needs an unclean election, which may lose records: `{command}`")
+        } else {
+            let leader_candidates = leader_candidates.join(" or ");
+            format!(
+                "{missing}; restart {leader_candidates}, or run an unclean election, which may lose records: \
+                 `{command}`"
+            )
         }
     }
 }
@@ -448,9 +446,10 @@ fn missing(
 /// The replicas that can lead an offline partition: the ISR and ELR, or else the last known ELR.
 fn leader_candidates(partition: &ReplicatedPartition) -> Vec<NodeId> {
     let whole = [&partition.isr[..], &partition.elr[..]].concat();
-    match whole.is_empty() {
-        true => partition.last_known_elr.clone(),
-        false => whole,
+    if whole.is_empty() {
+        partition.last_known_elr.clone()
+    } else {
+        whole
     }
 }
 
@@ -476,7 +475,9 @@ fn command(
     let bootstrap = partition.replicas.iter().find_map(address)?;
     (is_stuck && overview.quorum.is_ok()).then(|| {
         format!(
-            "chronik cluster elect-leaders --unclean --topic {topic} --partition {id} --bootstrap {}", shell_word(bootstrap)
+            "chronik cluster elect-leaders --unclean --topic {topic} --partition {id} \
+             --bootstrap {}",
+            shell_word(bootstrap)
         )
     })
 }

@@ -248,9 +248,10 @@ impl Producer {
     ) -> BoxFuture<'static, Result<Self, ClientError>> {
         Box::pin(async move {
             options.validate()?;
-            let identity = match options.idempotent {
-                true => Some(client.init_producer_id().await?),
-                false => None,
+            let identity = if options.idempotent {
+                Some(client.init_producer_id().await?)
+            } else {
+                None
             };
             Ok(Self::with_identity(client, options, identity, None))
         })

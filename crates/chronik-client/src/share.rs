@@ -282,7 +282,8 @@ impl ShareConsumer {
         if flight.is_last {
             return Ok(Vec::new());
         }
-        let (mut records, mut outcome) = (Vec::new(), Ok(()));
+        let mut records = Vec::new();
+        let mut outcome = Ok(());
         let mut acquired = Acquired::default();
         for topic in response?.responses {
             let Some(name) = self.names.get(&topic.topic_id) else {

@@ -300,7 +300,8 @@ impl Call {
 
     fn registry(&self) -> Result<Registry, ApiError> {
         let access = self.registry_access.as_ref().ok_or_else(|| {
-            let text = "no schema registry is configured; set chronik.console.registry.url, or start the node with --registry; an existing topic _schemas also needs chronik.registry.owned=true";
+            let text = "no schema registry is configured; set chronik.console.registry.url, or start the node with \
+                        --registry; an existing topic _schemas also needs chronik.registry.owned=true";
             ApiError::new(StatusCode::NOT_FOUND, "NO_REGISTRY", text)
         })?;
         Ok(Registry::new(Arc::clone(&access.transport)))
@@ -350,9 +351,10 @@ fn find_route(method: &str, path: &str) -> Result<(Action, String, usize), ApiEr
         let text = format!("this route has no method {method}");
         ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "NO_SUCH_METHOD", text)
     })?;
-    let body_bytes_max = match LARGE_BODY_ROUTES.contains(&route.1) {
-        true => LARGE_BODY_BYTES_MAX,
-        false => BODY_BYTES_MAX,
+    let body_bytes_max = if LARGE_BODY_ROUTES.contains(&route.1) {
+        LARGE_BODY_BYTES_MAX
+    } else {
+        BODY_BYTES_MAX
     };
     Ok((route.2, topic, body_bytes_max))
 }

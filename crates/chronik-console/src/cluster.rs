@@ -48,7 +48,7 @@ impl Cluster {
                 ..ConnectionOptions::default()
             },
             patience: Duration::from_secs(3),
-            unknown_topic_patience: Duration::from_millis(200),
+            unknown_topic_timeout: Duration::from_millis(200),
             ..ClientOptions::default()
         };
         let client = Client::connect_with(&[address_of(user.node_id())], options).await?;
@@ -66,7 +66,8 @@ impl Cluster {
         request: R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
-        let (addr, options) = (address_of(self.user.node_id()), self.client.options());
+        let addr = address_of(self.user.node_id());
+        let options = self.client.options();
         let connection = Connection::connect_with(&addr, options.connection.clone()).await?;
         let response = connection.send(&request, version);
         response.await

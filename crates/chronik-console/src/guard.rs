@@ -13,7 +13,8 @@ use serde::Serialize;
 use crate::error::ApiError;
 
 pub(crate) const ORIGIN_NOT_ALLOWED: &str = "ORIGIN_NOT_ALLOWED";
-const POLICY: &str = "default-src 'none'; script-src 'self' 'sha256-WbQE3Eel2DROsFJqqLfkLTi1tN/W2Sk+oXMwUIYvoDU='; style-src 'self'; img-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'self' 'sha256-WbQE3Eel2DROsFJqqLfkLTi1tN/W2Sk+oXMwUIYvoDU='; \
+                      style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// The console's settings.
@@ -84,7 +85,8 @@ impl Options {
         if is_open || is_authenticated || is_local(client, headers) {
             return Ok(());
         }
-        let text = "without a login, this node serves its data only on loopback; enable SASL, or set chronik.console.mode to read-only or read-write";
+        let text = "without a login, this node serves its data only on loopback; enable SASL, or set \
+                    chronik.console.mode to read-only or read-write";
         Err(ApiError::new(
             StatusCode::FORBIDDEN,
             "REMOTE_NOT_ALLOWED",
@@ -102,7 +104,8 @@ impl Options {
         match self.mode {
             Mode::ReadOnly => Some("chronik.console.mode is read-only"),
             Mode::Auto if !is_authenticated && !is_local(client, headers) => Some(
-                "without a login, changes are allowed only on loopback; enable SASL, or set chronik.console.mode=read-write",
+                "without a login, changes are allowed only on loopback; enable SASL, or set \
+                 chronik.console.mode=read-write",
             ),
             Mode::Auto | Mode::ReadWrite => None,
         }
@@ -193,11 +196,14 @@ mod tests {
                 mode,
                 ..Options::default()
             };
-            let (client, headers) = (client.parse().unwrap(), request(headers).headers);
+            let client = client.parse().unwrap();
+            let headers = request(headers).headers;
             let reason = options.read_only_reason(is_authenticated, client, &headers);
             reason.is_none()
         };
-        let (local, remote, host) = ("127.0.0.1:1", "10.0.0.1:1", ("host", "localhost"));
+        let local = "127.0.0.1:1";
+        let remote = "10.0.0.1:1";
+        let host = ("host", "localhost");
         assert!(may_write(Mode::Auto, false, local, &[host]));
         assert!(!may_write(Mode::Auto, false, remote, &[host]));
         assert!(!may_write(

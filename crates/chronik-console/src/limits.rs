@@ -122,7 +122,8 @@ mod tests {
             let permits = limits.permits_of(principal, [10, 0, 0, host].into());
             permits.try_acquire_owned().ok()
         };
-        let (alice, anonymous) = (Principal::user("alice"), Principal::anonymous());
+        let alice = Principal::user("alice");
+        let anonymous = Principal::anonymous();
         let named: Vec<_> = (0..8).filter_map(|host| take(&alice, host)).collect();
         let unnamed: Vec<_> = (0..8).filter_map(|_| take(&anonymous, 1)).collect();
         assert_eq!(

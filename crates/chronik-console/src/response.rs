@@ -64,9 +64,10 @@ pub(crate) fn asset(request: &Parts) -> Option<Response> {
     let tag = format!("W/\"{:08x}\"", crc.sum());
     let is_cached = (request.headers.get(IF_NONE_MATCH)).is_some_and(|known| *known == tag);
     let headers = [(ETAG, tag), (CACHE_CONTROL, "no-cache".to_owned())];
-    Some(match is_cached {
-        true => (StatusCode::NOT_MODIFIED, headers).into_response(),
-        false => (headers, encode(request, content_type, bytes.to_vec())).into_response(),
+    Some(if is_cached {
+        (StatusCode::NOT_MODIFIED, headers).into_response()
+    } else {
+        (headers, encode(request, content_type, bytes.to_vec())).into_response()
     })
 }
 

@@ -22,7 +22,9 @@ impl MetadataImage {
 
     /// The advice for partitions without a leader.
     pub(crate) fn offline_advice(&self) -> Option<String> {
-        let (mut lost, mut holders, mut behind) = (0, BTreeSet::new(), 0);
+        let mut lost = 0;
+        let mut holders = BTreeSet::new();
+        let mut behind = 0;
         let states = self.topics().flat_map(TopicImage::partitions);
         for (_, state) in states.filter(|(_, state)| state.leader.is_none()) {
             if state.replicas.iter().any(|node| self.is_active(*node)) {

@@ -101,7 +101,8 @@ pub enum Author {
     Node(NodeId),
     /// `chronik apply`.
     Command,
-    /// A finished restore. It sends the [`AppliedFiles::rounds`] of its backup, and then no items, which ends the wait of brokers with `chronik.apply`.
+    /// A finished restore. It sends the [`AppliedFiles::rounds`] of its backup, and then no items, which ends the wait
+    /// of brokers with `chronik.apply`.
     Restore,
 }
 

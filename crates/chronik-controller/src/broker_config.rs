@@ -165,9 +165,12 @@ pub fn broker_effect(name: &str) -> Option<Effect> {
     if let Some(of_listener) = name.strip_prefix("listener.name.") {
         return listener_effect(of_listener);
     }
-    let is_meant = |of: &str| match of.ends_with('.') {
-        true => name.starts_with(of),
-        false => name == of,
+    let is_meant = |of: &str| {
+        if of.ends_with('.') {
+            name.starts_with(of)
+        } else {
+            name == of
+        }
     };
     let part = PLUGIN_CONFIGS.iter().find(|(of, _)| is_meant(of));
     part.and_then(|(_, reason)| Effect::by_word(reason))
@@ -374,9 +377,10 @@ mod tests {
             assert!(broker_config(of).is_none(), "{of}");
             let effect = Effect::by_word(reason);
             assert!(matches!(effect, Some(Effect::None(_))), "{of}");
-            let name = match of.ends_with('.') {
-                true => format!("{of}x"),
-                false => (*of).to_owned(),
+            let name = if of.ends_with('.') {
+                format!("{of}x")
+            } else {
+                (*of).to_owned()
             };
             assert_eq!(broker_effect(&name), effect, "{name}");
         }

@@ -293,7 +293,8 @@ const REASONS: &[(&str, &str)] = &[
     ("txn", "two-phase commit is not supported"),
     (
         "units",
-        "use the equivalent setting in milliseconds (.ms); this form is an alias only in the settings that a node starts with",
+        "use the equivalent setting in milliseconds (.ms); this form is an alias only in the settings that a node \
+         starts with",
     ),
 ];
 

@@ -335,9 +335,10 @@ fn election<'a>(
     Election {
         is_active,
         min_isr: image.explicit_min_isr(topic),
-        unclean: match unclean.is_some_and(is_enabled) {
-            true => Unclean::Enabled,
-            false => Unclean::Off,
+        unclean: if unclean.is_some_and(is_enabled) {
+            Unclean::Enabled
+        } else {
+            Unclean::Off
         },
         full: image.full_brokers().collect(),
         stepped_aside: image

@@ -68,7 +68,7 @@ pub(crate) enum Unclean {
     /// The replicas that have been in sync at some time since they were added: `unclean.leader.election.enable`.
     Enabled,
     /// Any replica, for an operator's ElectLeaders request.
-    Asked,
+    ByOperator,
 }
 
 /// How much of a partition's log a broker may have lost.
@@ -231,7 +231,7 @@ impl Election<'_> {
         match self.unclean {
             Unclean::Off => None,
             Unclean::Enabled => active().find(was_in_sync),
-            Unclean::Asked => active().find(was_in_sync).or_else(|| active().next()),
+            Unclean::ByOperator => active().find(was_in_sync).or_else(|| active().next()),
         }
     }
 
@@ -400,11 +400,11 @@ mod tests {
             );
             after.leader
         };
-        for unclean in [Unclean::Enabled, Unclean::Asked] {
+        for unclean in [Unclean::Enabled, Unclean::ByOperator] {
             assert_eq!(elected(&[2, 3], unclean), Some(NodeId::new(3)));
         }
         assert_eq!(elected(&[2], Unclean::Enabled), None);
-        assert_eq!(elected(&[2], Unclean::Asked), Some(NodeId::new(2)));
+        assert_eq!(elected(&[2], Unclean::ByOperator), Some(NodeId::new(2)));
     }
 
     #[test]

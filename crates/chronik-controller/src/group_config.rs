@@ -82,7 +82,8 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
     row("consumer.session.timeout.ms", Int, "45000", at_least(1.0),
         "Time without a heartbeat after which a member of a consumer group is removed, in milliseconds."),
     row("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any,
-        "Whether a dead letter has the key, the value and the schema ids of its record, and not only the headers that locate it."),
+        "Whether a dead letter has the key, the value and the schema ids of its record, and not only the headers \
+         that locate it."),
     row(DEAD_LETTER_TOPIC, Text, "", Any,
         "Topic that receives the records that a share group rejects or fails to process."),
     row("share.assignment.interval.ms", Int, "1000", at_least(0.0),
@@ -102,7 +103,8 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
     row(BACKOFF_MAX, Int, "60000", at_least(1.0),
         "Longest wait of a released record before its next delivery, in milliseconds."),
     row(BACKOFF_MODE, Text, "off", OneOf("off|fixed|exponential"),
-        "Whether a released record waits before its next delivery: off, fixed, or exponential, which doubles the wait each time."),
+        "Whether a released record waits before its next delivery: off, fixed, or exponential, which doubles the \
+         wait each time."),
     row(BACKOFF, Int, "2000", at_least(1.0),
         "First wait of a released record before its next delivery, in milliseconds."),
     row("share.renew.acknowledge.enable", Boolean, "true", Any,

@@ -50,7 +50,8 @@ impl History {
     /// do not overlap.
     #[must_use]
     pub fn fork(&self, other: &Self) -> Option<LogIndex> {
-        let (ours, theirs) = (&self.marks.0, &other.marks.0);
+        let ours = &self.marks.0;
+        let theirs = &other.marks.0;
         let shared = ours.first()?.after.max(theirs.first()?.after)..self.end.min(other.end);
         let [mut ours, mut theirs] =
             [ours, theirs].map(|marks| marks.iter().filter(|mark| shared.contains(&mark.after)));

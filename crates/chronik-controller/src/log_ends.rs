@@ -74,7 +74,8 @@ pub(crate) fn write(w: &mut Writer, ends: &LogEnds) {
 
 pub(crate) fn read(r: &mut Reader<'_>) -> Result<LogEnds, DecodeError> {
     let ends = r.list(|r| {
-        let (topic, partition) = (TopicId::new(r.uuid()?), PartitionId::new(r.i32()?));
+        let topic = TopicId::new(r.uuid()?);
+        let partition = PartitionId::new(r.i32()?);
         Ok(((topic, partition, r.node()?), LogEnd::read(r)?))
     })?;
     Ok(ends.into_iter().collect_btree())

@@ -126,10 +126,14 @@ impl<'a> Planner<'a> {
     /// Assigns `replicas` to a partition and updates the per-node counts.
     fn assign(&mut self, index: Index, replicas: Vec<NodeId>) {
         let partition = &mut self.partitions[index];
-        let (bytes, state) = (partition.bytes, partition.state);
-        let to_copy = |node| match state.replicas.contains(node) && !state.adding.contains(node) {
-            true => 0,
-            false => bytes,
+        let bytes = partition.bytes;
+        let state = partition.state;
+        let to_copy = |node| {
+            if state.replicas.contains(node) && !state.adding.contains(node) {
+                0
+            } else {
+                bytes
+            }
         };
         for (rank, id) in partition.replicas.iter().enumerate() {
             let node = self.nodes.entry(*id).or_default();
@@ -238,9 +242,10 @@ impl<'a> Planner<'a> {
                 Some(format!("node {node} has {lack}"))
             });
             let lacks: Vec<_> = lacks.collect();
-            match lacks.is_empty() {
-                true => "every other node already has a replica, is down or is draining".to_owned(),
-                false => lacks.join(", "),
+            if lacks.is_empty() {
+                "every other node already has a replica, is down or is draining".to_owned()
+            } else {
+                lacks.join(", ")
             }
         })
     }
@@ -338,7 +343,8 @@ impl<'a> Planner<'a> {
 
     /// Returns the plan and the records that queue its moves.
     pub(crate) fn finish(self, cause: MoveCause) -> (Plan, Vec<MetadataRecord>) {
-        let (mut moves, mut records) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut records = Vec::new();
         for partition in self.partitions {
             if partition.replicas == partition.initial {
                 continue;

@@ -80,7 +80,8 @@ impl ClientQuotas {
         let mut resolved = [None; QuotaKey::ALL.len()];
         for user in by_precedence(user) {
             for client_id in by_precedence(client_id) {
-                let (is_per_user, is_per_client_id) = (user.is_some(), client_id.is_some());
+                let is_per_user = user.is_some();
+                let is_per_client_id = client_id.is_some();
                 let user = user.clone();
                 for (key, limit) in self.get(&QuotaEntity::Client { user, client_id }).iter() {
                     resolved[key as usize].get_or_insert(ResolvedQuota {
@@ -105,9 +106,10 @@ impl ClientQuotas {
     }
 
     pub(crate) fn set(&mut self, entity: &QuotaEntity, values: QuotaValues) {
-        match values.is_empty() {
-            true => self.0.remove(entity),
-            false => self.0.insert(entity.clone(), values),
+        if values.is_empty() {
+            self.0.remove(entity)
+        } else {
+            self.0.insert(entity.clone(), values)
         };
     }
 }

@@ -22,14 +22,16 @@ impl MetadataImage {
     ) -> Vec<String> {
         let stays = |other: &&NodeId| **other != node && is_up(**other);
         let mut blockers = Vec::new();
-        let (running, majority) = (voters.iter().filter(stays).count(), voters.len() / 2 + 1);
+        let running = voters.iter().filter(stays).count();
+        let majority = voters.len() / 2 + 1;
         if voters.contains(&node) && running < majority {
             blockers.push(format!(
                 "the metadata quorum needs {majority} of its {} voter(s), and {running} would be running",
                 voters.len()
             ));
         }
-        let (mut count, mut named) = (0, Vec::new());
+        let mut count = 0;
+        let mut named = Vec::new();
         for topic in self.topics() {
             for (id, state) in topic.partitions() {
                 if state.isr.contains(&node)
@@ -79,10 +81,8 @@ impl MetadataImage {
                     .to_owned(),
             );
         }
-        let (former, target) = (
-            state.former_replicas(),
-            self.final_replicas(topic.id, id, state),
-        );
+        let former = state.former_replicas();
+        let target = self.final_replicas(topic.id, id, state);
         let awaited = target.iter().filter(|node| !state.isr.contains(node));
         // An out-of-sync replica that is being kept blocks the move only after all new replicas are in sync.
         let (new, staying): (Vec<_>, Vec<_>) = awaited.partition(|node| !former.contains(node));

@@ -36,7 +36,8 @@ impl MetadataImage {
         let mut records = self.intent_records();
         records.extend(self.credentials.records().map(MetadataRecord::Credential));
         records.extend(self.client_quotas.iter().map(|(entity, values)| {
-            let (entity, values) = (entity.clone(), *values);
+            let entity = entity.clone();
+            let values = *values;
             MetadataRecord::ClientQuotaChanged { entity, values }
         }));
         let recoveries = self.recoveries().cloned();
@@ -63,9 +64,10 @@ impl MetadataImage {
                     after: Some(mark.after),
                 }),
         );
-        let version = match records.is_empty() {
-            true => partitions.map(|state| state.version()).max().unwrap_or(1) + 1,
-            false => 4,
+        let version = if records.is_empty() {
+            partitions.map(|state| state.version()).max().unwrap_or(1) + 1
+        } else {
+            4
         };
         let partition_format = partition_version(version);
         w.u8(version);

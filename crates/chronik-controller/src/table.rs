@@ -224,8 +224,9 @@ pub(crate) fn check(
     if topic.is_internal() {
         return invalid(format!("{topic} is internal, so it cannot be a table."));
     }
-    match has_store {
-        true => Ok(()),
-        false => invalid("Tables need a store. Set chronik.table.url on every node.".to_owned()),
+    if has_store {
+        Ok(())
+    } else {
+        invalid("Tables need a store. Set chronik.table.url on every node.".to_owned())
     }
 }

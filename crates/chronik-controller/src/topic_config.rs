@@ -77,57 +77,77 @@ const MAX: &str = "9223372036854775807";
 #[rustfmt::skip]
 pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("chronik.durability", Keeps, Text, "quorum-fsync", OneOf("quorum-fsync|quorum-memory"), "",
-        "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in Kafka). Defaults to the cluster's value."),
+        "Durability of acknowledged writes: quorum-fsync (synced to disk) or quorum-memory (in the page cache, as in \
+         Kafka). Defaults to the cluster's value."),
     row(topic_import::GROUPS, Keeps, Text, "", Any, "",
-        "Checksums of the groups whose offsets of an importing topic chronik migrate has copied. The promotion removes it."),
+        "Checksums of the groups whose offsets of an importing topic chronik migrate has copied. The promotion \
+         removes it."),
     row(topic_import::LEADER_EPOCH, Keeps, Int, "0", between(0.0, 2e9), "",
-        "The first leader epoch of an importing topic's partitions, which lies above those of its source. The promotion removes it."),
+        "The first leader epoch of an importing topic's partitions, which lies above those of its source. The \
+         promotion removes it."),
     row(topic_import::PROMOTED, Keeps, Text, "", Any, "",
-        "Where a topic was imported from, and its end offsets when chronik migrate promote opened it for writes. Listed only for a client that names it."),
+        "Where a topic was imported from, and its end offsets when chronik migrate promote opened it for writes. \
+         Listed only for a client that names it."),
     row(topic_import::SETTINGS, Keeps, Text, "", Any, "",
-        "The source's own settings when chronik migrate last copied them to an importing topic. The promotion removes it."),
+        "The source's own settings when chronik migrate last copied them to an importing topic. The promotion \
+         removes it."),
     row(topic_import::SOURCE, Keeps, Text, "", Any, "",
-        "The topic that chronik migrate copy or chronik remote restore is importing. Until the promotion the topic refuses writes, and only the source's log start deletes records. Listed only where it is set."),
+        "The topic that chronik migrate copy or chronik remote restore is importing. Until the promotion the topic \
+         refuses writes, and only the source's log start deletes records. Listed only where it is set."),
     row(crate::registry_topic::OWNED, Keeps, Boolean, "false", Any, "",
-        "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, and listed only where it is set."),
+        "Whether the built-in schema registry owns the topic, so that clients can only read it. Only for _schemas, \
+         and listed only where it is set."),
     row(crate::backup::ENABLED, Keeps, Boolean, "true", Any, "",
         "Whether the topic is backed up to the nodes' chronik.remote.url. Listed only where it is set."),
     row(tiering::STORE, Keeps, Text, "", Any, "",
-        "The id of the store that has a tiered topic's evicted records. The cluster sets it. Listed only for a client that names it."),
+        "The id of the store that has a tiered topic's evicted records. The cluster sets it. Listed only for a \
+         client that names it."),
     row(schemas::PAYLOAD_VALIDATION, Keeps, Boolean, "false", Any, "",
-        "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it is set."),
+        "Whether a key or value whose schema id is validated must also conform to that schema. Listed only where it \
+         is set."),
     row(table::MODE, CanDelete, Text, table::OFF, OneOf("off|append"), "",
-        "With append, each committed record becomes a row of an Iceberg table in the nodes' chronik.table.url. Turning it on also needs the Read permission. Listed only where it is set."),
+        "With append, each committed record becomes a row of an Iceberg table in the nodes' chronik.table.url. \
+         Turning it on also needs the Read permission. Listed only where it is set."),
     row(table::ERASURES, Keeps, Text, "", Any, "",
-        "The last erasure of the topic's rows; chronik table erase sets it. A new table waits until its store lists the erased rows, or until this is unset. Listed only where it is set."),
+        "The last erasure of the topic's rows; chronik table erase sets it. A new table waits until its store lists \
+         the erased rows, or until this is unset. Listed only where it is set."),
     row(table::HISTORY, Keeps, Long, table::DEFAULT_HISTORY, at_least(1_000.0), "",
-        "Time for which a table keeps a superseded snapshot and its files, in milliseconds; a query must end within it. Listed only where it is set."),
+        "Time for which a table keeps a superseded snapshot and its files, in milliseconds; a query must end within \
+         it. Listed only where it is set."),
     row(table::INTERVAL, Keeps, Long, table::DEFAULT_INTERVAL, between(100.0, 86_400_000.0), "",
         "Interval at which a table takes the new records, in milliseconds. Listed only where it is set."),
     row(table::RESUME, Keeps, Text, "", Any, "",
-        "The former topic of this name whose table this one continues; chronik table resume sets it. Listed only where it is set."),
+        "The former topic of this name whose table this one continues; chronik table resume sets it. Listed only \
+         where it is set."),
     row(table::RETENTION, CanDelete, Long, table::DEFAULT_RETENTION, at_least(-1.0), "",
-        "Time after its record's timestamp at which a row is deleted from the table, in milliseconds; -1 is unlimited. Listed only where it is set."),
+        "Time after its record's timestamp at which a row is deleted from the table, in milliseconds; -1 is \
+         unlimited. Listed only where it is set."),
     row("cleanup.policy", CanDelete, List, "delete", ManyOf("compact|delete"), "log.cleanup.policy",
         "Whether old log segments are deleted by time and size, compacted to the latest value of each key, or both."),
     row("compression.gzip.level", Keeps, Int, "-1", GzipLevel, "compression.gzip.level",
         "Compression level when compression.type is gzip."),
     row("compression.lz4.level", Keeps, Int, "9", between(1.0, 17.0), "compression.lz4.level",
         "Compression level when compression.type is lz4."),
-    row("compression.type", Keeps, Text, "producer", OneOf("uncompressed|zstd|lz4|snappy|gzip|producer"), "compression.type",
+    row("compression.type", Keeps, Text, "producer", OneOf("uncompressed|zstd|lz4|snappy|gzip|producer"),
+        "compression.type",
         "Compression codec of stored record batches; producer keeps the producer's codec."),
     row("compression.zstd.level", Keeps, Int, "3", between(-131_072.0, 22.0), "compression.zstd.level",
         "Compression level when compression.type is zstd."),
     row(schemas::KEY_VALIDATION, Keeps, Boolean, "false", Any, "",
-        "Whether the key of a produced record must have the id of a schema of its subject in the built-in schema registry. Listed only where it is set."),
+        "Whether the key of a produced record must have the id of a schema of its subject in the built-in schema \
+         registry. Listed only where it is set."),
     row(schemas::KEY_STRATEGY, Keeps, Text, DEFAULT_STRATEGY, OneOf(STRATEGIES), "",
-        "How validation derives the subject of a key: TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
+        "How validation derives the subject of a key: TopicNameStrategy, RecordNameStrategy or \
+         TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
     row(schemas::CONTEXT, Keeps, Text, schemas::DEFAULT_CONTEXT, Any, "",
-        "The context of the schema registry that has the subjects for validation, such as .eu. Listed only where it is set."),
+        "The context of the schema registry that has the subjects for validation, such as .eu. Listed only where it \
+         is set."),
     row(schemas::VALUE_VALIDATION, Keeps, Boolean, "false", Any, "",
-        "Whether the value of a produced record must have the id of a schema of its subject in the built-in schema registry. Listed only where it is set."),
+        "Whether the value of a produced record must have the id of a schema of its subject in the built-in schema \
+         registry. Listed only where it is set."),
     row(schemas::VALUE_STRATEGY, Keeps, Text, DEFAULT_STRATEGY, OneOf(STRATEGIES), "",
-        "How validation derives the subject of a value: TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
+        "How validation derives the subject of a value: TopicNameStrategy, RecordNameStrategy or \
+         TopicRecordNameStrategy, with the package of the default. Listed only where it is set."),
     row("delete.retention.ms", CanDelete, Long, "86400000", at_least(0.0), "log.cleaner.delete.retention.ms",
         "Time a tombstone is retained in a compacted topic, in milliseconds."),
     row("errors.deadletterqueue.group.enable", Keeps, Boolean, "false", Any, "",
@@ -152,7 +172,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Local retention time of a partition with tiered storage, in milliseconds; -2 means retention.ms."),
     row("max.compaction.lag.ms", Keeps, Long, MAX, at_least(1.0), "log.cleaner.max.compaction.lag.ms",
         "Maximum time a record stays uncompacted, in milliseconds."),
-    row("max.decompressed.message.bytes", Keeps, Int, "2147483639", between(1.0, 2_147_483_639.0), "max.decompressed.message.bytes",
+    row("max.decompressed.message.bytes", Keeps, Int, "2147483639", between(1.0, 2_147_483_639.0),
+        "max.decompressed.message.bytes",
         "Maximum size of one record of a compressed batch after decompression, in bytes."),
     row("max.message.bytes", Keeps, Int, "1048588", at_least(0.0), "message.max.bytes",
         "Maximum size of a record batch after compression, in bytes."),
@@ -160,7 +181,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
         "Maximum time by which a record's timestamp can be ahead of the broker's clock, in milliseconds."),
     row("message.timestamp.before.max.ms", Keeps, Long, MAX, at_least(0.0), "log.message.timestamp.before.max.ms",
         "Maximum time by which a record's timestamp can be behind the broker's clock, in milliseconds."),
-    row("message.timestamp.type", Keeps, Text, "CreateTime", OneOf("CreateTime|LogAppendTime"), "log.message.timestamp.type",
+    row("message.timestamp.type", Keeps, Text, "CreateTime", OneOf("CreateTime|LogAppendTime"),
+        "log.message.timestamp.type",
         "Whether records keep the producer's timestamp (CreateTime) or get the broker's append time (LogAppendTime)."),
     row("min.cleanable.dirty.ratio", Keeps, Double, "0.5", between(0.0, 1.0), "log.cleaner.min.cleanable.ratio",
         "Minimum dirty (uncompacted) fraction of a log that triggers compaction."),
@@ -193,7 +215,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("segment.ms", Keeps, Long, "604800000", at_least(1.0), "log.roll.ms",
         "Age at which a new log segment is rolled even if the active one is not full, in milliseconds."),
     row("unclean.leader.election.enable", CanDelete, Boolean, "false", Any, "unclean.leader.election.enable",
-        "Whether a replica outside the ISR can be elected leader as a last resort (unclean election), which can lose records."),
+        "Whether a replica outside the ISR can be elected leader as a last resort (unclean election), which can lose \
+         records."),
 ];
 
 /// Looks up a topic configuration by name.

@@ -54,9 +54,10 @@ impl Promotion {
     pub fn encode(&self) -> String {
         let ends: Vec<_> = self.ends.iter().flatten().map(i64::to_string).collect();
         let value = format!("1;{};{}", ends.join(","), self.source);
-        match value.len() <= VALUE_BYTES_MAX {
-            true => value,
-            false => format!("1;;{}", self.source),
+        if value.len() <= VALUE_BYTES_MAX {
+            value
+        } else {
+            format!("1;;{}", self.source)
         }
     }
 

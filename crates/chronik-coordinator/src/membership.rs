@@ -279,7 +279,8 @@ impl<T: GroupType> Membership<T> {
         self.state.check_invariants();
         self.soft.check_invariants(&self.state);
         for id in self.state.members.keys() {
-            let (group, kind) = (self.id.clone(), Kind::Session(id.clone()));
+            let group = self.id.clone();
+            let kind = Kind::Session(id.clone());
             let has_session = shared.deadlines.is_armed(&Timer { group, kind });
             assert!(has_session, "{}: member {id} has no session", self.id);
         }

@@ -271,9 +271,10 @@ impl CoordinatorShard for GroupShard {
             step,
             unwritable,
         } = follow_up;
-        let appended = match unwritable {
-            true => Err(AppendFailed::TooLarge),
-            false => appended,
+        let appended = if unwritable {
+            Err(AppendFailed::TooLarge)
+        } else {
+            appended
         };
         // Replace a static member first, so that the replay of its record finds the new member.
         if let Step::Replace(replacement) = &step
@@ -292,7 +293,8 @@ impl CoordinatorShard for GroupShard {
                 self.prepare_conversion(outcome);
             }
             for record in &records {
-                let (key, value) = (Some(&record.key), record.value.as_ref());
+                let key = Some(&record.key);
+                let value = record.value.as_ref();
                 let replayed = match kind {
                     BatchKind::Transactional(id, _) => self.replay_transactional(id, key, value),
                     BatchKind::Plain | BatchKind::Marker(_) => {
@@ -436,7 +438,8 @@ impl GroupShard {
 
     /// For each limit of a shard: its name, the usage and the limit.
     pub fn limit_usage(&self) -> [(&'static str, usize, usize); 3] {
-        let (shared, settings) = (&self.shared, &self.shared.settings);
+        let shared = &self.shared;
+        let settings = &self.shared.settings;
         [
             (
                 "groups_per_partition",
@@ -680,10 +683,10 @@ impl GroupShard {
 }
 
 /// Holds these responses until the records are committed.
-fn hold_until_committed(records: &[Record], answers: &mut [Answer<Reply>]) {
+fn hold_until_committed(records: &[Record], responses: &mut [Answer<Reply>]) {
     if !records.is_empty() {
-        for answer in answers {
-            answer.after = After::Commit;
+        for response in responses {
+            response.after = After::Commit;
         }
     }
 }

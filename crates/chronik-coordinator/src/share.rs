@@ -201,7 +201,8 @@ impl ShareGroup {
             .filter(|offset| topics.binary_search(&offset.topic).is_ok());
         let deleted: Vec<ShareOffset> = deleted.collect();
         for offset in &deleted {
-            let (topic, index) = (offset.topic, offset.partition.get());
+            let topic = offset.topic;
+            let index = offset.partition.get();
             shared.record(record::write(&self.id, Partition { topic, index }, None));
         }
         deleted

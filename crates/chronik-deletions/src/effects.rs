@@ -61,12 +61,13 @@ pub(crate) async fn causes(
         ConfigTarget::Broker(node) => vec![*node],
         _ => client.cluster().brokers.keys().copied().collect(),
     };
-    let (unavailable, mut hidden) = (&mut preview.unavailable, std::collections::BTreeSet::new());
+    let unavailable = &mut preview.unavailable;
+    let mut hidden = std::collections::BTreeSet::new();
     let mut found = BTreeMap::<String, Vec<Cause>>::new();
     for names in topics.keys().collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {
         let responding = nodes.iter().filter(|node| !unavailable.contains(**node));
         let requests = responding.map(|node| (*node, request(names))).collect();
-        for (_, response) in client.ask_each(requests, 4, unavailable).await {
+        for (_, response) in client.request_from_each(requests, 4, unavailable).await {
             for topic in &response.results {
                 // The topic was deleted meanwhile, or this node does not know it yet.
                 if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
@@ -76,7 +77,8 @@ pub(crate) async fn causes(
                     hidden.insert(topic.resource_name.to_string());
                     continue;
                 }
-                let (name, message) = (&topic.resource_name, topic.error_message.as_deref());
+                let name = &topic.resource_name;
+                let message = topic.error_message.as_deref();
                 ClientError::check(ApiKey::DescribeConfigs, name, topic.error_code, message)?;
                 let own = of_topics.get(name.as_str()).map_or(&[][..], Vec::as_slice);
                 let all = [

@@ -226,5 +226,8 @@ pub async fn trim_rejection_reason(
         .find(|entry| entry.name == "cleanup.policy")
         .and_then(|entry| entry.value.as_deref());
     let has = |wanted| list(policy.unwrap_or_default()).any(|item| item == wanted);
-    Ok((has("compact") && !has("delete")).then_some("only compaction removes records from a topic with cleanup.policy=compact; set it to compact,delete first"))
+    Ok((has("compact") && !has("delete")).then_some(
+        "only compaction removes records from a topic with \
+        cleanup.policy=compact; set it to compact,delete first",
+    ))
 }

@@ -81,7 +81,8 @@ pub(crate) fn describe(deletion: &Deletion, cause: Cause, cutoff_ms: i64) -> Str
         Cause::Age(age) => format!("retention deletes up to {amount}: {}", older(age)),
         Cause::Size(bytes) => {
             format!(
-                "retention deletes up to {amount}: those in the oldest {} bytes, which exceed {bytes} bytes in a partition",
+                "retention deletes up to {amount}: those in the oldest {} bytes, which exceed {bytes} bytes in a \
+                 partition",
                 deletion.excess_bytes
             )
         }
@@ -163,7 +164,11 @@ pub fn short_retentions(changes: &[ConfigChange]) -> Vec<String> {
         };
         let age = Duration::from_millis(value.trim().parse().ok()?);
         (["retention.ms", "log.retention.ms", table::RETENTION].contains(&name.as_str()) && age < PLAUSIBLE_AGE_MIN)
-            .then(|| format!("{name} is in milliseconds, so {} deletes what is older than {}; a value can have a unit, as in 30d", value.trim(), exact(age)))
+            .then(|| format!(
+                "{name} is in milliseconds, so {} deletes what is older than {}; a value can have a unit, as in 30d",
+                value.trim(),
+                exact(age)
+            ))
     };
     changes.iter().filter_map(warning).collect()
 }
@@ -212,7 +217,9 @@ pub(crate) fn lagging(table: &TableStatus) -> Option<String> {
         .lag_offsets
         .filter(|lag| *lag > 0)
         .map(|lag| format!(" and lacks {}", number_of(lag, "offset")));
-    let (topic, state, lag) = (&table.topic, table.state.name(), lag.unwrap_or_default());
+    let topic = &table.topic;
+    let state = table.state.name();
+    let lag = lag.unwrap_or_default();
     (table.state != TableState::Current).then(|| {
         format!("the table of {topic} is {state}{lag}, so deleted records may never become rows")
     })
@@ -220,7 +227,8 @@ pub(crate) fn lagging(table: &TableStatus) -> Option<String> {
 
 /// Returns a warning if stopping the table's writer would leave erased rows in the store.
 pub(crate) fn erased_rows_warning(table: &TableStatus) -> Option<String> {
-    let (topic, until) = (&table.topic, rfc3339(table.erased_until_ms?));
+    let topic = &table.topic;
+    let until = rfc3339(table.erased_until_ms?);
     Some(format!(
         "old files of the table of {topic} have erased rows, and stay unless the table is on after {until}"
     ))

@@ -22,7 +22,9 @@ pub fn by_name(name: &str) -> Option<&'static Code> {
 }
 
 macro_rules! codes {
-    ($($section:literal { $($id:ident = $name:literal, $severity:ident, $delay:expr, $meaning:literal, $remedy:literal;)* })*) => {
+    ($($section:literal {
+        $($id:ident = $name:literal, $severity:ident, $delay:expr, $meaning:literal, $remedy:literal;)*
+    })*) => {
         $($(pub const $id: &Code = &Code {
             name: $name,
             severity: Severity::$severity,
@@ -75,20 +77,24 @@ codes! {
             "Two nodes advertise the same address.",
             "give each node its own advertised.listeners";
         ADDRESS_UNREACHABLE = "address_unreachable", Warning, Some(4),
-            "A node's advertised address takes no connections, while most others do. Only nodes with `chronik.alerts.url` try that.",
+            "A node's advertised address takes no connections, while most others do. Only nodes with \
+             `chronik.alerts.url` try that.",
             "correct advertised.listeners, or open the port";
         CERTIFICATE_EXPIRED = "certificate_expired", Problem, Some(0),
             "A certificate in the key store of a listener has expired.",
             "replace the key store's file, which needs no restart";
         CERTIFICATE_EXPIRING = "certificate_expiring", Warning, Some(0),
-            "A certificate in the key store of a listener expires within 14 days. If it is valid for less than five days, within a fifth of that time.",
+            "A certificate in the key store of a listener expires within 14 days. If it is valid for less than five \
+             days, within a fifth of that time.",
             "replace the key store's file, which needs no restart";
         DISK_FILLING = "disk_filling", Warning, Some(2),
-            "A disk will be full within 36 hours, in spite of retention. It is a note until the growth has lasted for a twelfth of the time that is left.",
+            "A disk will be full within 36 hours, in spite of retention. It is a note until the growth has lasted \
+             for a twelfth of the time that is left.",
             "shorten the retention of the topic that grows, or enlarge the disk";
         UNCLEAN_ELECTION = "unclean_election", Warning, Some(0),
             "In the last day, a replica that may lack acknowledged records became a leader.",
-            "send the lost records again from their source; `chronik cluster events --kind unclean_leader --since 1d` lists the partitions";
+            "send the lost records again from their source; `chronik cluster events --kind unclean_leader --since \
+             1d` lists the partitions";
         COMPACTION_FAILING = "compaction_failing", Warning, Some(10),
             "A corrupt segment has stopped compaction.",
             "see `chronik topic salvage --dry-run`";
@@ -143,28 +149,35 @@ codes! {
             "Retention deleted records that a group had not read. It lasts until an hour after the group has moved on.",
             "send the records again from their source, and raise the topic's retention";
         RECORDS_AT_RISK = "records_at_risk", Warning, Some(0),
-            "A group's oldest unread records have used up three quarters of their retention, and the group is not catching up.",
+            "A group's oldest unread records have used up three quarters of their retention, and the group is not \
+             catching up.",
             "raise the topic's retention, and start or add consumers";
         GROUP_STUCK = "group_stuck", Warning, Some(0),
-            "A running group has committed nothing on a partition with unread records for 5 minutes, or for three times its usual pause.",
+            "A running group has committed nothing on a partition with unread records for 5 minutes, or for three \
+             times its usual pause.",
             "fix the consumer, or skip the record";
         GROUP_BLOCKED = "group_blocked", Warning, Some(0),
             "An open transaction has held a group back for that long.",
-            "`chronik txn find-hanging --all` names the producer; make it finish, or end the transaction with `chronik txn abort`";
+            "`chronik txn find-hanging --all` names the producer; make it finish, or end the transaction with \
+             `chronik txn abort`";
         GROUP_STOPPED = "group_stopped", Warning, Some(0),
-            "A group has had no members for 5 minutes while records arrive. It is a note for [jobs and console consumers](monitoring-reference.md#how-groups-are-evaluated).",
+            "A group has had no members for 5 minutes while records arrive. It is a note for [jobs and console \
+             consumers](monitoring-reference.md#how-groups-are-evaluated).",
             "start the consumers, or delete the group";
         GROUP_FALLING_BEHIND = "group_falling_behind", Warning, Some(0),
-            "The lag has grown for 30 minutes, or for 6 hours if the rate of writes has doubled or was never matched. It is a note after 5 minutes.",
+            "The lag has grown for 30 minutes, or for 6 hours if the rate of writes has doubled or was never \
+             matched. It is a note after 5 minutes.",
             "add consumers or make them faster; `chronik quota list` shows whether a quota limits them";
         REBALANCE_LOOP = "rebalance_loop", Warning, Some(0),
-            "Members joined and left three times in a row within 30 minutes, or the same members keep rebalancing. It is a note if the group keeps up, and no member reports a poll timeout.",
+            "Members joined and left three times in a row within 30 minutes, or the same members keep rebalancing. \
+             It is a note if the group keeps up, and no member reports a poll timeout.",
             "check the consumers for restarts, and for batches that take longer than max.poll.interval.ms";
         TOPIC_UNASSIGNED = "topic_unassigned", Warning, Some(0),
             "For 6 minutes, no member has been assigned a topic that one subscribes to.",
             "give each application its own group.id; if there is only one, check that its user may describe the topic";
         OFFSETS_EXPIRING = "offsets_expiring", Warning, Some(0),
-            "The offsets of a group without members expire within a day, or a quarter of `offsets.retention.minutes` if that is less. It is a note if the group has read everything.",
+            "The offsets of a group without members expire within a day, or a quarter of `offsets.retention.minutes` \
+             if that is less. It is a note if the group has read everything.",
             "start the consumers, or delete the group";
         OFFSETS_EXPIRED = "offsets_expired", Warning, Some(0),
             "The offsets of a group expired in the last hour.",
@@ -194,13 +207,16 @@ codes! {
             "correct the producer's records";
         TRANSACTIONAL_ID_SHARED = "transactional_id_shared", Warning, Some(0),
             "Producers with one transactional id were fenced on four connections.",
-            "give each running producer its own transactional.id; if there is only one, raise its transaction.timeout.ms";
+            "give each running producer its own transactional.id; if there is only one, raise its \
+             transaction.timeout.ms";
         TLS_FAILING = "tls_failing", Warning, Some(2),
             "Five TLS handshakes from one address have failed, or went to a listener without TLS.",
-            "give the client the listener's security.protocol; if it has that, correct its trust store or its certificate";
+            "give the client the listener's security.protocol; if it has that, correct its trust store or its \
+             certificate";
         SASL_MISMATCH = "sasl_mismatch", Warning, Some(2),
             "Five connections from one address lacked SASL, or used it or a mechanism that the listener does not have.",
-            "give the client the listener's security.protocol, and one of its sasl.enabled.mechanisms as sasl.mechanism";
+            "give the client the listener's security.protocol, and one of its sasl.enabled.mechanisms as \
+             sasl.mechanism";
         LOGINS_FAILING = "logins_failing", Warning, Some(2),
             "Five logins from one address have failed.",
             "correct the client's user name and password, or its token; `chronik user list` shows the users";
@@ -262,8 +278,10 @@ mod tests {
 
 <!-- Generated from crates/chronik-findings/src/code.rs: UPDATE_EXPECT=1 cargo t -p chronik-findings reference -->
 
-Each [finding](monitoring.md#findings) has one of these codes. *Alert* is how long it must last before it is sent. Times assume
-the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 minutes after it was last seen,
+Each [finding](monitoring.md#findings) has one of these codes. *Alert* is how long it must last before it is sent. \
+Times assume
+the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 \
+minutes after it was last seen,
 or for up to an hour if it keeps returning.
 ";
 

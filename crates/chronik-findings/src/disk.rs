@@ -25,7 +25,7 @@ pub struct TopicUsage {
     /// The bytes that time-based retention will delete within the horizon.
     pub due_bytes: u64,
     /// How much the replicas can still grow before `retention.bytes` or compaction limits them.
-    pub room_bytes: Option<u64>,
+    pub available_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
     /// The size of one segment for each replica, which the forecast adds because retention deletes only whole segments.
     pub segment_bytes: u64,
@@ -46,7 +46,8 @@ struct Growth {
 impl Growth {
     /// The bytes by which the topic will have grown after `ms`.
     fn after(&self, ms: i64) -> f64 {
-        let (usage, ms) = (&self.usage, ms as f64);
+        let usage = &self.usage;
+        let ms = ms as f64;
         let mut added = self.rate * ms - usage.due_bytes as f64 * ms / HORIZON_MS as f64;
         if let Some(retention) = usage.retention_ms {
             added = added.min(
@@ -54,7 +55,7 @@ impl Growth {
             );
         }
         added
-            .min(usage.room_bytes.unwrap_or(u64::MAX) as f64)
+            .min(usage.available_bytes.unwrap_or(u64::MAX) as f64)
             .max(0.0)
     }
 }
@@ -159,7 +160,8 @@ impl Forecast {
         }
         let name = argument(topic);
         let remedy = format!(
-            "enlarge the disk, or limit each partition with `chronik topic alter {name} --config retention.bytes=BYTES`; `chronik client list --topic {name}` shows who writes"
+            "enlarge the disk, or limit each partition with `chronik topic alter {name} --config \
+             retention.bytes=BYTES`; `chronik client list --topic {name}` shows who writes"
         );
         Some(
             finding(&format!("topic {topic} grows"))
@@ -206,15 +208,14 @@ mod tests {
 
     /// The finding after `minutes` for a topic that grows by 1 GiB an hour, on a disk that starts with 26 GiB free.
     fn after(minutes: u64, usage: TopicUsage) -> Option<Finding> {
-        let (mut forecast, mut found) = (Forecast::default(), None);
+        let mut forecast = Forecast::default();
+        let mut found = None;
         for round in 0..=minutes * 2 {
-            let (now, bytes) = (
-                Now {
-                    ms: round as i64 * 30_000,
-                    interval_ms: 30_000,
-                },
-                round * GIB / 120,
-            );
+            let now = Now {
+                ms: round as i64 * 30_000,
+                interval_ms: 30_000,
+            };
+            let bytes = round * GIB / 120;
             let topics = [(
                 "clicks".to_owned(),
                 TopicUsage {
@@ -238,14 +239,15 @@ mod tests {
             (found.severity, &*found.cause),
             (
                 Severity::Warning,
-                "the disk of node 1 will be full in about 23 h: 23552 MiB are left, and topic clicks grows by 1024 MiB an hour"
+                "the disk of node 1 will be full in about 23 h: 23552 MiB are left, and topic clicks grows by 1024 \
+                 MiB an hour"
             )
         );
         assert_eq!(
             after(
                 180,
                 TopicUsage {
-                    room_bytes: Some(20 * GIB),
+                    available_bytes: Some(20 * GIB),
                     ..unlimited
                 }
             ),

@@ -199,7 +199,8 @@ mod tests {
             at_ms,
             ..Event::default()
         };
-        let (mut earlier, mut events) = (Events::default(), Events::default());
+        let mut earlier = Events::default();
+        let mut events = Events::default();
         earlier.push(event("recovered", 0));
         (1..20_000).for_each(|at| earlier.push(event("group_rebalance", at)));
         events.push(event("starting", 20_000));

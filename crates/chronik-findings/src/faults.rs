@@ -74,24 +74,33 @@ impl Fault {
     }
 
     fn describe(self, subject: &Subject, detail: &str) -> Finding {
-        let (code, name) = (self.rule().0, argument(subject.parts().1));
+        let code = self.rule().0;
+        let name = argument(subject.parts().1);
         let finding = |cause: String| Finding::new(code, subject.clone(), cause);
         let broker_time = format!(
-            "{}, or have the broker set them: `chronik topic alter {name} --config message.timestamp.type=LogAppendTime`",
+            "{}, or have the broker set them: `chronik topic alter {name} --config \
+             message.timestamp.type=LogAppendTime`",
             code.remedy
         );
         match self {
             Self::TooLarge => finding(format!("{subject} refused records that are too large: {detail}"))
-                .with_remedy(format!("send smaller records, or raise that limit, as in `chronik topic alter {name} --config max.message.bytes=BYTES`")),
-            Self::TimestampRefused => finding(format!("{subject} refused records for their timestamps: {detail}")).with_remedy(broker_time),
-            Self::TimestampInSeconds => finding(format!("{subject} gets records with timestamps in seconds, such as {detail}, which retention deletes as if written in 1970")).with_remedy(broker_time),
-            Self::TimestampExpired => finding(format!("{subject} gets records that are already older than its retention, such as timestamp {detail}, and may delete them at once")),
+                .with_remedy(format!("send smaller records, or raise that limit, as in `chronik topic alter {name} \
+                                      --config max.message.bytes=BYTES`")),
+            Self::TimestampRefused => finding(format!("{subject} refused records for their timestamps: \
+                {detail}")).with_remedy(broker_time),
+            Self::TimestampInSeconds => finding(format!("{subject} gets records with timestamps in seconds, such as \
+                {detail}, which retention deletes as if written in 1970")).with_remedy(broker_time),
+            Self::TimestampExpired => finding(format!("{subject} gets records that are already older than its \
+                retention, such as timestamp {detail}, and may delete them at once")),
             Self::InvalidRecords => finding(format!("{subject} refused invalid records: {detail}")),
             Self::Fenced => finding(format!("producers with the {subject} are fenced again and again")),
-            Self::TlsFailed | Self::SaslMismatch => finding(format!("connections to {subject} fail: {detail}")), Self::LoginFailed => finding(format!("logins fail: {detail}")),
+            Self::TlsFailed | Self::SaslMismatch => finding(format!("connections to {subject} fail: \
+                {detail}")), Self::LoginFailed => finding(format!("logins fail: {detail}")),
             Self::Denied => finding(format!("ACLs deny {subject} {detail}")),
-            Self::Typo => finding(format!("{subject}, which looks like a typo of {detail}, was created automatically by a request"))
-                .with_remedy(format!("correct the name in the client, move the topic's records, and run `chronik topic delete {name}`; auto.create.topics.enable=false prevents this"))
+            Self::Typo => finding(format!("{subject}, which looks like a typo of {detail}, was created automatically \
+                                           by a request"))
+                .with_remedy(format!("correct the name in the client, move the topic's records, and run `chronik \
+                                      topic delete {name}`; auto.create.topics.enable=false prevents this"))
                 .in_topic(detail),
             Self::ShortLivedProducer => finding("a new producer is opened for every one or two writes".to_owned()),
             Self::CommitStorm => finding(format!("{subject} gets {detail} commits a second on one connection")),
@@ -132,7 +141,8 @@ impl Faults {
         }
         let generic = pattern(&client.client_id);
         let client_id = std::mem::replace(&mut client.client_id, generic);
-        let (entries, key) = (self.0.entry(fault).or_default(), (subject, client));
+        let entries = self.0.entry(fault).or_default();
+        let key = (subject, client);
         let is_full = entries.len() >= ENTRIES_PER_KIND;
         if is_full && !entries.contains_key(&key) {
             let least = entries
@@ -157,7 +167,8 @@ impl Faults {
             entry.client_ids.truncate(1);
             entry.client_ids.insert(0, client_id);
         }
-        (entry.last_ms, entry.detail) = (now.ms, plain(detail.trim_end_matches('.')));
+        entry.last_ms = now.ms;
+        entry.detail = plain(detail.trim_end_matches('.'));
         entry.count += 1;
         entry.recent[0] == 1 && !is_full
     }

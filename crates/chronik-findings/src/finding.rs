@@ -207,7 +207,8 @@ pub fn combine(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
 
 /// Keeps the most severe and oldest findings of each code, and returns how many were dropped.
 pub fn limit_per_code(findings: &mut Vec<Finding>) -> usize {
-    let (before, mut counts) = (findings.len(), BTreeMap::<String, usize>::new());
+    let before = findings.len();
+    let mut counts = BTreeMap::<String, usize>::new();
     findings.sort_by_key(|finding| (finding.severity, finding.since_ms));
     findings.retain(|finding| {
         let count = counts.entry(finding.code.clone()).or_default();

@@ -161,8 +161,9 @@ impl Ledger {
                     } else {
                         entry.seen.saturating_add(1)
                     };
-                    (entry.seen, entry.missed, entry.ended_ms) =
-                        (if is_consequence { 0 } else { lasted }, 0, None);
+                    entry.seen = if is_consequence { 0 } else { lasted };
+                    entry.missed = 0;
+                    entry.ended_ms = None;
                     entry.finding = Finding {
                         since_ms: entry.finding.since_ms,
                         ..finding
@@ -173,7 +174,8 @@ impl Ledger {
                 None => {
                     // A miss decrements `seen` instead of resetting it, so that a fault that appears in most rounds is
                     // eventually confirmed.
-                    (entry.seen, entry.missed) = (entry.seen.saturating_sub(1), entry.missed + 1);
+                    entry.seen = entry.seen.saturating_sub(1);
+                    entry.missed += 1;
                     if entry.missed >= END_AFTER_ROUNDS {
                         entry.ended_ms = Some(now_ms);
                         changes
@@ -208,7 +210,8 @@ impl Ledger {
     fn add_entries(&mut self, now_ms: i64, found: &BTreeMap<(String, Subject), Finding>) {
         self.entries
             .retain(|entry| !(entry.is_closed && found.contains_key(&entry.finding.key())));
-        let (mut new, mut counts) = (found.clone(), BTreeMap::<_, usize>::new());
+        let mut new = found.clone();
+        let mut counts = BTreeMap::<_, usize>::new();
         let mut count = |finding: &Finding| {
             *counts
                 .entry((finding.code.clone(), finding.severity))

@@ -158,7 +158,14 @@ impl Sender<'_> {
                     ended_ms: entry.ended_ms,
                     finding: &entry.finding,
                 });
-                json!({ "version": 1, "text": text, "status": overall, "cluster": self.cluster, "node": self.node, "alerts": alerts.collect::<Vec<_>>() })
+                json!({
+                    "version": 1,
+                    "text": text,
+                    "status": overall,
+                    "cluster": self.cluster,
+                    "node": self.node,
+                    "alerts": alerts.collect::<Vec<_>>()
+                })
             }
         };
         // These escapes leave the JSON value unchanged, and protect a receiver that posts the raw body to a chat.

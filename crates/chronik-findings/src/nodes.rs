@@ -19,10 +19,8 @@ pub fn certificate(
     subject: &str,
     [from_ms, until_ms]: [i64; 2],
 ) -> Option<Finding> {
-    let (left, validity) = (
-        until_ms.saturating_sub(now.ms),
-        until_ms.saturating_sub(from_ms),
-    );
+    let left = until_ms.saturating_sub(now.ms);
+    let validity = until_ms.saturating_sub(from_ms);
     // A short-lived certificate is renewed automatically, after two thirds of its validity.
     let notice = if validity < 5 * DAY_MS {
         validity / 5
@@ -76,7 +74,11 @@ impl Advertised<'_> {
             .map(|(id, _)| *id)
             .collect();
         (sharing.len() > 1 && sharing[0] == node).then(|| {
-            let cause = format!("nodes {} advertise the same address {own} on listener {}, so clients reach only one of them", some_of(&sharing), self.listener);
+            let cause = format!(
+                "nodes {} advertise the same address {own} on listener {}, so clients reach only one of them",
+                some_of(&sharing),
+                self.listener
+            );
             Finding::new(code::DUPLICATE_ADDRESS, Subject::Listener(self.listener.to_owned()), cause)
                 .with_remedy(format!("correct the node that does not listen there: {}", self.correction("NODE")))
         })
@@ -85,9 +87,15 @@ impl Advertised<'_> {
     /// Returns findings for the other nodes that `from` cannot connect to, but only if a minority of the addresses
     /// failed. A node in a container may be unable to reach any advertised address, or just its own.
     pub fn unreachable(&self, from: NodeId, failures: &[(NodeId, String)]) -> Vec<Finding> {
-        let findings = self.addresses.iter().filter(|(id, _)| *id != from && failures.len() * 2 < self.addresses.len()).filter_map(|(id, address)| {
+        let is_minority = failures.len() * 2 < self.addresses.len();
+        let others = self
+            .addresses
+            .iter()
+            .filter(|(id, _)| *id != from && is_minority);
+        let findings = others.filter_map(|(id, address)| {
             let (_, error) = failures.iter().find(|(failed, _)| failed == id)?;
-            let cause = format!("node {id} runs, but its advertised address {address} takes no connections from node {from}: {error}");
+            let cause = format!("node {id} runs, but its advertised address {address} takes no connections from node \
+                                 {from}: {error}");
             let remedy = format!("open that port, or correct the address: {}", self.correction(&id.to_string()));
             Some(Finding::new(code::ADDRESS_UNREACHABLE, Subject::node(*id), cause).with_remedy(remedy))
         });
@@ -123,7 +131,11 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
     let findings = elections.chunk_by(|election, other| election.0.0 == other.0.0).map(|of_topic| {
         let ((topic, partition), end, at_ms) = of_topic[0];
         let partitions: BTreeSet<_> = of_topic.iter().map(|election| election.0.1).collect();
-        let cause = format!("an unclean leader election may have lost acknowledged records of {topic}-{partition} (from offset {end} on){}", and_others(partitions.len() - 1));
+        let cause = format!(
+            "an unclean leader election may have lost acknowledged records of {topic}-{partition} (from offset \
+             {end} on){}",
+            and_others(partitions.len() - 1)
+        );
         Finding::new(code::UNCLEAN_ELECTION, Subject::Topic(topic.to_owned()), cause).since(at_ms)
     });
     findings.collect()
@@ -143,7 +155,8 @@ pub fn hot_partition(
     writers: BTreeSet<String>,
 ) -> Finding {
     let cause = format!(
-        "partition {topic}-{partition} has {records} of the topic's {of_topic} records, so one consumer gets most of the writes"
+        "partition {topic}-{partition} has {records} of the topic's {of_topic} records, so one consumer gets most of \
+         the writes"
     );
     Finding {
         clients: writers,

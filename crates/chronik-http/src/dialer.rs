@@ -122,9 +122,10 @@ pub struct Dialer {
 /// the proxy and connect directly.
 fn usable(proxy: &str) -> &str {
     let probe = Matcher::builder().all(proxy).build_lossy();
-    match proxy.is_empty() || probe.intercept(&Uri::from_static("http://store")).is_some() {
-        true => proxy,
-        false => "socks5://invalid",
+    if proxy.is_empty() || probe.intercept(&Uri::from_static("http://store")).is_some() {
+        proxy
+    } else {
+        "socks5://invalid"
     }
 }
 
@@ -179,9 +180,10 @@ impl Dialer {
             Url::parse(&uri.to_string()).ok_or_else(|| io::Error::other("the URL is invalid"))?;
         let Some(proxy) = self.proxy(&uri) else {
             let socket = chronik_io::net::connect(&url.address()).await?;
-            return match url.is_https() {
-                true => self.secure(&url, socket).await,
-                false => Ok(Stream::new(socket)),
+            return if url.is_https() {
+                self.secure(&url, socket).await
+            } else {
+                Ok(Stream::new(socket))
             };
         };
         let variable = if url.is_https() {

@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_proxy_may_pass_on_any_name_but_a_browser_cannot_pose_as_one() {
-        let (host, proxy) = (("host", "other.example"), ("x-forwarded-for", "10.0.0.1"));
+        let host = ("host", "other.example");
+        let proxy = ("x-forwarded-for", "10.0.0.1");
         assert_eq!(verdicts(&[host, proxy]), "H++");
         assert_eq!(verdicts(&[host, proxy, ("connection", "upgrade")]), "H++");
         assert_eq!(

@@ -141,7 +141,8 @@ impl Provider {
 
     /// Fetches the provider's JSON Web Key Set.
     pub async fn keys(&self) -> Result<Value, ProviderError> {
-        let (name, (_, url)) = ("jwks_uri", self.endpoint("jwks_uri")?);
+        let name = "jwks_uri";
+        let (_, url) = self.endpoint("jwks_uri")?;
         Ok(read(
             name,
             &url,
@@ -168,7 +169,8 @@ impl Provider {
     ) -> Result<Value, ProviderError> {
         let (_, url) = self.endpoint(endpoint)?;
         let accepts = |method| self.lists("token_endpoint_auth_methods_supported", method);
-        let (mut fields, mut authorization) = (fields.to_vec(), None);
+        let mut fields = fields.to_vec();
+        let mut authorization = None;
         match client.secret {
             None => fields.push(("client_id", client.id)),
             Some(secret) if accepts("client_secret_post") && !accepts("client_secret_basic") => {

@@ -31,7 +31,8 @@ pub struct Page {
 impl Page {
     /// Serves the page forever. Each connection gets one response.
     pub async fn serve(self, listener: TcpListener) {
-        let (page, mut connections) = (Arc::new(self), JoinSet::new());
+        let page = Arc::new(self);
+        let mut connections = JoinSet::new();
         loop {
             if connections.len() == CONNECTIONS_MAX {
                 connections.join_next().await;

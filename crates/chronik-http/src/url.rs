@@ -39,7 +39,9 @@ impl Url {
     /// Resolves the value of a `Location` header, which may be relative to this URL. `..` segments are left for the
     /// server to resolve.
     pub(crate) fn join(&self, location: &str) -> Option<Self> {
-        let (scheme, authority, path) = (self.0.scheme_str()?, self.authority(), self.0.path());
+        let scheme = self.0.scheme_str()?;
+        let authority = self.authority();
+        let path = self.0.path();
         let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
         let first_segment = location.split(['/', '?', '#']).next().unwrap_or_default();
         Self::parse(&match location.as_bytes() {

@@ -57,9 +57,10 @@ impl<'a> Reader<'a> {
     }
 
     fn expect(&mut self, bytes: &[u8]) -> Result<(), Invalid> {
-        match self.take(bytes.len())? == bytes {
-            true => Ok(()),
-            false => Err(foreign()),
+        if self.take(bytes.len())? == bytes {
+            Ok(())
+        } else {
+            Err(foreign())
         }
     }
 
@@ -82,9 +83,10 @@ impl<'a> Reader<'a> {
 
     /// Reads a number that is the same in every file, and fails unless it equals `value`.
     pub(crate) fn constant(&mut self, value: i64) -> Result<&mut Self, Invalid> {
-        match self.long()? == value {
-            true => Ok(self),
-            false => Err(foreign()),
+        if self.long()? == value {
+            Ok(self)
+        } else {
+            Err(foreign())
         }
     }
 
@@ -162,8 +164,9 @@ pub(crate) fn decode<T>(
     file.expect(SYNC)?;
     let records = (0..count).map(|_| read(&mut block));
     let records = records.collect::<Result<_, _>>()?;
-    match block.0.is_empty() && file.0.is_empty() {
-        true => Ok(records),
-        false => Err(foreign()),
+    if block.0.is_empty() && file.0.is_empty() {
+        Ok(records)
+    } else {
+        Err(foreign())
     }
 }

@@ -108,11 +108,13 @@ impl Commit {
             full,
         } = current;
         let (full_manifest, full_files) = full.unzip();
-        let (mut full_files, mut removed) = (full_files.unwrap_or_default(), Vec::new());
+        let mut full_files = full_files.unwrap_or_default();
+        let mut removed = Vec::new();
         for entry in small_files.iter_mut().chain(&mut full_files) {
             entry.status = Status::Existing;
             if change.removes.contains(&entry.path) {
-                (entry.status, entry.snapshot_id) = (Status::Deleted, next.id());
+                entry.status = Status::Deleted;
+                entry.snapshot_id = next.id();
                 // The bounds are values from rows, which may have been erased.
                 entry.statistics.lower_bounds.clear();
                 entry.statistics.upper_bounds.clear();

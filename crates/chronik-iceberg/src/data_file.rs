@@ -130,13 +130,12 @@ impl FileWriter {
     }
 
     fn flush_if_full(&mut self) -> Result<(), Invalid> {
-        match self.group.bytes >= ROW_GROUP_BYTES {
-            true => {
-                let bytes = self.file.inner_mut();
-                bytes.reserve(LARGE_FILE_BYTES.saturating_sub(bytes.len()));
-                self.flush()
-            }
-            false => Ok(()),
+        if self.group.bytes >= ROW_GROUP_BYTES {
+            let bytes = self.file.inner_mut();
+            bytes.reserve(LARGE_FILE_BYTES.saturating_sub(bytes.len()));
+            self.flush()
+        } else {
+            Ok(())
         }
     }
 

@@ -117,7 +117,8 @@ impl Entry {
         if r.string()? != PARQUET {
             return Err(avro::foreign());
         }
-        let (rows, bytes) = (r.long()?, r.long()?);
+        let rows = r.long()?;
+        let bytes = r.long()?;
         let count = |r: &mut Reader<'_>| Ok((r.number::<i32>()?, r.long()?));
         let bound = |r: &mut Reader<'_>| Ok((r.number::<i32>()?, r.bytes()?.to_vec()));
         r.present()?.array(count)?;
@@ -176,7 +177,8 @@ impl Listed {
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, Invalid> {
-        let (path, bytes) = (r.string()?.to_owned(), r.long()?);
+        let path = r.string()?.to_owned();
+        let bytes = r.long()?;
         r.constant(UNPARTITIONED)?.constant(DATA)?;
         let listed = Self {
             path,

@@ -14,7 +14,9 @@ const MERGE_FILES_MAX: usize = 64;
 /// Returns the longest run of the newest files in which no file has more than a third of the rows. The run is cut after
 /// the file with which the result reaches full size. `small_files` is in order of arrival.
 pub fn files_to_merge(small_files: &[Entry]) -> Option<Range<usize>> {
-    let (mut rows, mut largest, mut start) = (0_i64, 0, None);
+    let mut rows = 0_i64;
+    let mut largest = 0;
+    let mut start = None;
     for (index, entry) in small_files.iter().enumerate().rev().take(MERGE_FILES_MAX) {
         rows = rows.saturating_add(entry.statistics.rows);
         largest = entry.statistics.rows.max(largest);
@@ -63,7 +65,8 @@ mod tests {
         ];
         for (index, load) in loads.into_iter().enumerate() {
             let mut small = Vec::new();
-            let (mut new, mut rewritten) = (0, 0);
+            let mut new = 0;
+            let mut rewritten = 0;
             for commit in 0..10_000 {
                 small.push(file(load(commit)));
                 new += load(commit);

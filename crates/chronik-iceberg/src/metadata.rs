@@ -100,12 +100,13 @@ impl Metadata {
         let is_ours = format.is_some()
             && metadata.properties.remove(VERSION) == Some(version.to_string())
             && !metadata.schemas.is_empty();
-        match is_ours {
-            true => Ok(Self {
+        if is_ours {
+            Ok(Self {
                 version,
                 ..metadata
-            }),
-            false => Err(Invalid::new("another program has written or renamed it")),
+            })
+        } else {
+            Err(Invalid::new("another program has written or renamed it"))
         }
     }
 

@@ -165,17 +165,19 @@ impl Migration<'_> {
                     copy.partitions
                 )
             } else if copy.promoted_end(0).is_none() {
-                "it has too many partitions for the target to record where they were promoted. Leave it out with --exclude".to_owned()
+                "it has too many partitions for the target to record where they were promoted. Leave it out with \
+                 --exclude".to_owned()
             } else {
                 continue;
             };
             return Err(refusal(format!("{name}: {reason}")));
         }
-        match copies.is_empty() {
-            true => Err(refusal(
+        if copies.is_empty() {
+            Err(refusal(
                 "none of these topics was promoted, so the source lacks nothing",
-            )),
-            false => Ok(copies.into_iter().map(Arc::new).collect()),
+            ))
+        } else {
+            Ok(copies.into_iter().map(Arc::new).collect())
         }
     }
 
@@ -190,7 +192,8 @@ impl Migration<'_> {
         if let Some(names) = pending.partitions_where(|at| originals[at].stable < originals[at].end)
         {
             return Err(refusal(format!(
-                "the source has open transactions in {names}. Stop its producers, and wait until the transactions end or time out"
+                "the source has open transactions in {names}. Stop its producers, and wait until the transactions \
+                 end or time out"
             )));
         }
         let mut positions = BTreeMap::<&NamedPartition, BTreeSet<i64>>::new();

@@ -116,14 +116,17 @@ fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Findin
             (None, _) => "give the target's nodes the same",
             (Some(_), None) => "Chronik does not have them",
             (Some(_), Some(own)) if own.read_only => {
-                "add them to the configuration of the target's nodes, or to `chronik start` with --set, and restart the nodes"
+                "add them to the configuration of the target's nodes, or to `chronik start` with --set, and restart \
+                 the nodes"
             }
             (Some(_), Some(_)) => "",
         };
-        let effect = match TOPIC_DEFAULTS.iter().any(|prefix| name.starts_with(prefix)) {
-            true => Effect::TopicDefault,
-            false if is_blocker => Effect::Refusal,
-            false => Effect::Noticed,
+        let effect = if TOPIC_DEFAULTS.iter().any(|prefix| name.starts_with(prefix)) {
+            Effect::TopicDefault
+        } else if is_blocker {
+            Effect::Refusal
+        } else {
+            Effect::Noticed
         };
         changes
             .entry((effect, how))
@@ -133,11 +136,14 @@ fn compare(source: &[ConfigEntry], target: Option<&[ConfigEntry]>) -> Vec<Findin
     let findings = changes.into_iter().map(|((effect, how), pairs)| {
         let subject = match effect {
             Effect::Refusal => "the target would refuse clients that these settings of the source's brokers allow",
-            Effect::TopicDefault => "the copies get these defaults of the source's brokers, and topics that clients create later do not. At the target they would also change every topic without a value of its own",
+            Effect::TopicDefault => "the copies get these defaults of the source's brokers, and topics that clients \
+                                     create later do not. At the target they would also change every topic without a \
+                                     value of its own",
             Effect::Noticed => "clients can notice these settings of the source's brokers",
         };
         let command = format!(
-            "align it with `chronik config set --cluster {}`", pairs.iter().map(shell_word).collect::<Vec<_>>().join(" ")
+            "align it with `chronik config set \
+             --cluster {}`", pairs.iter().map(shell_word).collect::<Vec<_>>().join(" ")
         );
         Finding {
             kind: "brokers",

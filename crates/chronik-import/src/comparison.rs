@@ -208,7 +208,8 @@ impl Comparison {
             let mut pairs = original.partitions.values().zip(copy.partitions.values());
             pairs.any(|(theirs, ours)| ours.leader_epoch < theirs.leader_epoch)
         });
-        let text = "copied before `chronik cluster upgrade`, so a consumer that has stored a leader epoch of the source may stall; seek without the epoch, or copy the topic anew";
+        let text = "copied before `chronik cluster upgrade`, so a consumer that has stored a leader epoch of the \
+                    source may stall; seek without the epoch, or copy the topic anew";
         let lower = Finding::note("partitions", text, lower.map(|(copy, ..)| &copy.name));
         self.findings
             .extend(recreated.map(Finding::blocking).into_iter().chain(lower));
@@ -365,7 +366,10 @@ async fn compare_settings(
         .map_err(Error::Source)?;
     let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
     let reads = names.chunks(TOPICS_PER_REQUEST).map(|names| async move {
-        let (theirs, ours) = tokio::try_join!(biased; source.settings_of(names, None), target.settings_of(names, None))?;
+        let (theirs, ours) = tokio::try_join!(
+            biased; source.settings_of(names, None),
+            target.settings_of(names, None)
+        )?;
         let mut found = Vec::new();
         for ((name, theirs), ours) in names.iter().zip(theirs).zip(ours) {
             let replicas = existing.get(name).map_or(1, replication_factor);

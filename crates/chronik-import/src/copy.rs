@@ -136,9 +136,10 @@ struct Slot {
 impl Slot {
     fn new(partition: Partition, now: Instant) -> Self {
         Self {
-            state: match partition.topic.is_promoted() {
-                true => State::Promoted,
-                false => State::Waiting(now),
+            state: if partition.topic.is_promoted() {
+                State::Promoted
+            } else {
+                State::Waiting(now)
             },
             partition,
             cursor: Cursor::default(),
@@ -494,7 +495,8 @@ impl<'a> Copier<'a> {
             slot.bytes += import.batches.len() as u64;
             slot.offsets += slot.cursor.sent_end.abs_diff(from);
         } else if slot.cursor.lag() == 0 {
-            (slot.faults, slot.refused_since) = (None, None);
+            slot.faults = None;
+            slot.refused_since = None;
         }
         let is_due = slot.partition.id.get() == 0 && slot.probe_at <= now;
         let probe = is_due.then(|| {
@@ -519,7 +521,9 @@ impl<'a> Copier<'a> {
         let since = (step.compacted_since).zip(partition.topic.tombstone_retention);
         if since.is_some_and(|(since, retention)| now.saturating_sub(since) > retention) {
             observer.warning(&format!(
-                "{partition}: the copy resumes at records that are older than delete.retention.ms. If it was stopped for that long, it may have missed tombstones: run `chronik migrate verify` before you stop the applications"
+                "{partition}: the copy resumes at records that are older than delete.retention.ms. If it was stopped \
+                 for that long, it may have missed tombstones: run `chronik migrate verify` before you stop the \
+                 applications"
             ));
         }
     }
@@ -571,7 +575,8 @@ impl<'a> Copier<'a> {
                 _ if slot.generation != generation => {}
                 Ok(imported) if imported.end == end => {
                     slot.cursor.on_imported(imported);
-                    (slot.faults, slot.refused_since) = (None, None);
+                    slot.faults = None;
+                    slot.refused_since = None;
                     self.check_caught_up(index);
                 }
                 Ok(_) => {

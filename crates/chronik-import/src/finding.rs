@@ -51,9 +51,10 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.names.is_empty() {
-            true => f.write_str(&self.text),
-            false => write!(f, "{}: {}", self.text, some_of(&self.names)),
+        if self.names.is_empty() {
+            f.write_str(&self.text)
+        } else {
+            write!(f, "{}: {}", self.text, some_of(&self.names))
         }
     }
 }

@@ -164,9 +164,10 @@ impl Endpoint {
     ) -> Result<Option<String>, Error> {
         let client = &self.client;
         let side = self.side;
-        let here = match from.commits.is_empty() {
-            true => Ok(Groups::default()),
-            false => Groups::read(client, topics).await,
+        let here = if from.commits.is_empty() {
+            Ok(Groups::default())
+        } else {
+            Groups::read(client, topics).await
         };
         let mut plan = match here {
             Ok(here) => from.plan(&here),
@@ -198,7 +199,8 @@ impl Endpoint {
         let warnings = [
             (plan.kept, format!("these groups are running at the {side}, and keep their later offsets")),
             (plan.replaced, format!("the copied offsets replace later ones at the {side}")),
-            (unset, "the positions of these share groups are not copied; set them with `chronik group reset-offsets` before their consumers start".to_owned()),
+            (unset, "the positions of these share groups are not copied; set them with `chronik group reset-offsets` \
+                     before their consumers start".to_owned()),
         ];
         for (names, text) in warnings.iter().filter(|(names, _)| !names.is_empty()) {
             observer.warning(&format!("{text}: {}", some_of(names)));

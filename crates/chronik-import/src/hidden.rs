@@ -28,7 +28,8 @@ impl Endpoint {
         let mut findings = selection.findings(visible.keys().chain(&hidden));
         findings.extend(selection.skipped_vendor_topics(visible));
         findings.extend(warning.map(|text| Finding::plain("rights", text)));
-        let text = "the source hides these topics from its user, so they are not copied; use a super user, or leave them out with --exclude";
+        let text = "the source hides these topics from its user, so they are not copied; use a super user, or leave \
+                    them out with --exclude";
         let selected = hidden.iter().filter(|name| selection.includes(name));
         findings.extend(Finding::note("rights", text, selected).map(Finding::blocking));
         Ok(findings)
@@ -70,7 +71,8 @@ impl Endpoint {
         let is_open = (client.acls().await)
             .is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled));
         let text = format!(
-            "it cannot be shown that the source hides no topic, group or transactional id from its user, as it does for each that has only other users' ACLs ({error}); use a super user, or one with Describe on the cluster"
+            "it cannot be shown that the source hides no topic, group or transactional id from its user, as it does \
+             for each that has only other users' ACLs ({error}); use a super user, or one with Describe on the cluster"
         );
         Ok((hidden, (!is_open).then_some(text)))
     }
@@ -92,7 +94,10 @@ impl Migration<'_> {
                 .await
                 .map_err(Error::Source)?
         {
-            (self.observer).warning("the source hides the groups that its user may not describe; allow it Describe on all groups before the promotion");
+            (self.observer).warning(
+                "the source hides the groups that its user may not describe; allow it Describe \
+                                     on all groups before the promotion",
+            );
         }
         Ok(self.warn_of(&findings))
     }

@@ -188,8 +188,14 @@ impl Planner {
             .iter()
             .cloned()
             .partition(|name| name == registry_topic::TOPIC);
-        self.block("topics", "already at the target, and not a copy from this source; delete it there, or pass --exclude", foreign);
-        self.block("topics", "the target's schema registry is in use; copy the schemas with `chronik schema import`, and pass --exclude", schemas);
+        self.block(
+            "topics",
+            "already at the target, and not a copy from this source; delete it there, or pass \
+                              --exclude",
+            foreign,
+        );
+        self.block("topics", "the target's schema registry is in use; copy the schemas with `chronik schema import`, \
+                              and pass --exclude", schemas);
         let mut defaults = Defaults {
             replicas: 1,
             brokers: i16::MAX,
@@ -214,7 +220,8 @@ impl Planner {
         let untiered = copies.iter().filter(|copy| copy.settings.drops_tiering);
         let untiered: Vec<_> = untiered.map(|copy| copy.name.clone()).collect();
         if !untiered.is_empty() {
-            let text = "tiered at the source: the copy keeps all records on its disks, but the sizes count only the source's local ones";
+            let text = "tiered at the source: the copy keeps all records on its disks, but the sizes count only the \
+                        source's local ones";
             self.note("disk", text, untiered);
         }
         let (topics, remarks) = new_topics(copies);
@@ -225,7 +232,8 @@ impl Planner {
             .filter(|topic| topic.configs.iter().any(is_tiered));
         let tiered: Vec<_> = tiered.map(|topic| topic.name.clone()).collect();
         if !tiered.is_empty() {
-            let text = "tiered on both sides: all records are copied and uploaded again, but the sizes and the time count only the source's local ones";
+            let text = "tiered on both sides: all records are copied and uploaded again, but the sizes and the time \
+                        count only the source's local ones";
             self.note("disk", text, tiered);
         }
         for (remark, names) in remarks {
@@ -283,7 +291,12 @@ impl Planner {
                 open.topic, open.partition, open.start_offset
             )
         });
-        self.block("topics", "a hanging transaction would keep the promotion waiting; end each with `kafka-transactions.sh abort`", hanging.collect());
+        self.block(
+            "topics",
+            "a hanging transaction would keep the promotion waiting; end each with \
+                              `kafka-transactions.sh abort`",
+            hanging.collect(),
+        );
         let unchecked = found
             .unchecked
             .iter()
@@ -312,13 +325,13 @@ impl Planner {
             .source
             .offsets(&routes, OffsetSpec::Earliest, ReadUncommitted)
             .await;
-        let asked = routes
+        let requested = routes
             .into_iter()
             .zip(starts)
             .map(|(route, start)| Ok((route?, start?)));
         let results = self
             .source
-            .request_from_leaders(asked.collect(), have_old_format)
+            .request_from_leaders(requested.collect(), have_old_format)
             .await;
         let mut old = Vec::new();
         let mut unread = BTreeMap::<String, Vec<String>>::new();
@@ -337,7 +350,12 @@ impl Planner {
         }
         old.dedup();
         unread.values_mut().for_each(Vec::dedup);
-        self.block("topics", "has message format 0 or 1, from before Kafka 0.11; wait for retention, or pass --exclude and use MirrorMaker 2", old);
+        self.block(
+            "topics",
+            "has message format 0 or 1, from before Kafka 0.11; wait for retention, or pass \
+                              --exclude and use MirrorMaker 2",
+            old,
+        );
         for (fault, names) in unread {
             self.note("topics", &format!("could not be read ({fault})"), names);
         }
@@ -380,7 +398,8 @@ impl Planner {
         }
         plan.time = Duration::from_secs(plan.bytes.div_ceil(options.rate.max(1)));
         let unknown = names.iter().filter(|name| !sizes.contains_key(*name));
-        self.note("disk", "the size is unknown, because a leader is down or the source's user lacks Describe on the cluster", unknown.cloned().collect());
+        self.note("disk", "the size is unknown, because a leader is down or the source's user lacks Describe on the \
+                           cluster", unknown.cloned().collect());
         match plan.free_bytes {
             Some(free) if plan.disk_bytes > free => {
                 self.add(

@@ -109,7 +109,8 @@ impl Migration<'_> {
             }
             if options.brings_transactions {
                 promoted.transactions = Box::pin(self.copy_transactions()).await.map_err(|error| {
-                    Error::Failed(format!("nothing was promoted: the transactional ids were not copied ({error}). Run the command again, or pass --no-transactions"))
+                    Error::Failed(format!("nothing was promoted: the transactional ids were not copied ({error}). \
+                                           Run the command again, or pass --no-transactions"))
                 })?;
             }
             assert_eq!(
@@ -158,7 +159,9 @@ impl Migration<'_> {
         let blockers = self.warn_of(&findings);
         if !written.is_empty() {
             return Err(Error::Failed(format!(
-                "the topics are promoted, but the source was written to meanwhile: {}. Stop the source's producers. The target lacks those records, unless `chronik migrate back` wrote them, or a running copy still brought the first of them: compare both sides from those offsets on",
+                "the topics are promoted, but the source was written to meanwhile: {}. Stop the source's producers. \
+                 The target lacks those records, unless `chronik migrate back` wrote them, or a running copy still \
+                 brought the first of them: compare both sides from those offsets on",
                 some_of(written)
             )));
         }
@@ -178,7 +181,8 @@ impl Migration<'_> {
         let unrecorded = some_of(unrecorded.map(|topic| &topic.name));
         if !unrecorded.is_empty() {
             self.observer.warning(&format!(
-                "the source was not checked for later writes, because these topics have too many partitions to record their ends: {unrecorded}"
+                "the source was not checked for later writes, because these topics have too many partitions to \
+                 record their ends: {unrecorded}"
             ));
         }
         promoted.findings = findings;
@@ -194,7 +198,8 @@ impl Migration<'_> {
             let mut starts = groups.commits.get(*name).into_iter().flatten();
             starts.any(|(key, start)| ends.get(key).is_some_and(|end| start.offset.get() < *end))
         };
-        let text = "these share groups have a lag, and get all records from their stored start offsets on, also some that they have accepted";
+        let text = "these share groups have a lag, and get all records from their stored start offsets on, also some \
+                    that they have accepted";
         self.warn_of(
             Finding::note("groups", text, groups.shares.iter().filter(has_lag)).as_slice(),
         );
@@ -210,7 +215,8 @@ impl Migration<'_> {
             }
             if let Some(difference) = topic.keeps_less.as_ref().filter(|_| options.verifies) {
                 return Err(Error::Failed(format!(
-                    "nothing was promoted: {name} would lose records, because {difference}. Change it with `chronik topic alter`, or pass --no-verify"
+                    "nothing was promoted: {name} would lose records, because {difference}. Change it with `chronik \
+                     topic alter`, or pass --no-verify"
                 )));
             }
         }
@@ -225,10 +231,12 @@ impl Migration<'_> {
             .map_err(Error::Source)?
         {
             if listed.is_empty() {
-                let text = "nothing was promoted: the source's user may describe no group, so no offsets would be copied. Allow it Describe on the groups, or pass --no-groups";
+                let text = "nothing was promoted: the source's user may describe no group, so no offsets would be \
+                            copied. Allow it Describe on the groups, or pass --no-groups";
                 return Err(Error::Failed(text.to_owned()));
             }
-            self.warn_once("the source hides the groups that its user may not describe; their offsets are not copied".to_owned());
+            self.warn_once("the source hides the groups that its user may not describe; their offsets are not \
+                            copied".to_owned());
         }
         Ok(())
     }
@@ -360,6 +368,7 @@ impl Migration<'_> {
 
 fn cannot_promote(difference: &str) -> Error {
     Error::Failed(format!(
-        "nothing was promoted: {difference}. Delete that topic at the target and run the command again, which copies it anew, or leave it out with --exclude"
+        "nothing was promoted: {difference}. Delete that topic at the target and run the command again, which copies \
+         it anew, or leave it out with --exclude"
     ))
 }

@@ -133,9 +133,10 @@ impl<'a> Wait<'a> {
         let endpoint = self.endpoint;
         let topics = pending.names();
         let bounds = endpoint.bounds(&pending.partitions).await?;
-        let groups = match self.options.brings_groups {
-            true => Groups::read_whole(&endpoint.client, &topics).await,
-            false => Ok(Groups::default()),
+        let groups = if self.options.brings_groups {
+            Groups::read_whole(&endpoint.client, &topics).await
+        } else {
+            Ok(Groups::default())
         };
         let readers = match &groups {
             Ok(groups) => groups.readers(&endpoint.client, &topics).await,

@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
         let mut progressed = clock.now();
         while self.fetched.is_empty() && self.position < self.range.end {
             let before = self.position;
-            let asked = clock.now();
+            let requested = clock.now();
             let data = self.fetch().await?;
             let end = match self.isolation {
                 IsolationLevel::ReadCommitted => data.last_stable_offset,
@@ -86,9 +86,10 @@ impl<'a> Reader<'a> {
             };
             self.take(data).map_err(|error| self.unreadable(&error))?;
             if self.position > before {
-                (empty_responses, progressed) = (0, clock.now());
+                empty_responses = 0;
+                progressed = clock.now();
             } else if end <= before || self.partition.topic.tombstone_retention.is_some() {
-                clock.sleep_until(asked + EMPTY_RESPONSE_WAIT).await;
+                clock.sleep_until(requested + EMPTY_RESPONSE_WAIT).await;
                 empty_responses += 1;
             } else if clock.now().since(progressed) > self.endpoint.client.options().patience {
                 // A leader also returns empty responses while it loads records from tiered storage, so the read fails
@@ -98,7 +99,8 @@ impl<'a> Reader<'a> {
                 return Err(ReadError::Failed(text));
             }
             if empty_responses == EMPTY_RESPONSES_MAX {
-                (self.position, self.compacted_end) = (self.range.end, self.range.end);
+                self.position = self.range.end;
+                self.compacted_end = self.range.end;
                 self.has_skipped = true;
             }
         }

@@ -61,7 +61,9 @@ pub(crate) async fn fetch_at_most(
     limits: FetchLimits,
     partition_bytes: i32,
 ) -> Result<Vec<Result<Option<PartitionData>, ClientError>>, ClientError> {
-    let has_ids = wanted.iter().all(|asked| asked.0.leader.topic_id.is_some());
+    let has_ids = wanted
+        .iter()
+        .all(|requested| requested.0.leader.topic_id.is_some());
     let newest = if has_ids { FETCH_BY_ID } else { FETCH_BY_NAME };
     let version = connection.pick_at_most(ApiKey::Fetch, newest)?;
     let key = |route: &Route| match route.leader.topic_id.map(TopicId::get) {
@@ -250,7 +252,7 @@ pub(crate) async fn probe(
 ) -> Result<Results<(Imported, Connection)>, ClientError> {
     let probes = routes
         .into_iter()
-        .map(|asked| (asked.0.partition, Import::PROBE));
+        .map(|requested| (requested.0.partition, Import::PROBE));
     let results = import(&connection, probes).await.into_iter();
     Ok(results
         .map(|result| Ok((result?, connection.clone())))

@@ -55,11 +55,10 @@ use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
 /// Formats the error, and adds the remedy if an object is missing or corrupt.
 fn explained(error: &ArchiveError) -> String {
-    match error.is_damage() {
-        true => format!(
-            "{error}. Put the object back, or pass --skip-damaged to restore everything else"
-        ),
-        false => error.to_string(),
+    if error.is_damage() {
+        format!("{error}. Put the object back, or pass --skip-damaged to restore everything else")
+    } else {
+        error.to_string()
     }
 }
 

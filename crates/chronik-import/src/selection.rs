@@ -92,9 +92,10 @@ impl Selection {
             .map(str::trim)
             .filter(|part| !part.is_empty())
         {
-            match part.chars().all(TopicName::is_legal_char) {
-                true => drop(self.excluded.insert(part.to_owned())),
-                false => self.excluded_patterns.push(Pattern::parse(part)?),
+            if part.chars().all(TopicName::is_legal_char) {
+                self.excluded.insert(part.to_owned());
+            } else {
+                self.excluded_patterns.push(Pattern::parse(part)?)
             }
         }
         Ok(())
@@ -212,7 +213,8 @@ impl Selection {
         let text = match (names.is_empty(), &self.pattern) {
             (false, _) => return Ok(names),
             (true, Some(_)) => {
-                "no topic is selected: --match must match a whole name, as 'orders.*' does, of a topic that the source's user may describe"
+                "no topic is selected: --match must match a whole name, as 'orders.*' does, of a topic that the \
+                 source's user may describe"
             }
             (true, None) => {
                 "no topic is selected: the source has none that this user may describe, or all are excluded"

@@ -63,11 +63,12 @@ pub(crate) fn keeps_less(copy: &[ConfigEntry], original: &[ConfigEntry]) -> Opti
     let gains = |policy| has_policy(copy, policy) && !has_policy(original, policy);
     let is_lower =
         |name: &&str| has_policy(copy, "delete") && limit(copy, name) < limit(original, name);
-    let name = match gains("compact") || gains("delete") {
-        true => RETENTION[0],
-        false => ["retention.ms", "retention.bytes"]
+    let name = if gains("compact") || gains("delete") {
+        RETENTION[0]
+    } else {
+        ["retention.ms", "retention.bytes"]
             .into_iter()
-            .find(is_lower)?,
+            .find(is_lower)?
     };
     let ours = value_of(copy, name)?;
     let theirs = value_of(original, name)?;

@@ -192,7 +192,8 @@ impl Standby {
                         stalest: None,
                     },
                 ));
-                (status.findings, stopped) = (compared.findings, compared.stopped);
+                status.findings = compared.findings;
+                stopped = compared.stopped;
                 lags = self.lags(&source, &compared.copies).await;
                 compared.copies
             }
@@ -378,13 +379,15 @@ impl Standby {
         };
         let bounds = finished.await.map_err(|error| {
             Error::Failed(format!(
-                "the topics are promoted, but their open transactions may not be aborted ({error}); run the command again"
+                "the topics are promoted, but their open transactions may not be aborted ({error}); run the \
+                 command again"
             ))
         })?;
         let limited = self.limit_offsets(&partitions, &bounds).await;
         limited.map_err(|error| {
             Error::Failed(format!(
-                "the topics are promoted, but groups may have offsets beyond their ends (target: {error}); run the command again"
+                "the topics are promoted, but groups may have offsets beyond their ends (target: {error}); run the \
+                 command again"
             ))
         })
     }

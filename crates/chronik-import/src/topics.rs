@@ -75,7 +75,8 @@ impl Endpoint {
     /// Fails unless this cluster can import from the one with this id.
     pub(crate) async fn check_target(&self, source: &str) -> Result<(), Error> {
         if self.client.cluster().id.as_deref() == Some(source) {
-            let text = "the source and the target have the same cluster id: --from names the cluster to copy from, and --bootstrap the one to copy to";
+            let text = "the source and the target have the same cluster id: --from names the cluster to copy from, \
+                        and --bootstrap the one to copy to";
             return Err(Error::Failed(text.to_owned()));
         }
         match self.client.version_of(ApiKey::ImportBatches).await {
@@ -243,7 +244,10 @@ impl Defaults {
 
     pub(crate) fn warn_of_level(&self, observer: &dyn Observer) {
         if !self.keeps_state {
-            observer.warning("until `chronik cluster upgrade` has run at the target, new topics do not continue their leader epochs, and a consumer that stores one may stall");
+            observer.warning(
+                "until `chronik cluster upgrade` has run at the target, new topics do not continue \
+                              their leader epochs, and a consumer that stores one may stall",
+            );
         }
     }
 
@@ -396,16 +400,18 @@ pub(crate) fn refuse_unusable(
             some_of(unknown)
         )
     } else if !survey.foreign.is_empty() {
-        let schemas = match survey
+        let schemas = if survey
             .foreign
             .iter()
             .any(|name| name == registry_topic::TOPIC)
         {
-            true => "; `chronik schema import` copies schemas into a registry that is in use",
-            false => "",
+            "; `chronik schema import` copies schemas into a registry that is in use"
+        } else {
+            ""
         };
         format!(
-            "already at the target, and not a copy from this source: {}. Delete it there, or leave it out with --exclude{schemas}",
+            "already at the target, and not a copy from this source: {}. Delete it there, or leave it out with \
+             --exclude{schemas}",
             some_of(&survey.foreign)
         )
     } else if !survey.absent.is_empty() && if_absent == IfAbsent::Refuse {

@@ -36,7 +36,8 @@ impl Endpoint {
             hidden => hidden.map_err(Error::Source)?,
         };
         let text = format!(
-            "the source hides transactional ids from its user, {CONSEQUENCE} with one of them; promote as a super user, also afterwards. Their names begin with"
+            "the source hides transactional ids from its user, {CONSEQUENCE} with one of them; promote as a super \
+             user, also afterwards. Their names begin with"
         );
         Ok(Finding::note("rights", text, hidden))
     }
@@ -97,7 +98,10 @@ impl Migration<'_> {
             return Ok(0);
         }
         if !self.target.keeps_state().await? {
-            self.warn_once(format!("the target takes no transactional ids before `chronik cluster upgrade`, {CONSEQUENCE}; run that, and then this command again"));
+            self.warn_once(format!(
+                "the target takes no transactional ids before `chronik cluster upgrade`, \
+                                    {CONSEQUENCE}; run that, and then this command again"
+            ));
             return Ok(0);
         }
         let kept = self.target.client.import_transactions(&ended).await;

@@ -146,9 +146,10 @@ async fn verify_partition(
     let mut records = 0;
     for _ in 0..RESTARTS_MAX {
         let (original, copy) = bounds;
-        let copied_end = match topic.is_promoted() {
-            true => (topic.promoted_end(partition.id.get())).unwrap_or(original.end),
-            false => copy.end,
+        let copied_end = if topic.is_promoted() {
+            (topic.promoted_end(partition.id.get())).unwrap_or(original.end)
+        } else {
+            copy.end
         };
         let comparison = Comparison {
             partition,

@@ -256,7 +256,8 @@ pub enum ExitCode {
 }
 
 /// The advice to the operator that accompanies [`ExitCode::DataDirectory`] when the directory has lost data.
-pub const MOVE_ASIDE: &str = "Move the data directory aside and restart: the node replicates its data from the other nodes. On a single node, restore a backup";
+pub const MOVE_ASIDE: &str = "Move the data directory aside and restart: the node replicates its data from the other \
+                              nodes. On a single node, restore a backup";
 
 /// Stops the node. In production, the process exits at once, without running destructors. In simulation, the host is
 /// stopped.
@@ -376,8 +377,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fatal_exit_calls_the_handler_once_and_never_returns() {
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let into = Arc::clone(&asked);
+        let requested = Arc::new(Mutex::new(Vec::new()));
+        let into = Arc::clone(&requested);
         let exit = Exit::with(move |code, reason| {
             into.lock().push((code, reason.to_owned()));
         });
@@ -388,7 +389,7 @@ mod tests {
                 .is_err()
         );
         assert_eq!(
-            *asked.lock(),
+            *requested.lock(),
             [(ExitCode::Storage, "sync failed".to_owned())]
         );
     }

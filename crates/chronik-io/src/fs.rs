@@ -302,7 +302,12 @@ pub fn log_refused_deletion(path: &Path, error: &io::Error) -> bool {
     );
     if is_refused {
         let error = format!("cannot remove {}: {error}", path.display());
-        tracing::warn!(event = "deletion_failed", %error, "the filesystem refuses a deletion, so its space is not freed; give the node's user the data directory with `chown -R`, and restart the node");
+        tracing::warn!(
+            event = "deletion_failed",
+            %error,
+            "the filesystem refuses a deletion, so its space is not freed; give the node's user the data directory \
+             with `chown -R`, and restart the node"
+        );
     }
     is_refused
 }

@@ -10,7 +10,8 @@ use crate::ProcessUsage;
 /// Reads an integer kernel parameter. Both supported architectures are little-endian, so a 32-bit value fills the lower
 /// half of the result.
 pub(crate) fn sysctl(name: &CStr) -> Option<u64> {
-    let (mut value, mut len) = (0_u64, size_of::<u64>());
+    let mut value = 0_u64;
+    let mut len = size_of::<u64>();
     // SAFETY: the name ends with a zero, `value` has `len` bytes, and no new value is passed.
     let result = unsafe {
         libc::sysctlbyname(
@@ -28,10 +29,8 @@ pub(crate) fn process_usage() -> Option<ProcessUsage> {
     // SAFETY: both structs consist of integers.
     let (mut info, mut cpu): (libc::proc_taskallinfo, libc::timespec) =
         unsafe { std::mem::zeroed() };
-    let (pid, len) = (
-        std::process::id().cast_signed(),
-        i32::try_from(size_of_val(&info)).ok()?,
-    );
+    let pid = std::process::id().cast_signed();
+    let len = i32::try_from(size_of_val(&info)).ok()?;
     // SAFETY: `info` has `len` bytes.
     let filled = unsafe {
         libc::proc_pidinfo(

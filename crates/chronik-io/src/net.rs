@@ -234,9 +234,10 @@ mod sim {
     pub(super) async fn listening_ip(host: &str) -> io::Result<IpAddr> {
         let mut found = turmoil::net::lookup_host((alias(host), 0)).await?;
         let ip = found.next().ok_or(io::ErrorKind::AddrNotAvailable)?.ip();
-        Ok(match ip.is_loopback() {
-            true => ip,
-            false => Ipv4Addr::UNSPECIFIED.into(),
+        Ok(if ip.is_loopback() {
+            ip
+        } else {
+            Ipv4Addr::UNSPECIFIED.into()
         })
     }
 }

@@ -188,7 +188,8 @@ impl FromStr for StoreUrl {
                 name: (*name).to_owned(),
                 prefix: prefix.join("/"),
             })),
-            None => Err("needs a bucket, and perhaps a prefix, of letters, digits and - _ . =; the endpoint and the credentials come from environment variables".to_owned()),
+            None => Err("needs a bucket, and perhaps a prefix, of letters, digits and - _ . =; the endpoint and the \
+                         credentials come from environment variables".to_owned()),
         }
     }
 }
@@ -196,11 +197,10 @@ impl FromStr for StoreUrl {
 fn directory(path: &str) -> Result<PathBuf, String> {
     let path = percent_decode_str(path).decode_utf8();
     let path = path.map_err(|_| "has a percent-encoded path that is not UTF-8".to_owned())?;
-    match path.starts_with('/') {
-        true => Ok(Path::new(&*path).components().collect()),
-        false => {
-            Err("needs an absolute path, with three slashes, such as file:///mnt/backup".to_owned())
-        }
+    if path.starts_with('/') {
+        Ok(Path::new(&*path).components().collect())
+    } else {
+        Err("needs an absolute path, with three slashes, such as file:///mnt/backup".to_owned())
     }
 }
 

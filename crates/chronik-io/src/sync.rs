@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn state_that_a_panic_left_half_changed_is_never_handed_out() {
-        let (mutex, rw_lock) = (Mutex::new(0), RwLock::new(0));
+        let mutex = Mutex::new(0);
+        let rw_lock = RwLock::new(0);
         let broken = catch_unwind(|| {
             let _guards = (mutex.lock(), rw_lock.write());
             panic!("half-changed");

@@ -54,7 +54,8 @@ impl Owners {
     /// Creates an empty set. Dropping the set aborts its tasks.
     #[must_use]
     pub fn new(exit: &Exit) -> Self {
-        let (exit, tasks) = (exit.clone(), JoinSet::new());
+        let exit = exit.clone();
+        let tasks = JoinSet::new();
         Self { exit, tasks }
     }
 

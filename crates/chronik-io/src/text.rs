@@ -116,7 +116,8 @@ mod tests {
     pub(super) fn encoded(text: &str) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
         for text in [format!("\u{feff}{text}"), text.to_owned()] {
-            let (units, chars) = (|| text.encode_utf16(), || text.chars().map(u32::from));
+            let units = || text.encode_utf16();
+            let chars = || text.chars().map(u32::from);
             all.push(units().flat_map(u16::to_le_bytes).collect());
             all.push(units().flat_map(u16::to_be_bytes).collect());
             all.push(chars().flat_map(u32::to_le_bytes).collect());

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn each_cause_reports_its_oldest_wait_that_has_not_ended() {
-        let (waits, at) = (Waits::default(), Instant::from_nanos);
+        let waits = Waits::default();
+        let at = Instant::from_nanos;
         let first = waits.begin(WaitCause::Checkpoint, at(1));
         let other = waits.begin(WaitCause::JournalSpace, at(2));
         let second = waits.begin(WaitCause::Checkpoint, at(3));

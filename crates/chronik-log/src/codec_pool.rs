@@ -126,7 +126,8 @@ impl CodecPool {
         deadline: Instant,
         job: impl Fn(CodecLimits) -> Result<T, BatchError> + Send + Sync + 'static,
     ) -> Result<Result<T, BatchError>, CodecPoolBusy> {
-        let (pool, job) = (self.clone(), Arc::new(job));
+        let pool = self.clone();
+        let job = Arc::new(job);
         // A connection does not poll its request while it writes to a slow client. The job therefore runs in its own
         // task, or memory granted during that time would be withheld from other jobs.
         task::detached(async move {
@@ -216,9 +217,10 @@ impl Lane {
     fn grant(&self, demand: CodecDemand) -> (u32, CodecLimits) {
         let wanted = demand.memory(self.limits.decompressed_bytes);
         let reserved = wanted.clamp(self.reservation_min, self.total);
-        let memory = match self.is_last() {
-            true => self.limits.memory,
-            false => reserved,
+        let memory = if self.is_last() {
+            self.limits.memory
+        } else {
+            reserved
         };
         let permits = u32::try_from(reserved).expect("a lane has at most 1 GiB");
         let limits = CodecLimits {

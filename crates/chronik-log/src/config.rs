@@ -122,7 +122,7 @@ pub struct LogManagerOptions {
     /// Bytes at which a segment is rolled even if `segment.bytes` is larger.
     pub segment_bytes_max: u64,
     /// The initial maintenance settings, which [`crate::LogManager::set_maintenance`] replaces.
-    pub upkeep: MaintenanceOptions,
+    pub maintenance: MaintenanceOptions,
 }
 
 impl LogManagerOptions {
@@ -159,7 +159,7 @@ impl Default for LogManagerOptions {
             cleaner_free_bytes_min: 0,
             journal_free_bytes_min: 0,
             segment_bytes_max: u64::MAX,
-            upkeep: MaintenanceOptions::default(),
+            maintenance: MaintenanceOptions::default(),
         }
     }
 }

@@ -97,7 +97,8 @@ impl LeaderEpochs {
 
     /// Makes the entries agree with a repaired batch, because they may have been rebuilt while that batch was corrupt.
     pub(crate) fn correct(&mut self, batch: &Header) -> bool {
-        let (epoch, base) = (batch.leader_epoch, batch.base_offset);
+        let epoch = batch.leader_epoch;
+        let base = batch.base_offset;
         if self.epoch_at(batch.last_offset()) == Some(epoch) {
             return false;
         }

@@ -181,7 +181,8 @@ impl fmt::Display for LogError {
             Self::Exists(partition) => write!(f, "the log of {partition} exists already"),
             Self::CaseConflict(partition, other) => write!(
                 f,
-                "{partition} and {other} would share a directory, because the filesystem ignores case; delete one of the topics"
+                "{partition} and {other} would share a directory, because the filesystem ignores case; delete one of \
+                 the topics"
             ),
             Self::NameTaken(partition) => {
                 write!(

@@ -238,7 +238,8 @@ impl<E: Entry> Index<E> {
         let len = file.len().map_err(failed)?;
         let bytes = read_up_to(&*file, 0, usize::try_from(len).unwrap_or(usize::MAX));
         let bytes = bytes.map_err(failed)?;
-        (self.last, self.written) = (None, 0);
+        self.last = None;
+        self.written = 0;
         for entry in bytes.chunks_exact(E::BYTES).map(E::read) {
             if !predicate(&entry) || self.last.is_some_and(|last| last.key() >= entry.key()) {
                 break;
@@ -273,8 +274,11 @@ impl<E: Entry> Index<E> {
             file.set_len(0)
                 .map_err(|e| FileError::new("truncate", &self.path, e))?;
         }
-        (self.written, self.last) = (0, entries.last().copied());
-        (self.tail, self.dirty, self.cut) = (entries, true, true);
+        self.written = 0;
+        self.last = entries.last().copied();
+        self.tail = entries;
+        self.dirty = true;
+        self.cut = true;
         Ok(())
     }
 
@@ -388,7 +392,8 @@ impl<E: Entry> WrittenPart<E> {
         file: &dyn File,
         predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<(u64, E)>, FileError> {
-        let (mut low, mut high) = (0, self.entries);
+        let mut low = 0;
+        let mut high = self.entries;
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;

@@ -389,7 +389,8 @@ impl Reader<'_> {
             "  file sequence {}, live from {}, first frame {}",
             header.sequence, header.first_live, header.first_frame
         ));
-        let (mut at, mut next) = (FRAMES_AT, header.first_frame);
+        let mut at = FRAMES_AT;
+        let mut next = header.first_frame;
         while at + FRAME_ALIGN <= len {
             let Some((frame, payload)) = self.frame(at, &header, next)? else {
                 return Ok(self.proof_of_hole(at, len, &header, next)?.map(|proof| {

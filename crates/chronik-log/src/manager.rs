@@ -358,14 +358,14 @@ impl LogManager {
 
     /// Changes the maintenance options. They apply at once, also to a running compaction, except for the size of its
     /// key map.
-    pub fn set_maintenance(&self, upkeep: MaintenanceOptions) {
-        self.shared.set_maintenance(upkeep);
+    pub fn set_maintenance(&self, maintenance: MaintenanceOptions) {
+        self.shared.set_maintenance(maintenance);
     }
 
     /// The current maintenance options.
     #[must_use]
-    pub fn upkeep(&self) -> MaintenanceOptions {
-        self.shared.upkeep()
+    pub fn maintenance(&self) -> MaintenanceOptions {
+        self.shared.maintenance()
     }
 
     /// Compacts a partition's log now, whatever its dirty ratio. Returns `None` if nothing may be compacted. The

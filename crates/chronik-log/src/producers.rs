@@ -209,7 +209,8 @@ impl Producers {
         self.seen_min = self.seen_min.min(now);
         if header.is_control() {
             self.markers += 1;
-            (known.last_marker, known.guards_from) = (self.markers, self.markers);
+            known.last_marker = self.markers;
+            known.guards_from = self.markers;
             known.last_marker_offset = Some(header.last_offset());
             if let Some(control) = control.filter(|control| control.coordinator_epoch >= 0) {
                 known.coordinator_epoch = control.coordinator_epoch;

@@ -48,7 +48,7 @@ pub(crate) struct SharedState<L> {
     pub(crate) options: LogManagerOptions,
     pub(crate) layout: Layout,
     /// The current maintenance settings; `options` has their values at startup.
-    upkeep: watch::Sender<MaintenanceOptions>,
+    maintenance: watch::Sender<MaintenanceOptions>,
     pub(crate) journal: Journal<L>,
     pub(crate) housekeeper: HousekeeperState<L>,
     pub(crate) bursts: BurstState,
@@ -69,7 +69,7 @@ pub(crate) struct SharedState<L> {
 impl<L> SharedState<L> {
     pub(crate) fn new(env: Env, options: LogManagerOptions, layout: Layout) -> Self {
         Self {
-            upkeep: watch::Sender::new(options.upkeep),
+            maintenance: watch::Sender::new(options.maintenance),
             journal: Journal::new(&env.disk, layout.journal(), &options),
             housekeeper: HousekeeperState::new(),
             bursts: BurstState::default(),
@@ -100,21 +100,21 @@ impl<L> SharedState<L> {
     }
 
     /// Returns the current values of the settings that can change while the logs are open.
-    pub(crate) fn upkeep(&self) -> MaintenanceOptions {
-        *self.upkeep.borrow()
+    pub(crate) fn maintenance(&self) -> MaintenanceOptions {
+        *self.maintenance.borrow()
     }
 
     /// Returns a receiver that is notified of each later change of the maintenance settings.
     pub(crate) fn maintenance_changes(&self) -> watch::Receiver<MaintenanceOptions> {
-        self.upkeep.subscribe()
+        self.maintenance.subscribe()
     }
 
-    pub(crate) fn set_maintenance(&self, upkeep: MaintenanceOptions) {
+    pub(crate) fn set_maintenance(&self, maintenance: MaintenanceOptions) {
         // The rate is set first, so that a compaction that is notified of the change finds the new rate.
-        (self.cleaner.bandwidth.lock()).set_rate(upkeep.cleaner_bytes_per_second);
+        (self.cleaner.bandwidth.lock()).set_rate(maintenance.cleaner_bytes_per_second);
         let changed = self
-            .upkeep
-            .send_if_modified(|now| std::mem::replace(now, upkeep) != upkeep);
+            .maintenance
+            .send_if_modified(|now| std::mem::replace(now, maintenance) != maintenance);
         if changed {
             self.cleaner.wake();
         }

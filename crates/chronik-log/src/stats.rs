@@ -153,8 +153,8 @@ impl Counters {
     }
 }
 
-/// Whether the commits between two samples of their count and total time took more than 10 ms on average. A commit on an
-/// SSD or a cloud volume takes that long only if it waits behind other requests.
+/// Whether the commits between two samples of their count and total time took more than 10 ms on average. A commit on
+/// an SSD or a cloud volume takes that long only if it waits behind other requests.
 pub(crate) fn are_commits_slow(before: (u64, Duration), after: (u64, Duration)) -> bool {
     let count = u32::try_from(after.0.saturating_sub(before.0)).unwrap_or(u32::MAX);
     after.1.saturating_sub(before.1).checked_div(count) > Some(Duration::from_millis(10))

@@ -127,9 +127,10 @@ impl Collector for Scrape {
             let mut metric =
                 encoder.encode_descriptor(family.name, family.help, None, family.kind)?;
             for (labels, value) in &family.series {
-                match labels.is_empty() {
-                    true => family.encode(&mut metric, value)?,
-                    false => family.encode(&mut metric.encode_family(labels)?, value)?,
+                if labels.is_empty() {
+                    family.encode(&mut metric, value)?
+                } else {
+                    family.encode(&mut metric.encode_family(labels)?, value)?
                 }
             }
         }

@@ -39,7 +39,9 @@ fn batch(codec: Codec, bytes: usize) -> (Bytes, usize) {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
-        let (user, amount, time) = (state >> 44, (state >> 20) % 100_000, builder.count());
+        let user = state >> 44;
+        let amount = (state >> 20) % 100_000;
+        let time = builder.count();
         let value = format!(
             r#"{{"event":"order_created","order_id":"{state:016x}","user_id":{user},"amount_cents":{amount},"currency":"EUR","status":"pending","channel":"web","created_at":"2026-01-01T00:00:00.{time:03}Z"}}"#
         );
@@ -57,7 +59,8 @@ fn batch(codec: Codec, bytes: usize) -> (Bytes, usize) {
 }
 
 fn seconds_per_batch(batch: &[u8]) -> f64 {
-    let (start, mut count) = (thread_seconds(), 0);
+    let start = thread_seconds();
+    let mut count = 0;
     while thread_seconds() - start < ROUND {
         for _ in 0..50 {
             let batch = black_box(batch);

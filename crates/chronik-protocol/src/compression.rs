@@ -102,7 +102,8 @@ pub(crate) fn decompress(codec: Codec, input: &[u8], budget: usize) -> Result<Ve
         ..CodecLimits::NONE
     };
     let mut decompressor = Decompressor::new(codec, input, limits)?;
-    let (mut out, mut chunk) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut chunk = Vec::new();
     decompressor.next_chunk(&mut out)?;
     loop {
         decompressor.next_chunk(&mut chunk)?;
@@ -223,7 +224,8 @@ mod tests {
                     codec: Codec::Zstd,
                     level: Some(level),
                 };
-                let (used, declared) = (context.sizeof(), Compressor::state_memory(how, size));
+                let used = context.sizeof();
+                let declared = Compressor::state_memory(how, size);
                 assert!(used <= declared, "{level}, {size}: {used} > {declared}");
                 assert!(declared < 13 << 20);
             }

@@ -156,9 +156,10 @@ impl Decoder {
         field: &mut Option<T>,
     ) -> Result<(), DecodeError> {
         if present {
-            *field = match nullable {
-                true => T::read_nullable(self)?,
-                false => Some(T::read(self)?),
+            *field = if nullable {
+                T::read_nullable(self)?
+            } else {
+                Some(T::read(self)?)
             };
         }
         Ok(())

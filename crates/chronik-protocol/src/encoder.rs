@@ -91,7 +91,8 @@ impl Encoder {
 
     /// Returns the encoded bytes before the first gap, and the bytes after each gap.
     pub(crate) fn finish_around_gaps(self) -> (Rope, Vec<Rope>) {
-        let (mut first, mut after_gaps) = (Rope::default(), Vec::new());
+        let mut first = Rope::default();
+        let mut after_gaps = Vec::new();
         for chunk in self.chunks.into_iter().chain([Chunk::Own(self.tail)]) {
             let rope = after_gaps.last_mut().unwrap_or(&mut first);
             match chunk {
@@ -180,7 +181,8 @@ impl Encoder {
             _ if nullable => T::write_nullable(value.as_ref(), self),
             Some(value) => value.write(self),
             None => {
-                let (message, version) = (self.message, self.version);
+                let message = self.message;
+                let version = self.version;
                 Err(EncodeError::NullInVersion {
                     message,
                     field,
@@ -196,7 +198,8 @@ impl Encoder {
         if present {
             return Ok(());
         }
-        let (message, version) = (self.message, self.version);
+        let message = self.message;
+        let version = self.version;
         Err(EncodeError::NotInVersion {
             message,
             field,

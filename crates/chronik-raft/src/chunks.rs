@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn an_image_is_whole_with_its_last_chunk() {
-        let (mut assembly, head) = (Assembly::default(), head(2, 7, IMAGE));
+        let mut assembly = Assembly::default();
+        let head = head(2, 7, IMAGE);
         assert_eq!(send(&mut assembly, &head, 0..9), Ok(None));
         assert_eq!(send(&mut assembly, &head, 9..18), Ok(None));
         let whole = send(&mut assembly, &head, 18..IMAGE.len());
@@ -195,7 +196,8 @@ mod tests {
 
     #[test]
     fn an_out_of_order_chunk_is_rejected_and_a_transfer_can_restart() {
-        let (mut assembly, first) = (Assembly::default(), head(2, 7, IMAGE));
+        let mut assembly = Assembly::default();
+        let first = head(2, 7, IMAGE);
         assert!(is_unexpected_chunk(&send(&mut assembly, &first, 9..18)));
         assert_eq!(send(&mut assembly, &first, 0..9), Ok(None));
         // A chunk was lost, was sent twice, or belongs to another snapshot.
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn a_leader_of_an_earlier_term_does_not_displace_a_transfer_in_progress() {
-        let (mut assembly, later) = (Assembly::default(), head(3, 7, IMAGE));
+        let mut assembly = Assembly::default();
+        let later = head(3, 7, IMAGE);
         assert_eq!(send(&mut assembly, &later, 0..9), Ok(None));
         let earlier = head(2, 9, IMAGE);
         assert!(is_unexpected_chunk(&send(&mut assembly, &earlier, 0..9)));
@@ -221,7 +224,8 @@ mod tests {
 
     #[test]
     fn an_image_that_is_damaged_or_too_long_is_refused() {
-        let (mut assembly, other) = (Assembly::default(), head(2, 7, b"an image of other bytes"));
+        let mut assembly = Assembly::default();
+        let other = head(2, 7, b"an image of other bytes");
         let damaged = send(&mut assembly, &other, 0..IMAGE.len());
         assert!(
             matches!(damaged, Err(RpcError::Malformed(_))),

@@ -92,15 +92,16 @@ pub(crate) struct Peer {
 impl Network {
     /// Whether a member responds at all, even if later than the heartbeat timeout.
     pub(crate) async fn responds(&self, to: Member, address: &Address) -> bool {
-        let (class, nothing) = (RpcClass::Heartbeat, rpc::encode_lost_entries(None));
+        let class = RpcClass::Heartbeat;
+        let nothing = rpc::encode_lost_entries(None);
         let peer = self.peer(to, address, class);
-        let asked = peer.call(
+        let requested = peer.call(
             class,
             RpcKind::LostEntries,
             &nothing,
             self.timing.append_timeout,
         );
-        asked.await.is_ok()
+        requested.await.is_ok()
     }
 
     /// Requests a member's history, and whether that member leads a majority.
@@ -110,13 +111,14 @@ impl Network {
         address: &Address,
     ) -> Option<(History, bool)> {
         let class = RpcClass::Heartbeat;
-        let asked = self.peer(to, address, class).call(
+        let requested = self.peer(to, address, class).call(
             class,
             RpcKind::History,
             &[],
             self.timing.election_max,
         );
-        let (history, leads_majority) = rpc::decode_history_response(&asked.await.ok()?).ok()?;
+        let (history, leads_majority) =
+            rpc::decode_history_response(&requested.await.ok()?).ok()?;
         Some((history?, leads_majority))
     }
 
@@ -168,7 +170,7 @@ impl Peer {
             .borrow()
             .history()
             .filter(|_| !is_heartbeat);
-        let answer = self.network.transport.call(
+        let response = self.network.transport.call(
             &self.to,
             &self.address,
             class,
@@ -176,7 +178,7 @@ impl Peer {
             envelope.seal(history.as_ref(), body),
         );
         async move {
-            match tokio::time::timeout(timeout, answer).await {
+            match tokio::time::timeout(timeout, response).await {
                 Ok(Ok(bytes)) => Ok(bytes),
                 Ok(Err(error @ TransportError::Unreachable(_))) => Err(unreachable(&error)),
                 Ok(Err(error @ TransportError::Interrupted(_))) => {
@@ -202,7 +204,7 @@ impl Peer {
             (RpcClass::Append, timing.append_timeout)
         };
         let before = self.acknowledged(Some(request.vote));
-        let answer = (!self.is_paused()).then(|| {
+        let response = (!self.is_paused()).then(|| {
             self.call(
                 class,
                 RpcKind::Append,
@@ -213,11 +215,12 @@ impl Peer {
         let peer = self.clone();
         let previous = request.prev_log_id;
         let last = request.last_log_id();
-        let (vote, committed) = (request.vote, request.leader_commit);
+        let vote = request.vote;
+        let committed = request.leader_commit;
         async move {
             let paused = || TransportError::Unreachable("this leader has no majority".to_owned());
-            let answer = answer.ok_or_else(|| unreachable(&paused()))?;
-            match rpc::decode_append_response(&answer.await?).map_err(malformed)? {
+            let response = response.ok_or_else(|| unreachable(&paused()))?;
+            match rpc::decode_append_response(&response.await?).map_err(malformed)? {
                 AppendResponse::Success => {
                     peer.acknowledge(vote, last, committed);
                     Ok(Ok(last))
@@ -300,7 +303,12 @@ impl Peer {
     /// Sends a member the last entry that it had acknowledged, and treats the member as unreachable.
     async fn report_lost_entries(&self, had: LogId) -> RPCError<TypeConfig> {
         let to = self.to;
-        tracing::error!(event = "member_lost_entries", member = %to, "a quorum member lost metadata log entries that it had acknowledged; its data directory is a stale copy, and it is treated as unreachable");
+        tracing::error!(
+            event = "member_lost_entries",
+            member = %to,
+            "a quorum member lost metadata log entries that it had acknowledged; its data directory is a stale copy, \
+             and it is treated as unreachable"
+        );
         let notified = self.call(
             RpcClass::Heartbeat,
             RpcKind::LostEntries,
@@ -320,7 +328,8 @@ impl Peer {
         request: &VoteRequest<TypeConfig>,
         timeout: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let (body, before) = (rpc::encode_vote(request), self.acknowledged(None));
+        let body = rpc::encode_vote(request);
+        let before = self.acknowledged(None);
         let answer = self.call(RpcClass::Heartbeat, kind, &body, timeout).await?;
         let response = rpc::decode_vote_response(&answer).map_err(malformed)?;
         self.check_last(response.last_log_id, before).await?;
@@ -342,9 +351,10 @@ impl Peer {
         let size = option.snapshot_chunk_size().unwrap_or(image.len()).max(1);
         for (offset, content) in (0..).step_by(size).zip(image.chunks(size)) {
             let body = head.encode(offset, content);
-            let (class, kind) = (RpcClass::Snapshot, RpcKind::SnapshotChunk);
-            let answer = self.call(class, kind, &body, timeout).await?;
-            if let Some(voted) = chunks::decode_chunk_response(&answer).map_err(malformed)? {
+            let class = RpcClass::Snapshot;
+            let kind = RpcKind::SnapshotChunk;
+            let response = self.call(class, kind, &body, timeout).await?;
+            if let Some(voted) = chunks::decode_chunk_response(&response).map_err(malformed)? {
                 if voted == vote {
                     self.acknowledge(vote, upto, upto);
                 }
@@ -392,11 +402,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     {
         let peer = self.clone();
         // The requests are sent here, in order, and several responses are awaited at a time.
-        let answers = input
+        let responses = input
             .map(move |request| peer.append(&request))
             .buffered(APPENDS_IN_FLIGHT);
-        let answers: BoxStream<'s, _> = Box::pin(answers);
-        Box::pin(std::future::ready(Ok(answers)))
+        let responses: BoxStream<'s, _> = Box::pin(responses);
+        Box::pin(std::future::ready(Ok(responses)))
     }
 
     async fn vote(
@@ -439,7 +449,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let peer = self.clone();
         let sent = async move { peer.send_snapshot(vote, snapshot, &option).await };
         match select(Box::pin(sent), Box::pin(cancel)).await {
-            Either::Left((answer, _)) => answer.map_err(streaming),
+            Either::Left((response, _)) => response.map_err(streaming),
             Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
         }
     }
@@ -456,7 +466,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = rpc::encode_transfer(&request);
-        let answer = self
+        let response = self
             .call(
                 RpcClass::Heartbeat,
                 RpcKind::TransferLeader,
@@ -464,7 +474,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 option.soft_ttl(),
             )
             .await?;
-        rpc::decode_transfer_response(&answer).map_err(malformed)
+        rpc::decode_transfer_response(&response).map_err(malformed)
     }
 }
 
@@ -525,7 +535,8 @@ mod tests {
             RpcClass::Append,
         );
         let entry = |index| Some(wire::log_id(1, index));
-        let (leader, later) = (Vote::new(1, Member::from(1)), Vote::new(2, Member::from(1)));
+        let leader = Vote::new(1, Member::from(1));
+        let later = Vote::new(2, Member::from(1));
         peer.acknowledge(leader, entry(6), entry(5));
         assert!(peer.check_last(entry(5), entry(5)).await.is_ok());
         assert!(
@@ -584,10 +595,8 @@ mod tests {
     async fn a_response_that_an_acknowledgement_has_overtaken_is_no_loss_of_entries() {
         let slow = Arc::<Slow>::default();
         let peer = member_2(Arc::<Slow>::clone(&slow), RpcClass::Heartbeat);
-        let (vote, entry) = (
-            Vote::new_committed(1, Member::from(1)),
-            Some(wire::log_id(1, 3)),
-        );
+        let vote = Vote::new_committed(1, Member::from(1));
+        let entry = Some(wire::log_id(1, 3));
         let heartbeat = AppendRequest {
             vote,
             prev_log_id: entry,

@@ -535,7 +535,8 @@ impl RaftNode {
             |last| format!("ends at entry {last}"),
         );
         let reason = format!(
-            "the metadata log in {} {end}, but this node had acknowledged entry {had}: the data directory is a stale copy, or the disk lost synced data. {MOVE_ASIDE}",
+            "the metadata log in {} {end}, but this node had acknowledged entry {had}: the data directory is a stale \
+             copy, or the disk lost synced data. {MOVE_ASIDE}",
             self.inner.dir.display()
         );
         let exit = &self.inner.env.exit;
@@ -549,7 +550,8 @@ impl RaftNode {
     /// The quorum as this node sees it, for DescribeQuorum and metrics.
     #[must_use]
     pub fn metrics(&self) -> QuorumState {
-        let (me, now) = (self.inner.member, self.inner.env.clock.now());
+        let me = self.inner.member;
+        let now = self.inner.env.clock.now();
         // openraft reports a commit slightly after its effect can be seen in the image.
         let folded = self.inner.image.borrow().applied();
         let metrics = self.inner.raft.metrics();
@@ -582,9 +584,10 @@ impl RaftNode {
                 .as_ref()
                 .is_some_and(|id| crate::wire::term_of(id) >= leadership.term),
             committed_by_leader: metrics.cluster_committed.as_ref().map(index),
-            contact_ago: match is_alone {
-                true => Some(Duration::ZERO),
-                false => contact.leader().map(ago),
+            contact_ago: if is_alone {
+                Some(Duration::ZERO)
+            } else {
+                contact.leader().map(ago)
             },
             applied: metrics.last_applied.as_ref().map(index),
             snapshot: metrics.snapshot.as_ref().map(index),
@@ -594,17 +597,20 @@ impl RaftNode {
                     member: *member,
                     address: address.clone(),
                     voter: membership.voter_ids().any(|voter| voter == *member),
-                    matched: match leads(member) {
-                        true => last_log,
-                        false => matched(member),
+                    matched: if leads(member) {
+                        last_log
+                    } else {
+                        matched(member)
                     },
-                    heard_ago: match leads(member) {
-                        true => Some(Duration::ZERO),
-                        false => heard_ago(member),
+                    heard_ago: if leads(member) {
+                        Some(Duration::ZERO)
+                    } else {
+                        heard_ago(member)
                     },
-                    caught_up_ago: match leads(member) {
-                        true => Some(Duration::ZERO),
-                        false => contact.caught_up(member).map(ago),
+                    caught_up_ago: if leads(member) {
+                        Some(Duration::ZERO)
+                    } else {
+                        contact.caught_up(member).map(ago)
                     },
                 })
                 .collect(),

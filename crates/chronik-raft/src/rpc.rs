@@ -392,7 +392,8 @@ mod tests {
         );
         let body = [&response[2..14], b"body"].concat();
         let stored = [&[1][..], &[0; 56], &crc32c(&body).to_be_bytes(), &body].concat();
-        let (from, to) = (Member::from(0), Member::from(0));
+        let from = Member::from(0);
+        let to = Member::from(0);
         assert_eq!(
             Envelope {
                 cluster_id: None,

@@ -152,7 +152,11 @@ impl SnapshotStore {
             }
             // An error is ignored: the file may not exist, and otherwise the next attempt or start deals with it.
             let _ = disk.remove_file(&unfinished);
-            tracing::warn!(event = "metadata_snapshot_deferred", %error, "cannot write a metadata snapshot; retrying later");
+            tracing::warn!(
+                event = "metadata_snapshot_deferred",
+                %error,
+                "cannot write a metadata snapshot; retrying later"
+            );
             let clock = &self.env.clock;
             clock.sleep_until(clock.now() + RETRY).await;
         }

@@ -139,7 +139,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> io::Result<()> {
         self.snapshots.save(meta, &snapshot).await?;
         self.load_snapshot(meta, &snapshot)?;
-        let (index, bytes) = (meta.last_log_id.map(|id| id.index), snapshot.len());
+        let index = meta.last_log_id.map(|id| id.index);
+        let bytes = snapshot.len();
         tracing::info!(
             event = "metadata_snapshot_installed",
             index,

@@ -99,9 +99,12 @@ mod tests {
 
     #[test]
     fn an_encoder_gets_the_json_of_its_part() {
-        let objects = |json: &str| match json.starts_with('{') || json == "null" {
-            true => Ok(format!("<{json}>").into_bytes()),
-            false => Err("expected an object".to_owned()),
+        let objects = |json: &str| {
+            if json.starts_with('{') || json == "null" {
+                Ok(format!("<{json}>").into_bytes())
+            } else {
+                Err("expected an object".to_owned())
+            }
         };
         let encoders = Encoders {
             key: None,

@@ -129,16 +129,18 @@ impl Step {
                 index.map_err(|_| start.expected("an index from 0, * or a name in quotes"))?,
             )
         };
-        match cursor.symbol("]") {
-            true => Ok(Some(step)),
-            false => Err(cursor.expected("]")),
+        if cursor.symbol("]") {
+            Ok(Some(step))
+        } else {
+            Err(cursor.expected("]"))
         }
     }
 }
 
 /// Calls `on_value` for every value that the fields have in a record. A missing field has no value.
 pub(crate) fn visit(fields: &[Field], record: &Record<'_>, on_value: &mut OnValue<'_>) {
-    let (mut in_key, mut in_value) = (Vec::new(), Vec::new());
+    let mut in_key = Vec::new();
+    let mut in_value = Vec::new();
     for (index, field) in fields.iter().enumerate() {
         let path = (index, &field.steps[..]);
         let number = match &field.part {
@@ -254,7 +256,8 @@ impl<'de> Visitor<'de> for Level<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<(), A::Error> {
-        let (mut inner, mut position) = (Vec::new(), 0);
+        let mut inner = Vec::new();
+        let mut position = 0;
         while let Some(element) = seq.next_element::<&RawValue>()? {
             let json = element.get();
             inner.clear();

@@ -106,9 +106,10 @@ impl<'de> Deserialize<'de> for Text {
 
 impl Text {
     fn new(json: &RawValue) -> Result<Self, serde_json::Error> {
-        match json.get().starts_with('"') {
-            true => serde_json::from_str(json.get()).map(Self),
-            false => Ok(Self(json.get().to_owned())),
+        if json.get().starts_with('"') {
+            serde_json::from_str(json.get()).map(Self)
+        } else {
+            Ok(Self(json.get().to_owned()))
         }
     }
 }
@@ -273,7 +274,8 @@ impl PrintedHeaders<'_> {
     /// Returns the headers as pairs of strings, or `None` if a JSON object cannot represent them because a key repeats
     /// or a header is not UTF-8.
     fn texts(&self) -> Option<Vec<(&str, Option<&str>)>> {
-        let (mut texts, mut keys) = (Vec::new(), BTreeSet::new());
+        let mut texts = Vec::new();
+        let mut keys = BTreeSet::new();
         for header in self.0 {
             let key = std::str::from_utf8(&header.key).ok()?;
             let value = match &header.value {

@@ -156,13 +156,15 @@ const fn is_punctuation(c: char) -> bool {
 
 fn normalize(text: &str, has_escapes: bool, normal: &mut String) {
     normal.clear();
-    let (mut chars, mut is_after_space) = (text.chars(), false);
+    let mut chars = text.chars();
+    let mut is_after_space = false;
     while let Some(mut c) = chars.next() {
         if c == '\\'
             && has_escapes
             && let Some((decoded, rest)) = unescape(chars.as_str())
         {
-            (c, chars) = (decoded, rest.chars());
+            c = decoded;
+            chars = rest.chars();
         }
         if c.is_whitespace() {
             is_after_space = true;
@@ -240,7 +242,9 @@ mod tests {
     #[test]
     fn json_is_found_with_any_indentation_escapes_and_case() {
         let compact = r#"{"status":"PAID","name":"M\u00fcller","n":[1,2],"url":"a\/b","path":"C:\\new","face":"\ud83d\ude00","note":"two\nlines \"quoted\""}"#;
-        let indented = "{\n  \"status\" : \"PAID\",\n  \"name\" : \"Müller\",\n  \"n\" : [ 1, 2 ],\n  \"url\": \"a/b\", \"path\": \"C:\\\\new\", \"face\": \"\u{1f600}\", \"note\": \"two\\nlines \\\"quoted\\\"\"\n}";
+        let indented = "{\n  \"status\" : \"PAID\",\n  \"name\" : \"Müller\",\n  \"n\" : [ 1, 2 ],\n  \"url\": \
+                        \"a/b\", \"path\": \"C:\\\\new\", \"face\": \"\u{1f600}\", \"note\": \"two\\nlines \
+                        \\\"quoted\\\"\"\n}";
         for record in [compact, indented].map(Record::with_value) {
             for text in [
                 r#""status": "PAID""#,

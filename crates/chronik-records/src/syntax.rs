@@ -31,9 +31,10 @@ pub(crate) struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     pub(crate) fn new(text: &'a str) -> Result<Self, SyntaxError> {
         let cursor = Self { text, rest: text };
-        match text.len() > TEXT_BYTES_MAX {
-            true => Err(cursor.error(format!("the text is longer than {TEXT_BYTES_MAX} bytes"))),
-            false => Ok(cursor),
+        if text.len() > TEXT_BYTES_MAX {
+            Err(cursor.error(format!("the text is longer than {TEXT_BYTES_MAX} bytes")))
+        } else {
+            Ok(cursor)
         }
     }
 

@@ -49,7 +49,8 @@ pub fn parse_time(text: &str, now: i64) -> Result<i64, String> {
     };
     time.ok_or_else(|| {
         format!(
-            "{text:?} is not a valid time: use a date (2026-11-21), RFC 3339 (2026-11-21T16:00:00Z), now, or a relative time (-15m)"
+            "{text:?} is not a valid time: use a date (2026-11-21), RFC 3339 (2026-11-21T16:00:00Z), now, or a \
+             relative time (-15m)"
         )
     })
 }

@@ -98,7 +98,9 @@ impl Translator<'_> {
 
 /// Counts the unescaped `]` in `text` that have no matching `[` before them.
 fn excess_brackets(text: &str) -> usize {
-    let (mut bytes, mut open, mut excess) = (text.bytes().take(LOOK_AHEAD_BYTES), 0_usize, 0);
+    let mut bytes = text.bytes().take(LOOK_AHEAD_BYTES);
+    let mut open = 0_usize;
+    let mut excess = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

@@ -112,7 +112,8 @@ impl<'a> Translator<'a> {
         let negation = self.take(usize::from(self.rest.starts_with('^')));
         self.out.extend(["[", negation]);
         self.is_negated = !negation.is_empty();
-        (self.depth, self.last) = (self.depth + 1, Last::Opening);
+        self.depth += 1;
+        self.last = Last::Opening;
     }
 
     fn in_class(&mut self, c: char) {
@@ -200,9 +201,10 @@ impl<'a> Translator<'a> {
 
     /// Consumes the argument of an escape: a part in braces, including the braces, or else `characters` characters.
     fn argument(&mut self, characters: usize) -> &'a str {
-        let end = match self.rest.starts_with('{') {
-            true => self.rest.find('}').map(|at| at + 1),
-            false => self.rest.char_indices().nth(characters).map(|(at, _)| at),
+        let end = if self.rest.starts_with('{') {
+            self.rest.find('}').map(|at| at + 1)
+        } else {
+            self.rest.char_indices().nth(characters).map(|(at, _)| at)
         };
         self.take(end.unwrap_or(self.rest.len()))
     }

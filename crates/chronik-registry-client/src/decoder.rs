@@ -169,7 +169,8 @@ impl Part {
                 });
             }
         };
-        let (id, lookup) = (framed.id, lookup?);
+        let id = framed.id;
+        let lookup = lookup?;
         let json = match lookup {
             Lookup::Found(schema) => (schema.decode(&framed.payload()))
                 .map_err(|cause| format!("the bytes do not match schema {id}: {cause}")),

@@ -89,14 +89,17 @@ fn bytes_left(json: &Json, bytes: usize) -> Option<usize> {
 
 /// Returns the diff with all lines of both texts in order. Within a change, the removed lines come first.
 pub fn lines<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
+    let old: Vec<_> = old.lines().collect();
+    let new: Vec<_> = new.lines().collect();
     let start = common(old.iter(), new.iter());
     let end = common(old[start..].iter().rev(), new[start..].iter().rev());
-    let (old_end, new_end) = (old.len() - end, new.len() - end);
+    let old_end = old.len() - end;
+    let new_end = new.len() - end;
     let middle = matches(&old[start..old_end], &new[start..new_end]).unwrap_or_default();
     let pairs = (0..start).map(|index| (index, index));
     let pairs = pairs.chain(middle.into_iter().map(|(x, y)| (start + x, start + y)));
-    let (mut lines, mut next) = (Vec::new(), (0, 0));
+    let mut lines = Vec::new();
+    let mut next = (0, 0);
     // The last pair is the end of both texts.
     for (x, y) in pairs.chain((0..=end).map(|index| (old_end + index, new_end + index))) {
         lines.extend(old[next.0..x].iter().map(|line| Line::Removed(line)));
@@ -200,12 +203,16 @@ mod tests {
 
     /// Checks that the diff reproduces both texts, and returns the number of unchanged lines.
     fn check(old: &str, new: &str) -> usize {
-        let (mut before, mut after, mut same) = (String::new(), String::new(), 0);
+        let mut before = String::new();
+        let mut after = String::new();
+        let mut same = 0;
         for line in lines(old, new) {
             match line {
                 Line::Same(old, new) => {
                     assert_eq!(old, new);
-                    (before, after, same) = (before + old + "\n", after + new + "\n", same + 1);
+                    before = before + old + "\n";
+                    after = after + new + "\n";
+                    same += 1;
                 }
                 Line::Removed(line) => before = before + line + "\n",
                 Line::Added(line) => after = after + line + "\n",

@@ -73,7 +73,11 @@ impl HttpTransport {
             return Err("a registry's URL cannot contain a user name or password; give the login separately".to_owned());
         }
         if bases.is_empty() || !bases.iter().all(is_valid) {
-            return Err("expected a registry's URL such as http://localhost:8081, or several with commas between them".to_owned());
+            return Err(
+                "expected a registry's URL such as http://localhost:8081, or several with commas \
+                        between them"
+                    .to_owned(),
+            );
         }
         Ok(bases.into_iter().map(str::to_owned).collect())
     }
@@ -120,8 +124,10 @@ impl Transport for HttpTransport {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
         Box::pin(async move {
             let authorization = self.authorization().await?;
-            let (first, count) = (self.preferred.load(Ordering::Relaxed), self.bases.len());
-            let (mut unavailable, mut causes) = (None, Vec::new());
+            let first = self.preferred.load(Ordering::Relaxed);
+            let count = self.bases.len();
+            let mut unavailable = None;
+            let mut causes = Vec::new();
             let may_defer = request.method == "GET" && count > 1;
             let indexes = (first..first + count).map(|index| (index % count, may_defer));
             let mut attempts = VecDeque::from_iter(indexes);
@@ -129,9 +135,10 @@ impl Transport for HttpTransport {
                 // If the caller stops waiting for this URL, its next request starts at the following one.
                 self.preferred.store((index + 1) % count, Ordering::Relaxed);
                 let sending = self.send_to(&self.bases[index], &request, authorization.as_deref());
-                let sent = match may_defer {
-                    true => timeout(DEFER_AFTER, sending).await.ok(),
-                    false => Some(sending.await),
+                let sent = if may_defer {
+                    timeout(DEFER_AFTER, sending).await.ok()
+                } else {
+                    Some(sending.await)
                 };
                 match sent {
                     None => attempts.push_back((index, false)),

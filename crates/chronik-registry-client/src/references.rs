@@ -40,7 +40,8 @@ impl Registry {
         subject: &str,
         definition: &Definition,
     ) -> Result<(Schema, usize), RegistryError> {
-        let (format, text) = (definition.format()?, definition.schema.clone());
+        let format = definition.format()?;
+        let text = definition.schema.clone();
         let imports = self.imports(subject, definition).await?;
         let bytes = text.len()
             + imports
@@ -62,7 +63,9 @@ impl Registry {
         subject: &str,
         definition: &Definition,
     ) -> Result<Vec<Import>, RegistryError> {
-        let (mut imports, mut names, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        let mut imports = Vec::new();
+        let mut names = BTreeSet::new();
+        let mut bytes = 0;
         let pending = definition.references.clone().into_iter();
         let mut stack = vec![(None, subject.to_owned(), pending)];
         while let Some((_, referrer, pending)) = stack.last_mut() {

@@ -73,7 +73,8 @@ impl Registry {
 
     /// The highest id ever assigned in the context of `version`, if the registry reports it.
     pub async fn highest_id(&self, version: &Version) -> Result<Option<i32>> {
-        let (id, subject) = (version.id, escape(&version.subject));
+        let id = version.id;
+        let subject = escape(&version.subject);
         let path = format!("/schemas/ids/{id}?fetchMaxId=true&subject={subject}");
         let highest = self.get::<Value>(path).await?["maxId"].as_i64();
         Ok(highest.and_then(|id| id.try_into().ok()))
@@ -127,7 +128,8 @@ impl Registry {
         number: Option<i32>,
         deleted: Deleted,
     ) -> Result<Version> {
-        let (subject, number) = (escape(subject), selector(number));
+        let subject = escape(subject);
+        let number = selector(number);
         self.get(format!(
             "/subjects/{subject}/versions/{number}?{}",
             deleted.query()
@@ -218,7 +220,8 @@ impl Registry {
     /// Registers a version with its id and number, which needs the mode `IMPORT`. Returns the id.
     pub async fn import(&self, version: &Version) -> Result<i32> {
         let mut body = json!(version.definition);
-        (body["id"], body["version"]) = (version.id.into(), version.version.into());
+        body["id"] = version.id.into();
+        body["version"] = version.version.into();
         let path = format!("/subjects/{}/versions", escape(&version.subject));
         Ok(self.call::<Added>("POST", path, Some(body)).await?.id)
     }
@@ -246,9 +249,10 @@ impl Registry {
         );
         let verdict: Verdict = self.call("POST", path, Some(json!(definition))).await?;
         let messages = verdict.messages.filter(|messages| !messages.is_empty());
-        Ok(match verdict.is_compatible {
-            true => Vec::new(),
-            false => messages.unwrap_or_else(|| vec!["the registry gives no reason".to_owned()]),
+        Ok(if verdict.is_compatible {
+            Vec::new()
+        } else {
+            messages.unwrap_or_else(|| vec!["the registry gives no reason".to_owned()])
         })
     }
 
@@ -345,13 +349,15 @@ impl Registry {
         limit: usize,
         key: fn(&T) -> K,
     ) -> Result<Vec<T>> {
-        let (mut items, mut offset) = (BTreeMap::new(), 0);
+        let mut items = BTreeMap::new();
+        let mut offset = 0;
         while offset <= LIST_ITEMS_MAX {
             let page: Vec<T> = self
                 .get(format!("{path}&offset={offset}&limit={limit}"))
                 .await?;
             offset += page.len();
-            let (known, is_last) = (items.len(), page.len() < PAGE_ITEMS_MIN);
+            let known = items.len();
+            let is_last = page.len() < PAGE_ITEMS_MIN;
             items.extend(page.into_iter().map(|item| (key(&item), item)));
             if is_last || items.len() == known {
                 return Ok(items.into_values().collect());

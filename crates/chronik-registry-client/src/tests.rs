@@ -27,9 +27,10 @@ impl Transport for Script {
         };
         self.paths.lock().push(request.path);
         let body = body.to_string().into_bytes();
-        Box::pin(std::future::ready(match self.is_down {
-            true => Err("connection refused".to_owned()),
-            false => Ok(Response { status, body }),
+        Box::pin(std::future::ready(if self.is_down {
+            Err("connection refused".to_owned())
+        } else {
+            Ok(Response { status, body })
         }))
     }
 }

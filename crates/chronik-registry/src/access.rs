@@ -76,9 +76,10 @@ fn login(action: &'static str) -> Access {
 }
 
 fn on(scope: &Subject, operation: Operation, action: &'static str) -> Access {
-    let right = match scope.is_context() {
-        true => Right::Cluster(operation),
-        false => Right::Topic(scope.topic().to_owned(), operation),
+    let right = if scope.is_context() {
+        Right::Cluster(operation)
+    } else {
+        Right::Topic(scope.topic().to_owned(), operation)
     };
     Access {
         writes: operation != Operation::Read,

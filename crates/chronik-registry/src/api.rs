@@ -272,8 +272,9 @@ fn check_records(state: &State, records: &[Record]) -> Result<(), Error> {
 
 /// Names a scope, capitalized for the start of a sentence.
 fn describe(scope: &Subject) -> String {
-    match scope.is_context() {
-        true => format!("Context '{}'", scope.context),
-        false => format!("Subject '{scope}'"),
+    if scope.is_context() {
+        format!("Context '{}'", scope.context)
+    } else {
+        format!("Subject '{scope}'")
     }
 }

@@ -80,7 +80,8 @@ impl<'a> Parser<'a> {
             number => self.state.version(&subject.at(number)),
         };
         target.ok_or_else(|| {
-            let (name, key) = (&reference.name, subject.at(reference.version));
+            let name = &reference.name;
+            let key = subject.at(reference.version);
             invalid(format!(
                 "the reference '{name}' names {key}, which does not exist"
             ))

@@ -126,9 +126,12 @@ pub(crate) enum Key {
 impl Key {
     /// Serializes the key with the field order of Confluent's server, because compaction compares keys byte by byte.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let quoted = |subject: &Subject| match subject.is_top_level() {
-            true => Value::Null,
-            false => subject.to_string().into(),
+        let quoted = |subject: &Subject| {
+            if subject.is_top_level() {
+                Value::Null
+            } else {
+                subject.to_string().into()
+            }
         };
         let scoped = |keytype: &str, scope: &Subject| {
             let subject = quoted(scope);
@@ -187,9 +190,10 @@ pub(crate) fn decode(
         Ok(fields) => fields,
         Err(reason) => {
             let KeyType { keytype } = from_json("key", key)?;
-            return match KEY_TYPES.contains(&&*keytype) {
-                true => Err(reason),
-                false => Ok(None),
+            return if KEY_TYPES.contains(&&*keytype) {
+                Err(reason)
+            } else {
+                Ok(None)
             };
         }
     };

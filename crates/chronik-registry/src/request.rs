@@ -67,18 +67,20 @@ impl Query {
 
     /// The version filter that the parameter `deleted` selects.
     pub(crate) fn filter(&self) -> Filter {
-        match self.flag("deleted") {
-            true => Filter::All,
-            false => Filter::Live,
+        if self.flag("deleted") {
+            Filter::All
+        } else {
+            Filter::Live
         }
     }
 
     /// The version filter that the parameters `deleted` and `deletedOnly` select. The Python client sends the latter as
     /// `deleted_only`.
     pub(crate) fn list_filter(&self) -> Filter {
-        match self.flag("deletedOnly") || self.flag("deleted_only") {
-            true => Filter::Deleted,
-            false => self.filter(),
+        if self.flag("deletedOnly") || self.flag("deleted_only") {
+            Filter::Deleted
+        } else {
+            self.filter()
         }
     }
 

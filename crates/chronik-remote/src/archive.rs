@@ -248,9 +248,10 @@ impl Archive {
         range: Range<u64>,
     ) -> Result<Bytes, ArchiveError> {
         let bytes = self.get_range(key, range.clone()).await?;
-        match bytes.len() as u64 == range.end - range.start {
-            true => Ok(bytes),
-            false => Err(self.undecodable(key, DecodeError::Truncated)),
+        if bytes.len() as u64 == range.end - range.start {
+            Ok(bytes)
+        } else {
+            Err(self.undecodable(key, DecodeError::Truncated))
         }
     }
 
@@ -516,9 +517,10 @@ impl Archive {
     ) -> Result<Page, ArchiveError> {
         let key = self.entry_key(partition_key, PAGES, entry);
         let page: Page = self.get_object(&key).await?;
-        match page.entry(entry.suffix) == Some(*entry) {
-            true => Ok(page),
-            false => Err(self.undecodable(&key, DecodeError::Invalid { what: "totals" })),
+        if page.entry(entry.suffix) == Some(*entry) {
+            Ok(page)
+        } else {
+            Err(self.undecodable(&key, DecodeError::Invalid { what: "totals" }))
         }
     }
 

@@ -191,9 +191,10 @@ impl<T: Clone> Cache<T> {
     /// Looks up the part that contains an offset, and plans its load if there is none.
     pub fn look_up(&mut self, wanted: PartKey, now: Instant) -> Lookup<T> {
         let Some((key, part)) = self.covering(wanted) else {
-            return match self.begin(wanted, false, now) {
-                true => Lookup::Begun(now + FETCH_WAIT_MAX),
-                false => Lookup::Pending(None),
+            return if self.begin(wanted, false, now) {
+                Lookup::Begun(now + FETCH_WAIT_MAX)
+            } else {
+                Lookup::Pending(None)
             };
         };
         part.used_at = now;
@@ -220,7 +221,8 @@ impl<T: Clone> Cache<T> {
         let Some(part) = self.parts.get_mut(&key) else {
             return false;
         };
-        (part.reads, part.is_finished) = (part.reads.saturating_add(1), is_finished);
+        part.reads = part.reads.saturating_add(1);
+        part.is_finished = is_finished;
         let is_sequential = part.is_ahead || part.reads > 1 || is_finished;
         is_sequential && !std::mem::replace(&mut part.has_triggered_read_ahead, true)
     }
@@ -285,7 +287,8 @@ impl<T: Clone> Cache<T> {
             .parts
             .get_mut(&key)
             .expect("a loading part is removed only by its own load");
-        (part.admitted, part.bytes) = (Some((end, now)), bytes);
+        part.admitted = Some((end, now));
+        part.bytes = bytes;
         self.used += bytes;
         true
     }
@@ -308,7 +311,8 @@ impl<T: Clone> Cache<T> {
             .parts
             .get_mut(&key)
             .expect("a loading part is removed only by its own load");
-        (part.loaded, part.used_at) = (Some(loaded), now);
+        part.loaded = Some(loaded);
+        part.used_at = now;
         self.loads -= 1;
     }
 

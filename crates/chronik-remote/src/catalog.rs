@@ -118,9 +118,10 @@ impl Catalog {
         }
         if self.topics.iter().any(|topic| topic.deleted.is_none()) {
             let earlier = MetadataImage::decode(&self.image);
-            let deleted = match earlier.is_ok_and(|earlier| image.continues(&earlier)) {
-                true => now,
-                false => CatalogTopic::LOST,
+            let deleted = if earlier.is_ok_and(|earlier| image.continues(&earlier)) {
+                now
+            } else {
+                CatalogTopic::LOST
             };
             for topic in &mut self.topics {
                 topic.deleted.get_or_insert(deleted);

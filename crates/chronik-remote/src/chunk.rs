@@ -174,7 +174,8 @@ impl ChunkBuilder {
                     max_timestamp: *max,
                     crc: checksum([&batches[start..end]]),
                 });
-                (start, open) = (end, None);
+                start = end;
+                open = None;
             }
             self.entry.end = Offset::new(header.next_offset());
             let epoch = LeaderEpoch::new(header.partition_leader_epoch);

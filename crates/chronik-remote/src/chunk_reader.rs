@@ -92,7 +92,8 @@ impl ChunkIndex {
         while let Some(block) = all.get(end)
             && (taken < bytes.max(1) || rest < bytes + bytes / 2)
         {
-            (end, taken) = (end + 1, taken + u64::from(block.bytes));
+            end += 1;
+            taken += u64::from(block.bytes);
         }
         self.span_of(first..end)
     }

@@ -19,9 +19,10 @@ pub enum OnDamage {
 impl OnDamage {
     /// Returns the error as `Ok` if reading may continue, and as `Err` otherwise.
     pub(crate) fn admit(self, error: ArchiveError) -> Result<ArchiveError, ArchiveError> {
-        match self == Self::Skip && error.is_damage() {
-            true => Ok(error),
-            false => Err(error),
+        if self == Self::Skip && error.is_damage() {
+            Ok(error)
+        } else {
+            Err(error)
         }
     }
 

@@ -153,9 +153,11 @@ impl Draft {
     pub(crate) fn discard_from(&mut self, offset: Offset, log: &LogView) {
         self.manifest.pages.retain(|entry| entry.end <= offset);
         self.manifest.chunks.retain(|entry| entry.end <= offset);
-        match self.manifest.entries().next().is_some() && !log.is_compacted {
-            true => (self.position, self.is_changed) = (self.manifest.end(), true),
-            false => self.restart(log),
+        if self.manifest.entries().next().is_some() && !log.is_compacted {
+            self.position = self.manifest.end();
+            self.is_changed = true;
+        } else {
+            self.restart(log)
         }
         self.check_invariants();
     }
@@ -175,7 +177,8 @@ impl Draft {
         if let Some(last) = manifest.chunks.last_mut() {
             last.end = last.end.min(offset);
         }
-        (self.position, self.is_changed) = (manifest.end(), true);
+        self.position = manifest.end();
+        self.is_changed = true;
         self.check_invariants();
     }
 
@@ -183,7 +186,8 @@ impl Draft {
     pub(crate) fn set_tiered(&mut self, is_tiered: bool, log: &LogView) {
         if self.manifest.may_have_evicted != is_tiered {
             self.follow(log);
-            (self.manifest.may_have_evicted, self.is_changed) = (is_tiered, true);
+            self.manifest.may_have_evicted = is_tiered;
+            self.is_changed = true;
         }
     }
 
@@ -218,7 +222,8 @@ impl Draft {
             manifest.pages.retain(|page| page.end > start);
             manifest.chunks.retain(|chunk| chunk.end > start);
             manifest.log_start = start;
-            (self.position, self.is_changed) = (self.position.max(start), true);
+            self.position = self.position.max(start);
+            self.is_changed = true;
         }
         self.check_invariants();
     }
@@ -226,9 +231,10 @@ impl Draft {
     /// Drops the generations whose records retention would have deleted: those below the log start offset, and those
     /// that ended before `expired`.
     pub(crate) fn expire_generations(&mut self, log: &LogView, expired: Timestamp) {
-        let start = match self.manifest.may_have_evicted {
-            true => self.manifest.log_start,
-            false => log.start,
+        let start = if self.manifest.may_have_evicted {
+            self.manifest.log_start
+        } else {
+            log.start
         };
         let before = self.manifest.earlier.len();
         let earlier = &mut self.manifest.earlier;
@@ -245,8 +251,10 @@ impl Draft {
     pub(crate) fn restart(&mut self, log: &LogView) {
         self.manifest.pages.clear();
         self.manifest.chunks.clear();
-        (self.manifest.log_start, self.manifest.removal) = (log.start, log.removal);
-        (self.position, self.is_changed) = (log.start, true);
+        self.manifest.log_start = log.start;
+        self.manifest.removal = log.removal;
+        self.position = log.start;
+        self.is_changed = true;
         self.compactions = log.compactions;
     }
 
@@ -260,10 +268,11 @@ impl Draft {
     /// before compaction was turned off.
     #[must_use]
     pub(crate) fn is_outdated(&self, log: &LogView) -> bool {
-        match log.is_compacted {
-            true => self.manifest.bytes() > 2 * log.bytes + SLACK_BYTES,
-            false if BrokenVariant::CompactedChunksTiered.is_active() => false,
-            false => log.removal > self.manifest.removal.max(log.start),
+        if log.is_compacted {
+            self.manifest.bytes() > 2 * log.bytes + SLACK_BYTES
+        } else {
+            log.removal > self.manifest.removal.max(log.start)
+                && !BrokenVariant::CompactedChunksTiered.is_active()
         }
     }
 
@@ -284,7 +293,8 @@ impl Draft {
         }
         self.trim(log.start);
         if self.manifest.entries().next().is_none() {
-            (self.manifest.removal, self.compactions) = (log.removal, log.compactions);
+            self.manifest.removal = log.removal;
+            self.compactions = log.compactions;
         }
         let is_stale = self.is_stale(log);
         if is_stale {
@@ -301,14 +311,17 @@ impl Draft {
             return false;
         };
         // Compaction may have removed the last batches, so the last new chunk is extended to where the old one ended.
-        (joint.end, joint.last_epoch) = (last.end, last.last_epoch);
+        joint.end = last.end;
+        joint.last_epoch = last.last_epoch;
         let manifest = &mut self.manifest;
         let older = anew.manifest;
         assert!(manifest.pages.iter().all(|page| page.end <= last.end));
         manifest.chunks.retain(|chunk| chunk.base >= last.end);
         manifest.chunks.splice(..0, older.chunks);
-        (manifest.pages, manifest.log_start) = (older.pages, older.log_start);
-        (manifest.removal, self.compactions) = (older.removal, anew.compactions);
+        manifest.pages = older.pages;
+        manifest.log_start = older.log_start;
+        manifest.removal = older.removal;
+        self.compactions = anew.compactions;
         self.is_changed = true;
         self.check_invariants();
         true

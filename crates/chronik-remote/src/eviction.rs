@@ -54,9 +54,10 @@ pub struct EvictionView {
 
 impl EvictionView {
     fn end_by(&self, manifest: &Manifest) -> Offset {
-        match manifest.may_have_evicted {
-            true => self.due_end,
-            false => self.log_start,
+        if manifest.may_have_evicted {
+            self.due_end
+        } else {
+            self.log_start
         }
     }
 
@@ -199,7 +200,8 @@ impl Eviction {
 
     /// Resets the state, because the topic is not tiered and so nothing is due.
     pub fn on_untiered(&mut self) {
-        (self.waiting, self.is_waiting_for_upload) = (None, false);
+        self.waiting = None;
+        self.is_waiting_for_upload = false;
         self.backoff.on_success();
     }
 

@@ -249,7 +249,8 @@ impl Backup {
         let mut index = get(version).await?;
         if let Some(base) = index.base {
             let base = get(base).await?;
-            (index.groups, index.partitions) = (base.groups, base.partitions);
+            index.groups = base.groups;
+            index.partitions = base.partitions;
         }
         Ok(index)
     }
@@ -291,9 +292,10 @@ impl Backup {
                         .unwrap_or_default();
                     entry.insert(catalog.topics.iter().map(|topic| topic.id).collect_btree());
                 }
-                match known[&middle].contains(&topic.id) {
-                    true => high = middle,
-                    false => low = middle + 1,
+                if known[&middle].contains(&topic.id) {
+                    high = middle;
+                } else {
+                    low = middle + 1;
                 }
             }
             times.push(self.catalogs[low].time);

@@ -58,9 +58,10 @@ impl ReadProblems {
             Some(known) if known.problem.is_damage && !problem.is_damage => {}
             Some(known) if known.problem.is_damage == problem.is_damage => known.problem = problem,
             _ => {
-                let longest = match problem.is_damage {
-                    true => DAMAGE_PAUSE_MAX,
-                    false => OUTAGE_PAUSE_MAX,
+                let longest = if problem.is_damage {
+                    DAMAGE_PAUSE_MAX
+                } else {
+                    OUTAGE_PAUSE_MAX
                 };
                 let mut backoff = Backoff::new(FIRST_PAUSE, longest);
                 backoff.on_failure(now, "");

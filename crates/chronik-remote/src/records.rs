@@ -223,15 +223,16 @@ impl Archive {
         };
         let mut offset = entry.base.max(manifest.log_start);
         let narrow = async {
-            let chunk = match entry.is_page() {
-                true => (self
+            let chunk = if entry.is_page() {
+                (self
                     .page(partition_key, entry)
                     .await?
                     .0
                     .iter()
                     .find(has_recent))
-                .copied(),
-                false => Some(*entry),
+                .copied()
+            } else {
+                Some(*entry)
             };
             let Some(chunk) = chunk else { return Ok(()) };
             offset = offset.max(chunk.base);

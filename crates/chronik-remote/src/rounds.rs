@@ -101,7 +101,8 @@ impl Rounds {
     /// If the index is to be written now, returns its sample time. `is_busy` says whether an upload is about to
     /// complete [`Self::awaited`].
     pub fn begin_index(&mut self, now: Instant, is_busy: bool) -> Option<Timestamp> {
-        let ((round, since), newest) = (self.awaited?, self.newest?);
+        let (round, since) = self.awaited?;
+        let newest = self.newest?;
         let linger = (self.interval / 10).clamp(*LINGER.start(), *LINGER.end());
         if self.writing.is_some()
             || self.backoff.is_paused(now)

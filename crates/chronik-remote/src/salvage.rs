@@ -36,13 +36,12 @@ fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Optio
     let (bytes, footer) = find_sealed::<Footer>(key, object)?;
     let last = footer.blocks.last()?;
     let batches = object.get(bytes.checked_sub(last.bytes as usize)?..bytes)?;
-    let end = match checksum([batches]) == last.crc {
-        true => {
-            let batches = bytes::Bytes::copy_from_slice(batches);
-            let headers = BatchIter::new(&batches).map_while(Result::ok);
-            Offset::new(headers.last()?.1.next_offset())
-        }
-        false => next.unwrap_or_default().max(last.first_offset.next()),
+    let end = if checksum([batches]) == last.crc {
+        let batches = bytes::Bytes::copy_from_slice(batches);
+        let headers = BatchIter::new(&batches).map_while(Result::ok);
+        Offset::new(headers.last()?.1.next_offset())
+    } else {
+        next.unwrap_or_default().max(last.first_offset.next())
     };
     Some(Entry {
         base: name.base,
@@ -95,18 +94,20 @@ impl Archive {
             for name in &before[same..] {
                 intact.extend(self.examine_chunk(partition_key, *name, next).await?);
             }
-            let best = match intact.is_empty() {
-                true => Some(unreadable(
+            let best = if intact.is_empty() {
+                Some(unreadable(
                     name,
                     next.unwrap_or_else(|| name.base.next()),
                     epoch,
-                )),
-                false => (intact.into_iter().filter(|chunk| chunk.last_epoch >= epoch))
-                    .max_by_key(|chunk| (chunk.end, chunk.last_epoch)),
+                ))
+            } else {
+                (intact.into_iter().filter(|chunk| chunk.last_epoch >= epoch))
+                    .max_by_key(|chunk| (chunk.end, chunk.last_epoch))
             };
             if let Some(mut chunk) = best.filter(|chunk| chunk.end > position) {
                 chunk.end = chunk.end.min(offsets.end);
-                (position, epoch) = (chunk.end, chunk.last_epoch);
+                position = chunk.end;
+                epoch = chunk.last_epoch;
                 found.push(chunk);
             }
             rest = later;

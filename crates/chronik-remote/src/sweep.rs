@@ -296,7 +296,9 @@ impl Sweep {
         let mut is_named = reachable.is_named.into_iter();
         listing.pages.retain(|name| pages.contains_key(name));
         listing.chunks.retain(|_| is_named.next() == Some(true));
-        (garbage.pages, garbage.chunks, found.is_partial) = (listing.pages, listing.chunks, true);
+        garbage.pages = listing.pages;
+        garbage.chunks = listing.chunks;
+        found.is_partial = true;
         Ok(())
     }
 
@@ -362,9 +364,10 @@ impl Sweep {
                 },
             };
             for chunk in chunks.iter().filter(|chunk| chunk.end > start) {
-                match is_current && chunk.end > newest.log_start {
-                    true => reachable.add_needed_chunk(chunk),
-                    false => drop(reachable.add_chunk(chunk)),
+                if is_current && chunk.end > newest.log_start {
+                    reachable.add_needed_chunk(chunk)
+                } else {
+                    reachable.add_chunk(chunk);
                 }
             }
         }
@@ -423,9 +426,10 @@ impl Sweep {
             .filter(|version| !is_wrong(version))
             .map(|version| version.time)
             .max();
-        let kept = match marks.iter().any(is_wrong) {
-            true => horizon.time,
-            false => latest.unwrap_or_default().min(horizon.time),
+        let kept = if marks.iter().any(is_wrong) {
+            horizon.time
+        } else {
+            latest.unwrap_or_default().min(horizon.time)
         };
         marks.retain(|version| version.time < kept || is_wrong(version));
         self.delete_all(&Folder::Horizon.to_string(), marks).await?;
@@ -488,7 +492,8 @@ impl Sweep {
     /// last partition.
     pub async fn delete_partition(&self, pages: PageListing) -> Result<(), ArchiveError> {
         let partition_key = pages.partition_key;
-        let (folder, (topic, partition)) = (Folder::Manifests(partition_key), partition_key);
+        let folder = Folder::Manifests(partition_key);
+        let (topic, partition) = partition_key;
         let versions = self.archive.versions(folder).await?;
         self.delete_all(&folder.to_string(), versions).await?;
         let Listing { pages, chunks, .. } = self.list(pages).await?;

@@ -229,7 +229,8 @@ impl Upload {
         }
         if is_round {
             self.request_records();
-            (self.needs_sample, self.may_tidy) = (true, true);
+            self.needs_sample = true;
+            self.may_tidy = true;
             self.first_page.take_if(|(_, page)| page.is_none());
         }
         let Some(sample) = view.sample() else { return };
@@ -276,7 +277,8 @@ impl Upload {
     /// Requests that the records of this chunk or page, and all later records, are uploaded again, as far as the log
     /// still has them.
     pub const fn request_repair(&mut self, damaged: Entry) {
-        (self.damaged, self.must_publish) = (Some(damaged), true);
+        self.damaged = Some(damaged);
+        self.must_publish = true;
     }
 
     /// Whether the manifest that [`Self::request_own_manifest`] or [`Self::request_repair`] asked for is outstanding.
@@ -361,7 +363,9 @@ impl Upload {
         }
         if matches!(self.state, State::Stored(..)) {
             // The store has more than the log.
-            (self.wants_manifest, self.may_tidy, self.grown) = (false, false, 0);
+            self.wants_manifest = false;
+            self.may_tidy = false;
+            self.grown = 0;
             self.goals.clear();
             self.cover(view.wall, true);
             return Ok(None);

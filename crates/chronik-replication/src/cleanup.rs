@@ -79,23 +79,26 @@ impl CleanupNotice {
     pub fn step(&self, own: Compacted, offsets: std::ops::Range<Offset>) -> CleanupStep {
         let leader = self.leader;
         if offsets.is_empty() {
-            return match own.removal == leader.removal {
-                true => CleanupStep::Continue,
-                false => CleanupStep::Adopt,
+            return if own.removal == leader.removal {
+                CleanupStep::Continue
+            } else {
+                CleanupStep::Adopt
             };
         }
         // A stale log is rebuilt even if it has all its tombstones, because it could not be repaired from other
         // replicas.
-        let from = match self.is_stale {
-            true if own.cleaned < leader.removal => Offset::ZERO,
-            _ => offsets.end,
+        let from = if self.is_stale && own.cleaned < leader.removal {
+            Offset::ZERO
+        } else {
+            offsets.end
         };
         if own.may_mix(leader, from) {
             CleanupStep::Continue
         } else if BrokenVariant::StaleReplicaNotRebuilt.is_active() {
-            match own.removal == leader.removal {
-                true => CleanupStep::Continue,
-                false => CleanupStep::Adopt,
+            if own.removal == leader.removal {
+                CleanupStep::Continue
+            } else {
+                CleanupStep::Adopt
             }
         } else {
             CleanupStep::Rebuild
@@ -185,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_range_below_a_removal_is_not_mixed_with_a_less_compacted_log() {
-        let (ahead, behind) = (compacted((90, 50)), compacted((10, 0)));
+        let ahead = compacted((90, 50));
+        let behind = compacted((10, 0));
         for (start, may) in [(0, false), (49, false), (50, true)] {
             assert_eq!(ahead.may_mix(behind, Offset::new(start)), may);
             assert_eq!(behind.may_mix(ahead, Offset::new(start)), may);

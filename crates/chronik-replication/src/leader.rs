@@ -279,7 +279,8 @@ impl Leader {
 
     /// Whether an append may happen now.
     pub fn check_append(&self, acks: Acks) -> Result<(), AppendRefused> {
-        let (in_sync, required) = (self.isr.len(), self.settings.min_isr);
+        let in_sync = self.isr.len();
+        let required = self.settings.min_isr;
         if self.yields_until.is_some() || (acks == Acks::All && in_sync < required.0) {
             return Err(AppendRefused::NotEnoughReplicas { in_sync, required });
         }
@@ -312,7 +313,8 @@ impl Leader {
         own_log_start: Offset,
         brokers: Brokers<'_>,
     ) -> Result<LeaderEffects, FetchRefused> {
-        let (durability, log_end) = (self.settings.durability, self.log.log_end);
+        let durability = self.settings.durability;
+        let log_end = self.log.log_end;
         let known = self.followers.iter_mut().find(|f| f.node == fetch.node);
         let follower = known.ok_or(FetchRefused::NotReplica)?;
         if follower.broker_epoch > Some(fetch.broker_epoch) {

@@ -127,7 +127,8 @@ impl Parsed {
     }
 
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
-        let (one, other) = ((&self.types, self.root), (&other.types, other.root));
+        let one = (&self.types, self.root);
+        let other = (&other.types, other.root);
         equality::are_equal(one, other, Annotations::Compared, &mut Budget::default()) == Ok(true)
     }
 

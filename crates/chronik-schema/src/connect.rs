@@ -29,10 +29,8 @@ impl Envelope {
         let Json::Object(mut members) = json else {
             return None;
         };
-        let (schema, payload) = (
-            members.swap_remove("schema")?,
-            members.swap_remove("payload")?,
-        );
+        let schema = members.swap_remove("schema")?;
+        let payload = members.swap_remove("payload")?;
         let has_type = match text(&schema, "type")? {
             "struct" => schema.get("fields").is_some(),
             _ => schema.get("optional").is_some(),

@@ -98,7 +98,8 @@ struct Numbers<'a>(&'a str);
 
 impl Numbers<'_> {
     fn next(&mut self) -> Json {
-        let (mut in_string, mut is_escaped) = (false, false);
+        let mut in_string = false;
+        let mut is_escaped = false;
         let start = self.0.find(|c: char| {
             in_string ^= c == '"' && !is_escaped;
             is_escaped = c == '\\' && !is_escaped;

@@ -89,7 +89,16 @@ impl Audit {
             let groups = matches!(groups, Groups::Known(_))
                 .then(|| Vec::from_iter(groups.names()).join(","));
             let groups = groups.as_deref().map(truncate_field);
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_login", principal = &*truncate_field(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, mechanism = &*truncate_field(mechanism), groups = groups.as_deref(), "login succeeded");
+            tracing::info!(
+                target: AUDIT_LOGGER,
+                event = "audit_login",
+                principal = &*truncate_field(caller.principal.as_str()),
+                peer = %caller.peer,
+                listener = caller.listener,
+                mechanism = &*truncate_field(mechanism),
+                groups = groups.as_deref(),
+                "login succeeded"
+            );
         }
     }
 
@@ -104,7 +113,16 @@ impl Audit {
     ) {
         if self.admits(Kind::LoginFailed, caller) {
             let user = user.map(truncate_field);
-            tracing::warn!(target: AUDIT_LOGGER, event = "audit_login_failed", user = user.as_deref(), peer = %caller.peer, listener = caller.listener, mechanism = &*truncate_field(mechanism), reason = &*truncate_field(reason), "login failed");
+            tracing::warn!(
+                target: AUDIT_LOGGER,
+                event = "audit_login_failed",
+                user = user.as_deref(),
+                peer = %caller.peer,
+                listener = caller.listener,
+                mechanism = &*truncate_field(mechanism),
+                reason = &*truncate_field(reason),
+                "login failed"
+            );
         }
     }
 
@@ -118,7 +136,19 @@ impl Audit {
     ) {
         if self.admits(Kind::Denied, caller) {
             let rule = ruling.to_string();
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_denied", principal = &*truncate_field(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, operation = operation.name(), resource_type = resource.resource_type.name(), resource = &*truncate_field(resource.name), rule = &*truncate_field(&rule), "access denied");
+            tracing::info!(
+                target: AUDIT_LOGGER,
+                event = "audit_denied",
+                principal = &*truncate_field(caller.principal.as_str()),
+                peer = %caller.peer,
+                listener = caller.listener,
+                request,
+                operation = operation.name(),
+                resource_type = resource.resource_type.name(),
+                resource = &*truncate_field(resource.name),
+                rule = &*truncate_field(&rule),
+                "access denied"
+            );
             let denial = Denial {
                 principal: caller.principal.clone(),
                 address: caller.peer.ip(),
@@ -148,7 +178,18 @@ impl Audit {
     ) {
         if self.admits(Kind::Change, caller) {
             let allowed_by = allowed_by.map(truncate_field);
-            tracing::info!(target: AUDIT_LOGGER, event = "audit_change", principal = &*truncate_field(caller.principal.as_str()), peer = %caller.peer, listener = caller.listener, request, change = &*truncate_field(change), outcome, allowed_by = allowed_by.as_deref(), "administrative change");
+            tracing::info!(
+                target: AUDIT_LOGGER,
+                event = "audit_change",
+                principal = &*truncate_field(caller.principal.as_str()),
+                peer = %caller.peer,
+                listener = caller.listener,
+                request,
+                change = &*truncate_field(change),
+                outcome,
+                allowed_by = allowed_by.as_deref(),
+                "administrative change"
+            );
         }
     }
 
@@ -166,7 +207,13 @@ impl Audit {
         for kind in Kind::ALL {
             let count = std::mem::take(&mut self.limiters[kind as usize].lock().dropped);
             if count > 0 {
-                tracing::warn!(target: AUDIT_LOGGER, event = "audit_dropped", kind = kind.event(), count, "audit events were dropped by the rate limit");
+                tracing::warn!(
+                    target: AUDIT_LOGGER,
+                    event = "audit_dropped",
+                    kind = kind.event(),
+                    count,
+                    "audit events were dropped by the rate limit"
+                );
             }
         }
     }
@@ -245,7 +292,8 @@ mod tests {
 
     #[test]
     fn a_flood_from_one_client_is_counted_and_does_not_hide_another_client() {
-        let (mut limiter, now) = (Limiter::new(5), Instant::default());
+        let mut limiter = Limiter::new(5);
+        let now = Instant::default();
         assert_eq!(admitted(&mut limiter, now, 1), 5);
         assert_eq!(limiter.dropped, 95);
         assert!(limiter.admits(now, client(2)));
@@ -254,7 +302,8 @@ mod tests {
 
     #[test]
     fn a_flood_from_many_clients_has_bounded_lines_and_memory() {
-        let (mut limiter, now) = (Limiter::new(5), Instant::default());
+        let mut limiter = Limiter::new(5);
+        let now = Instant::default();
         let lines: usize = (0..200).map(|id| admitted(&mut limiter, now, id)).sum();
         assert_eq!((lines, limiter.by_client.len()), (50, 10));
         assert_eq!(limiter.dropped, 20_000 - 50);

@@ -138,10 +138,8 @@ impl Oidc {
         prompts: bool,
     ) -> Result<(String, String), OidcError> {
         let _slot = self.admit(client)?;
-        let (provider, secret) = (
-            &self.discovery(None).await?.provider,
-            self.new_secret(console_url),
-        );
+        let provider = &self.discovery(None).await?.provider;
+        let secret = self.new_secret(console_url);
         Ok((self.login_url(provider, &secret, prompts)?, secret))
     }
 
@@ -267,7 +265,8 @@ impl Oidc {
         user_info: Option<UserInfoParts>,
         refresh_token: &mut SecretBytes,
     ) -> Result<Principal, OidcError> {
-        let (discovery, client_secret) = (self.discovery(None).await?, self.client_secret().await?);
+        let discovery = self.discovery(None).await?;
+        let client_secret = self.client_secret().await?;
         let tokens = discovery
             .provider
             .refresh(
@@ -324,10 +323,8 @@ impl Oidc {
                 .0);
         }
         let info = provider.user_info(access_token(tokens)?).await?;
-        let (expected, found) = (
-            expected.unwrap_or_default(),
-            account::parts(&self.config, &info),
-        );
+        let expected = expected.unwrap_or_default();
+        let found = account::parts(&self.config, &info);
         if expected.person && !found.person && info.is_object() {
             return Err(refused(
                 "the provider's UserInfo no longer describes the account",

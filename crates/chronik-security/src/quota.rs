@@ -78,7 +78,8 @@ struct Throttled {
 
 impl Quotas {
     pub fn new(clock: Clock, windows: QuotaWindows) -> Self {
-        let (rates, mutations) = (windows.rates, windows.mutations);
+        let rates = windows.rates;
+        let mutations = windows.mutations;
         Self {
             clock,
             windows,
@@ -136,7 +137,8 @@ impl Quotas {
     }
 
     fn add_usage(&self, scrape: &mut Scrape) {
-        let (now, windows) = (self.clock.now(), self.windows);
+        let now = self.clock.now();
+        let windows = self.windows;
         let of_rates = |table: &Table<ClientKey, SampledRate>| {
             let usage = |rate: &SampledRate, limit| rate.usage(now, limit, windows.rates);
             table.lock().fullest(REPORTED_BUCKETS_MAX, usage)
@@ -149,7 +151,8 @@ impl Quotas {
             (QuotaKey::RequestPercentage, of_rates(&self.request_time)),
             (QuotaKey::ControllerMutationRate, mutations),
         ];
-        let help = "Usage divided by the quota, for the 20 fullest buckets of each quota; above 1 a client is throttled.";
+        let help = "Usage divided by the quota, for the 20 fullest buckets of each quota; above 1 a client is \
+                    throttled.";
         let family = scrape.family(MetricType::Gauge, "quota_usage_ratio", help);
         for (key, buckets) in fullest {
             for (ClientKey { user, client_id }, usage) in buckets {

@@ -289,7 +289,8 @@ mod tests {
 
     #[test]
     fn a_session_has_a_lifetime_and_survives_the_logins_of_another_user() {
-        let (table, now) = (Sessions::default(), Instant::default());
+        let table = Sessions::default();
+        let now = Instant::default();
         let begin = |key: &str, name: &str| {
             let session = Session {
                 node: NodeId::new(1),
@@ -317,7 +318,8 @@ mod tests {
 
     #[test]
     fn another_address_is_admitted_only_for_the_same_client_of_a_proxy() {
-        let (direct, proxied) = (origin("10.0.0.1", None), origin("10.0.0.1", Some("a")));
+        let direct = origin("10.0.0.1", None);
+        let proxied = origin("10.0.0.1", Some("a"));
         assert!(direct.admits(&direct) && proxied.admits(&direct));
         assert!(proxied.admits(&origin("10.0.0.2", Some("a"))));
         assert!(!proxied.admits(&origin("10.0.0.2", Some("b"))));

@@ -164,7 +164,8 @@ impl NodeTls {
     /// right after replacing a file.
     pub async fn status(&self, clock: &Clock) -> TlsStatus {
         let check = async {
-            let (digests, mut checked) = (self.digests().await, self.checked.subscribe());
+            let digests = self.digests().await;
+            let mut checked = self.checked.subscribe();
             while *checked.borrow_and_update() != digests {
                 self.is_check_wanted.notify_one();
                 checked.changed().await.expect("the sender is a field");
@@ -263,18 +264,30 @@ impl TlsListener {
     /// Records the outcome of a reload for each store: whether it was replaced, or why it was rejected. Logs only what
     /// has not been logged yet.
     pub fn record(&self, outcomes: [Result<bool, String>; 2], now: u64) {
-        let (listener, stores, mut logged) =
-            (&self.name, self.context.stores(), self.logged.lock());
+        let listener = &self.name;
+        let stores = self.context.stores();
+        let mut logged = self.logged.lock();
         if outcomes.contains(&Ok(true)) {
             logged.next_warning = 0;
-            tracing::info!(target: "chronik_server::security::tls", event = "tls_reloaded", %listener, "reloaded a changed TLS key store or trust store");
+            tracing::info!(
+                target: "chronik_server::security::tls",
+                event = "tls_reloaded",
+                %listener,
+                "reloaded a changed TLS key store or trust store"
+            );
         }
         let rejections: Vec<_> = outcomes.into_iter().filter_map(Result::err).collect();
         for error in rejections
             .iter()
             .filter(|why| !logged.rejections.contains(why))
         {
-            tracing::warn!(target: "chronik_server::security::tls", event = "tls_reload_failed", %listener, %error, "rejected a changed TLS file; its previous content stays in use, so correct it before a restart");
+            tracing::warn!(
+                target: "chronik_server::security::tls",
+                event = "tls_reload_failed",
+                %listener,
+                %error,
+                "rejected a changed TLS file; its previous content stays in use, so correct it before a restart"
+            );
         }
         logged.rejections = rejections;
         let leaf = stores
@@ -282,10 +295,17 @@ impl TlsListener {
             .first()
             .and_then(|der| Certificate::parse(der));
         let leaf = leaf.expect("a server has a certificate");
-        let (issuer, key) = (leaf.issuer(), leaf.authority_key_identifier().to_vec());
+        let issuer = leaf.issuer();
+        let key = leaf.authority_key_identifier().to_vec();
         let previous = logged.issuer.replace((issuer.clone(), key));
         if previous.is_some() && previous != logged.issuer && listener != INTERNAL_LISTENER {
-            tracing::warn!(target: "chronik_server::security::tls", event = "tls_issuer_changed", %listener, %issuer, "the new certificate has another issuer; clients that do not trust it cannot connect");
+            tracing::warn!(
+                target: "chronik_server::security::tls",
+                event = "tls_issuer_changed",
+                %listener,
+                %issuer,
+                "the new certificate has another issuer; clients that do not trust it cannot connect"
+            );
         }
         if now >= logged.next_warning && self.warn_of_expiry(now) {
             logged.next_warning = now + DAY_SECONDS;
@@ -294,7 +314,13 @@ impl TlsListener {
 
     /// Logs why the certificate that the node started with would be refused by a node with the same settings.
     pub fn warn_of_refusal(&self, why: &str) {
-        tracing::warn!(target: "chronik_server::security::tls", event = "tls_certificate_unusable", listener = %self.name, "this node's certificate {why}, so other nodes are likely to refuse it; correct the file and restart the node");
+        tracing::warn!(
+            target: "chronik_server::security::tls",
+            event = "tls_certificate_unusable",
+            listener = %self.name,
+            "this node's certificate {why}, so other nodes are likely to refuse it; correct the file and restart \
+             the node"
+        );
     }
 
     /// Warns if a certificate of the chain expires soon, and returns whether it did.
@@ -318,7 +344,13 @@ impl TlsListener {
             Some(left @ ..DAY_SECONDS) => format!("expires in {} minutes", left / 60),
             Some(left) => format!("expires in {} days", left / DAY_SECONDS),
         };
-        tracing::warn!(target: "chronik_server::security::tls", event = "certificate_expiring", listener = %self.name, subject = certificate.subject(), "a TLS certificate of this node {when}; replace its file, which needs no restart");
+        tracing::warn!(
+            target: "chronik_server::security::tls",
+            event = "certificate_expiring",
+            listener = %self.name,
+            subject = certificate.subject(),
+            "a TLS certificate of this node {when}; replace its file, which needs no restart"
+        );
         true
     }
 }

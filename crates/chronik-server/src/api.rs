@@ -195,11 +195,11 @@ pub(crate) struct Api {
     max: i16,
     is_pipelined: bool,
     needs: Needs,
-    call: fn(Context, RequestFrame, Limits) -> BoxFuture<'static, Result<PendingAnswer, Refused>>,
+    call: fn(Context, RequestFrame, Limits) -> BoxFuture<'static, Result<PendingResponse, Refused>>,
 }
 
 /// The response to a request that has been admitted.
-pub(crate) type PendingAnswer = BoxFuture<'static, Result<Answer, Refused>>;
+pub(crate) type PendingResponse = BoxFuture<'static, Result<Answer, Refused>>;
 
 /// Handles one API.
 pub(crate) trait Handler: 'static {
@@ -426,7 +426,7 @@ pub(crate) async fn admit(
     node: Arc<Services>,
     connection: Arc<ConnectionInfo>,
     frame: Frame,
-) -> Result<PendingAnswer, Refused> {
+) -> Result<PendingResponse, Refused> {
     let limits = Limits {
         memory_max: frame.memory_max,
         ..Limits::default()
@@ -438,7 +438,8 @@ pub(crate) async fn admit(
     let header = decode_request_header(&bytes)?;
     let request_bytes = bytes.len();
     drop(bytes);
-    let (api_key, version) = (header.api_key, header.version);
+    let api_key = header.api_key;
+    let version = header.version;
     let api = match TABLE.iter().find(|api| api.key == api_key) {
         Some(api) if api.serves(version) => api,
         _ if api_key == ApiKey::ApiVersions => {
@@ -520,10 +521,8 @@ fn find_quota(
     if connection.protocol.has_sasl() && *principal == Principal::anonymous() {
         return None;
     }
-    let (image, client_id) = (
-        node.image(),
-        header.client_id.as_deref().unwrap_or_default(),
-    );
+    let image = node.image();
+    let client_id = header.client_id.as_deref().unwrap_or_default();
     RequestQuota::new(
         &node.security.quotas,
         image.client_quotas(),
@@ -539,7 +538,7 @@ fn call<H: Handler>(
     context: Context,
     frame: RequestFrame,
     limits: Limits,
-) -> BoxFuture<'static, Result<PendingAnswer, Refused>> {
+) -> BoxFuture<'static, Result<PendingResponse, Refused>> {
     Box::pin(async move {
         let mut responder = Responder::begin(&context);
         let api_key = frame.api_key;
@@ -550,9 +549,10 @@ fn call<H: Handler>(
             responder.count(api_key);
             Refused::Body { api_key, error }
         })?;
-        context.memory.shrink_to(match H::IS_PIPELINED {
-            true => context.frame_bytes + pending_produce_bytes(context.frame_bytes, charged),
-            false => context.body_bytes + charged,
+        context.memory.shrink_to(if H::IS_PIPELINED {
+            context.frame_bytes + pending_produce_bytes(context.frame_bytes, charged)
+        } else {
+            context.body_bytes + charged
         });
         drop(frame);
         let handled = match H::ACCESS.deny(&context, &request) {
@@ -574,8 +574,8 @@ fn call<H: Handler>(
     })
 }
 
-fn ready(answer: Result<Answer, Refused>) -> PendingAnswer {
-    Box::pin(std::future::ready(answer))
+fn ready(response: Result<Answer, Refused>) -> PendingResponse {
+    Box::pin(std::future::ready(response))
 }
 
 /// The state of a request that is kept until its response is complete.
@@ -630,7 +630,7 @@ impl Responder {
                 completed.response.visit_errors(&mut |code| visit(code))
             });
         }
-        let answer = if completed.is_sent {
+        let response = if completed.is_sent {
             RequestQuota::timed(self.quota.as_deref(), || {
                 encode(self.correlation_id, self.version, completed)
             })
@@ -640,7 +640,7 @@ impl Responder {
             Ok(Answer::Nothing)
         };
         self.finish(R::KEY);
-        answer
+        response
     }
 
     fn finish(self, api_key: ApiKey) {

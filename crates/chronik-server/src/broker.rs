@@ -201,9 +201,10 @@ impl Broker {
         bytes: usize,
         now: Timestamp,
     ) -> Option<Rejected> {
-        match self.disk_space.admits(now.as_millis(), bytes) {
-            true => (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve),
-            false => Some(Rejected::DiskReserve),
+        if self.disk_space.admits(now.as_millis(), bytes) {
+            (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve)
+        } else {
+            Some(Rejected::DiskReserve)
         }
     }
 
@@ -262,7 +263,8 @@ impl Broker {
     /// Waits briefly until this node's image can be trusted, and returns whether it can. Until the node's data
     /// directory is registered in the cluster, the image is empty or stale and may lack topics that exist.
     pub(crate) async fn knows_its_cluster(&self) -> bool {
-        let (me, own) = (self.config.node_id, self.data_dir.directory_id);
+        let me = self.config.node_id;
+        let own = self.data_dir.directory_id;
         let mut images = self.image.clone();
         let known = images.wait_for(|image| {
             let registered = image.broker(me);
@@ -461,7 +463,8 @@ impl Broker {
 
     /// This node's `chronik.moves.bytes.per.second`: never 0, and `u64::MAX` if it is unlimited.
     pub(crate) fn move_rate(&self) -> u64 {
-        let (image, config) = (&*self.image(), &*self.config);
+        let image = &*self.image();
+        let config = &*self.config;
         let rates = BrokerSettings { image, config }.replication_rates();
         rates.moves.unwrap_or(u64::MAX)
     }

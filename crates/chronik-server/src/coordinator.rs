@@ -127,10 +127,10 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         memory: Option<RequestReservation>,
         guard: Option<VerificationGuard>,
     ) -> Result<S::Reply, ErrorCode> {
-        let (reply, answer) = oneshot::channel();
-        let asked = Command::Request(Box::new(request), reply, memory, guard);
-        self.send(partition, asked).await?;
-        answer.await.unwrap_or(Err(ErrorCode::NotCoordinator))
+        let (reply, response) = oneshot::channel();
+        let requested = Command::Request(Box::new(request), reply, memory, guard);
+        self.send(partition, requested).await?;
+        response.await.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
     /// Runs `read_state` on a shard's state. Fails at once if the shard is loading.
@@ -139,14 +139,14 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         partition: PartitionId,
         read_state: impl FnOnce(&S) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let read_state = move |shard: &S| {
             // The caller may have stopped waiting.
             let _ = reply.send(read_state(shard));
         };
         self.send_now(partition, Command::Inspect(Box::new(read_state)))
             .await?;
-        answer.await.map_err(|_| ErrorCode::NotCoordinator)
+        response.await.map_err(|_| ErrorCode::NotCoordinator)
     }
 
     /// The shards that this node serves.

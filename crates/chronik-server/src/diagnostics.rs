@@ -43,7 +43,7 @@ pub(crate) struct Diagnostics {
     registry: Arc<Registry>,
     pub(crate) events: Arc<EventLog>,
     receivers: Receivers,
-    judge: Mutex<GroupEvaluator>,
+    evaluator: Mutex<GroupEvaluator>,
     forecast: Mutex<Forecast>,
     state: Mutex<State>,
     /// Allows only one thread at a time to read the logs, because a hung write holds a log's lock and would block every
@@ -83,7 +83,7 @@ impl Diagnostics {
             registry,
             events,
             receivers,
-            judge: Mutex::default(),
+            evaluator: Mutex::default(),
             forecast: Mutex::new(forecast),
             reading_logs: Arc::default(),
             state: Mutex::new(State {
@@ -96,7 +96,13 @@ impl Diagnostics {
 
     /// Runs until it is aborted.
     pub(crate) async fn run(self: Arc<Self>, access: Arc<dyn NodeAccess>) {
-        tokio::join!(biased; Box::pin(self.keep_checking(&access)), Box::pin(self.keep_watching(&access)), Box::pin(self.keep_sending()), Box::pin(self.keep_sending_heartbeats()), Box::pin(self.keep_saving()));
+        tokio::join!(
+            biased; Box::pin(self.keep_checking(&access)),
+            Box::pin(self.keep_watching(&access)),
+            Box::pin(self.keep_sending()),
+            Box::pin(self.keep_sending_heartbeats()),
+            Box::pin(self.keep_saving())
+        );
     }
 
     async fn keep_checking(self: &Arc<Self>, access: &Arc<dyn NodeAccess>) {
@@ -113,15 +119,16 @@ impl Diagnostics {
                     Some(self.not_checked("has not checked its groups in time"))
                 }));
                 let mut state = self.state.lock();
-                (state.findings, state.rounds) =
-                    (findings, if is_checked { state.rounds + 1 } else { 0 });
+                state.findings = findings;
+                state.rounds = if is_checked { state.rounds + 1 } else { 0 };
             }
         }
     }
 
     /// Returns this node's findings about `group`, or all its findings if `group` is `None`.
     pub(crate) fn findings(&self, group: Option<&str>) -> Findings {
-        let (now, image) = (self.now(), self.node.image());
+        let now = self.now();
+        let image = self.node.image();
         let is_wanted = |subject: &Subject| match (subject, group) {
             (Subject::Group(name), Some(group)) => name == group,
             (Subject::Topic(name), None) => image.topic(name).is_some(),
@@ -129,15 +136,17 @@ impl Diagnostics {
         };
         let mut findings = self.node.clients.findings();
         findings.extend(self.check_now(&image));
-        let judge = self.judge.lock();
+        let evaluator = self.evaluator.lock();
         findings.extend(
-            judge
+            evaluator
                 .findings()
                 .filter(|finding| is_wanted(&finding.subject))
                 .cloned(),
         );
-        let losses = group.map(|group| judge.losses(group)).unwrap_or_default();
-        drop(judge);
+        let losses = group
+            .map(|group| evaluator.losses(group))
+            .unwrap_or_default();
+        drop(evaluator);
         let state = self.state.lock();
         findings.extend(state.findings.iter().cloned());
         findings.retain(|finding| is_wanted(&finding.subject));
@@ -215,10 +224,8 @@ impl Diagnostics {
         self: &Arc<Self>,
         read: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
-        let (this, turn) = (
-            Arc::clone(self),
-            Arc::clone(&self.reading_logs).lock_owned().await,
-        );
+        let this = Arc::clone(self);
+        let turn = Arc::clone(&self.reading_logs).lock_owned().await;
         chronik_io::task::blocking(move || {
             let _turn = turn;
             read(&this)

@@ -142,7 +142,8 @@ impl ClusterHealth {
     }
 
     async fn watch(self: &Arc<Self>, raft: &RaftNode, session: Duration) {
-        let (node, clock) = (&self.node, &self.node.env.clock);
+        let node = &self.node;
+        let clock = &self.node.env.clock;
         // Raft's image is used, because the published image waits for this node's disk.
         let mut images = raft.image();
         // A single node has nothing to monitor, unless it has to clear a fault from the metadata.
@@ -201,7 +202,8 @@ impl ClusterHealth {
         if is_cut_off {
             tracing::info!(
                 event = "cut_off",
-                "this node gets no metadata and may have been replaced; it keeps serving reads, and sends clients that wait to other nodes"
+                "this node gets no metadata and may have been replaced; it keeps serving reads, and sends clients \
+                 that wait to other nodes"
             );
         } else {
             tracing::info!(event = "cut_off_ended", "this node gets metadata again");

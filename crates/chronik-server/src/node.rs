@@ -118,7 +118,12 @@ impl Node {
         let durability = self.broker.image().default_durability();
         let asked = self.broker.config.durability;
         if self.broker.config.given("chronik.durability").is_some() && asked != durability {
-            tracing::warn!(event = "durability_kept", %asked, %durability, "ignoring chronik.durability: the cluster was formed with a different default durability");
+            tracing::warn!(
+                event = "durability_kept",
+                %asked,
+                %durability,
+                "ignoring chronik.durability: the cluster was formed with a different default durability"
+            );
         }
         self.broker.warn_of_unenforced_acls();
         tracing::info!(event = "ready", kafka = listening.join(","), %durability, "ready");
@@ -199,7 +204,11 @@ impl Node {
         match tokio::time::timeout(SHUTDOWN_TIMEOUT, stop).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::error!(event = "unclean_stop", %error, "unclean shutdown; the next start recovers from the journal")
+                tracing::error!(
+                    event = "unclean_stop",
+                    %error,
+                    "unclean shutdown; the next start recovers from the journal"
+                )
             }
             Err(_) => tracing::error!(
                 event = "unclean_stop",

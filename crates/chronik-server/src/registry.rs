@@ -140,7 +140,8 @@ impl Registry {
                 400..500 => "refused",
                 _ => "failed",
             };
-            let (audit, change) = (&this.node.security.audit, change.trim_end_matches('?'));
+            let audit = &this.node.security.audit;
+            let change = change.trim_end_matches('?');
             audit.change(
                 call.caller(),
                 access.action,
@@ -212,9 +213,11 @@ impl Registry {
     }
 
     fn environment(self: &Arc<Self>, call: &RegistryCall) -> RegistryEnvironment {
-        let (this, user) = (Arc::clone(self), call.clone());
+        let this = Arc::clone(self);
+        let user = call.clone();
         let may_read = Box::new(move |topic: &str| this.may_read_subjects(user.caller(), topic));
-        let (this, user) = (Arc::clone(self), call.clone());
+        let this = Arc::clone(self);
+        let user = call.clone();
         let may_write = Box::new(move |topic: &str| {
             this.node
                 .may(user.caller(), AclOperation::Write, Resource::topic(topic))
@@ -291,7 +294,8 @@ impl Registry {
             Ok((registry, _)) => registry,
             Err(refusal) => return Ok(refusal),
         };
-        let (image, environment) = (self.node.image(), self.environment(call));
+        let image = self.node.image();
+        let environment = self.environment(call);
         let leader = registry_leader(&image);
         let response = registry
             .serve(image, call.request.clone(), environment)

@@ -86,7 +86,8 @@ pub(crate) struct ShareGroup {
 
 impl ShareGroup {
     pub(crate) fn config(&self, node: &Broker) -> Arc<ShareConfig> {
-        let (image, mut cached) = (node.image(), self.config.lock());
+        let image = node.image();
+        let mut cached = self.config.lock();
         match &*cached {
             Some((index, config)) if *index == image.applied() => Arc::clone(config),
             _ => {

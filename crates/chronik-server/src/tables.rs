@@ -122,10 +122,12 @@ impl Tables {
     async fn write(&self, source: Arc<dyn NodeAccess>) {
         let Some(engine) = &self.engine else { return };
         let (sender, assignments) = watch::channel(Assignments::new());
-        let (clock, mut images) = (&self.node.env.clock, self.node.image.clone());
+        let clock = &self.node.env.clock;
+        let mut images = self.node.image.clone();
         let assign = async {
             loop {
-                let (start, image) = (clock.now(), Arc::clone(&images.borrow_and_update()));
+                let start = clock.now();
+                let image = Arc::clone(&images.borrow_and_update());
                 let assigned = self.assigned(&image);
                 drop(image);
                 if *sender.borrow() != assigned {

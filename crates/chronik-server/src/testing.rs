@@ -129,7 +129,8 @@ pub(crate) async fn replica_manager_with(
         directory_id: DirectoryId::new(Uuid::ZERO),
     };
     let (_, no_cluster) = tokio::sync::watch::channel(None);
-    let (rng, clock) = (env.rng.clone(), env.clock.clone());
+    let rng = env.rng.clone();
+    let clock = env.clock.clone();
     let peers = Peers::new(member, no_cluster, Secret::new(b""), rng, clock);
     ReplicaManager::new(
         logs,

@@ -49,9 +49,10 @@ impl NodeConfig {
     /// The `ssl.client.auth` of a listener. On SASL and HTTP listeners, where clients have another way to log in, the
     /// setting counts only if it has the listener's prefix.
     pub fn client_auth(&self, listener: &str) -> ClientAuth {
-        let text = match listener == HTTP_LISTENER || self.protocol_of(listener).has_sasl() {
-            true => self.listener_override(listener, CLIENT_AUTH),
-            false => Some(self.listener_text(listener, CLIENT_AUTH)),
+        let text = if listener == HTTP_LISTENER || self.protocol_of(listener).has_sasl() {
+            self.listener_override(listener, CLIENT_AUTH)
+        } else {
+            Some(self.listener_text(listener, CLIENT_AUTH))
         };
         match text.filter(|_| self.has_tls(listener)) {
             Some("required") => ClientAuth::Required,
@@ -109,9 +110,10 @@ impl NodeConfig {
             |name: &&str| has_sasl(name) && (!needs_certificate(name) || is_certified(name));
         HttpLogin {
             listeners: names().filter(is_satisfied).collect(),
-            accepts_certificate: match names().any(needs_certificate) {
-                true => names().any(|name| !has_sasl(name) && is_certified(name)),
-                false => client.has_certificate,
+            accepts_certificate: if names().any(needs_certificate) {
+                names().any(|name| !has_sasl(name) && is_certified(name))
+            } else {
+                client.has_certificate
             },
         }
     }

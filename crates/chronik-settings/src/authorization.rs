@@ -11,7 +11,8 @@ pub(crate) const CLASS_NAME: Setting = plain(
     "authorizer.class.name",
     "",
     Kind::Text,
-    "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs; use the same value on every node. Unset, every client has full access.",
+    "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every request against the ACLs; use the \
+     same value on every node. Unset, every client has full access.",
 );
 
 pub const SUPER_USERS: Setting = plain(
@@ -43,7 +44,8 @@ pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, Invali
         })),
         other => {
             let problem = format!(
-                "{other:?} is not supported, because Chronik loads no Java classes; use {STANDARD_AUTHORIZER} for Kafka's ACLs"
+                "{other:?} is not supported, because Chronik loads no Java classes; use {STANDARD_AUTHORIZER} for \
+                 Kafka's ACLs"
             );
             Err(read.invalid(CLASS_NAME.name, &problem))
         }
@@ -62,7 +64,8 @@ pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<In
         name: name.clone(),
         source: *source,
         problem: format!(
-            "the empty variable would turn off the authorizer that is configured; unset it, or pass --set {name}= if that is intended"
+            "the empty variable would turn off the authorizer that is configured; unset it, or pass --set {name}= if \
+             that is intended"
         ),
     })
 }

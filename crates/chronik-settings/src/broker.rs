@@ -292,8 +292,10 @@ mod tests {
     fn log_maintenance_follows_the_settings_and_dynamic_values_win() {
         let given = [("log.cleaner.backoff.ms", "300"), (NAMES[3], "7")];
         let given = given.map(|(name, value)| (name.to_owned(), value.to_owned(), Source::File));
-        let (default, own) = (NodeConfig::resolve([]), NodeConfig::resolve(given));
-        let (default, own) = (default.expect("is legal"), own.expect("is legal"));
+        let default = NodeConfig::resolve([]);
+        let own = NodeConfig::resolve(given);
+        let default = default.expect("is legal");
+        let own = own.expect("is legal");
         let maintenance =
             |image: &MetadataImage, config| BrokerSettings { image, config }.log_maintenance();
         let nothing = MetadataImage::default();
@@ -331,7 +333,8 @@ mod tests {
         let rate = |value: Option<&str>| {
             let name = "chronik.moves.bytes.per.second";
             let given = value.map(|value| (name.to_owned(), value.to_owned(), Source::File));
-            let (image, config) = (&MetadataImage::default(), &NodeConfig::resolve(given).ok()?);
+            let image = &MetadataImage::default();
+            let config = &NodeConfig::resolve(given).ok()?;
             Some(BrokerSettings { image, config }.replication_rates().moves)
         };
         assert_eq!(rate(None), Some(Some(50 << 20)));

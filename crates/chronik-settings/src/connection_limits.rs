@@ -106,7 +106,8 @@ mod tests {
             value: Some("20".to_owned()),
         };
         apply(&mut image, vec![stored]);
-        let (image, config) = (&image, &config.unwrap());
+        let image = &image;
+        let config = &config.unwrap();
         let limits = |listener| BrokerSettings { image, config }.connection_limits(listener);
         let pair = |limits: SharedLimits| (limits.connections, limits.per_second);
         assert_eq!(pair(limits("IN_A").listener), (Some(20), Some(5)));

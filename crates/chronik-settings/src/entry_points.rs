@@ -52,9 +52,10 @@ impl NodeConfig {
             name: "schema registry".to_owned(),
             address: own.clone(),
             is_encrypted: self.http_tls && !is_anonymous,
-            requires: match is_anonymous {
-                true => NOTHING.to_owned(),
-                false => self.required_of_http_clients().1,
+            requires: if is_anonymous {
+                NOTHING.to_owned()
+            } else {
+                self.required_of_http_clients().1
             },
         });
         clients

@@ -146,9 +146,10 @@ impl<'a> InForce<'a> {
     fn of_cluster(self, name: &str, text: Cow<'a, str>) -> Value<'a> {
         let is_default = self.settings.config.given(name) != Some(&*text)
             && (self.settings.default(name)).is_some_and(|default| default.value == text);
-        let origin = match is_default {
-            true => Origin::Default,
-            false => Origin::StaticBroker,
+        let origin = if is_default {
+            Origin::Default
+        } else {
+            Origin::StaticBroker
         };
         Value { text, origin }
     }

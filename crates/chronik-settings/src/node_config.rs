@@ -481,9 +481,10 @@ impl Reader<'_> {
         }
         let url = self.text(name).parse::<StoreUrl>();
         let url = url.map_err(|problem| self.invalid(name, &problem))?;
-        match url.is_within(self.text("log.dirs").as_ref()) {
-            true => Err(self.invalid(name, "must be outside the data directory")),
-            false => Ok(Some(url)),
+        if url.is_within(self.text("log.dirs").as_ref()) {
+            Err(self.invalid(name, "must be outside the data directory"))
+        } else {
+            Ok(Some(url))
         }
     }
 
@@ -495,7 +496,8 @@ impl Reader<'_> {
         let data = std::path::absolute(self.text("log.dirs")).map(StoreUrl::Directory);
         let problem = match self.store_url("chronik.remote.url")? {
             Some(backup) if backup.overlaps(&url) => {
-                "must not overlap chronik.remote.url: any reader of the tables could read the backup, with all topics and credentials"
+                "must not overlap chronik.remote.url: any reader of the tables could read the backup, with all \
+                 topics and credentials"
             }
             _ if url.to_string().contains(['#', '?']) => {
                 "must not contain # or ?, at which Iceberg's readers cut a path"

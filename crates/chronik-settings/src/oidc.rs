@@ -162,7 +162,8 @@ impl NodeConfig {
             ),
             _ if !self.sasl.is_http_login_required => refuse(
                 ISSUER,
-                "needs a listener with SASL or required client certificates; without one, the console asks for no login",
+                "needs a listener with SASL or required client certificates; without one, the console asks for \
+                 no login",
             ),
             _ => Ok(()),
         }

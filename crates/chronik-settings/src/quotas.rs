@@ -22,19 +22,22 @@ pub(crate) const SETTINGS: &[Setting] = &[
         CONNECTIONS,
         UNLIMITED,
         LIMIT,
-        "Maximum number of client connections of a node; further clients wait. With the prefix listener.name.NAME. it is a further limit for one listener.",
+        "Maximum number of client connections of a node; further clients wait. With the prefix listener.name.NAME. \
+         it is a further limit for one listener.",
     ),
     plain(
         CREATION_RATE,
         UNLIMITED,
         LIMIT,
-        "Maximum number of new client connections per second; beyond it, each is delayed by up to a second. With the prefix listener.name.NAME. it is a further limit for one listener.",
+        "Maximum number of new client connections per second; beyond it, each is delayed by up to a second. With the \
+         prefix listener.name.NAME. it is a further limit for one listener.",
     ),
     plain(
         PER_IP,
         UNLIMITED,
         LIMIT,
-        "Maximum number of client connections from one IP address; further ones are closed. 0 admits only the addresses in max.connections.per.ip.overrides.",
+        "Maximum number of client connections from one IP address; further ones are closed. 0 admits only the \
+         addresses in max.connections.per.ip.overrides.",
     ),
     plain(
         OVERRIDES,

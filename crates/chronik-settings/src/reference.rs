@@ -167,9 +167,10 @@ fn nodes() -> String {
                 config.name,
                 default(config.name, config.default.unwrap_or_default(), config.doc),
                 config.kind.name().to_lowercase(),
-                match is_listed_only_when_set(config.name) {
-                    true => "yes",
-                    false => "`--cluster` only",
+                if is_listed_only_when_set(config.name) {
+                    "yes"
+                } else {
+                    "`--cluster` only"
                 },
                 config.doc,
             );
@@ -244,7 +245,8 @@ fn topics() -> String {
 
 fn groups() -> String {
     let mut text = "\n## Group settings\n\n\
-        These apply to [consumer](consumer-groups.md#timeouts), [share](share-groups.md) and [Streams](streams-groups.md) groups, from each member's next request.\n\n\
+        These apply to [consumer](consumer-groups.md#timeouts), [share](share-groups.md) and \
+        [Streams](streams-groups.md) groups, from each member's next request.\n\n\
         | Name | Default | Inherits | Description |\n|---|---|---|---|\n"
         .to_owned();
     for config in GROUP_CONFIGS {

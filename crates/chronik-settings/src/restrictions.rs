@@ -65,14 +65,16 @@ pub(crate) fn restricts(name: &str, value: &str) -> bool {
 /// Rejects a name that a node does not read, if it was meant to restrict access. The error never quotes the value.
 pub fn check_unknown_restriction(name: &str, value: &str) -> Result<(), String> {
     if POLICIES.contains(&name) && !value.trim().is_empty() {
-        return Err("this policy would not be enforced, because Chronik loads no Java classes; remove the setting, and restrict these requests with ACLs".to_owned());
+        return Err("this policy would not be enforced, because Chronik loads no Java classes; remove the setting, \
+                    and restrict these requests with ACLs".to_owned());
     }
     if matches!(broker_effect(name), Some(Effect::None(_))) {
         return Ok(());
     }
     match intended_setting(name).filter(|meant| restricts(meant, value)) {
         Some(meant) => Err(format!(
-            "unknown setting, and without it access would not be restricted; did you mean {meant}? Correct the name, or remove the setting"
+            "unknown setting, and without it access would not be restricted; did you mean {meant}? Correct the name, \
+             or remove the setting"
         )),
         None => Ok(()),
     }

@@ -207,7 +207,8 @@ pub(crate) fn check_secret(text: &[u8]) -> Result<(), String> {
     match text.len() {
         0 | SECRET_BYTES_MIN.. => Ok(()),
         length => Err(format!(
-            "is too short ({length} bytes, the minimum is {SECRET_BYTES_MIN}); generate one with `head -c 32 /dev/urandom | base64`"
+            "is too short ({length} bytes, the minimum is {SECRET_BYTES_MIN}); generate one with `head -c 32 \
+             /dev/urandom | base64`"
         )),
     }
 }

@@ -133,7 +133,8 @@ fn scale(number: &str, size: u128, base: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
     let shift = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let (dividend, divisor) = (digits.checked_mul(size)?, shift.checked_mul(base)?);
+    let dividend = digits.checked_mul(size)?;
+    let divisor = shift.checked_mul(base)?;
     dividend.is_multiple_of(divisor).then(|| dividend / divisor)
 }
 

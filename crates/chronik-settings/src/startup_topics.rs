@@ -17,7 +17,8 @@ pub(crate) const SETTING: Setting = flag(
     "NAME[:PARTITIONS[:REPLICAS]]",
     "",
     Kind::Text,
-    "Topics to create at every start unless they exist, separated by commas; the flag is repeatable. Topic settings may follow after further colons, as in users:3::cleanup.policy=compact.",
+    "Topics to create at every start unless they exist, separated by commas; the flag is repeatable. Topic settings \
+     may follow after further colons, as in users:3::cleanup.policy=compact.",
 );
 
 /// The setting `chronik.apply`. The binary reads and applies the files that it names.
@@ -27,7 +28,8 @@ pub const APPLY: Setting = flag(
     "PATH",
     "",
     Kind::Path,
-    "A YAML file, or a directory of them, for `chronik apply`. A start applies what has changed in them. Changes that need a confirmation are refused.",
+    "A YAML file, or a directory of them, for `chronik apply`. A start applies what has changed in them. Changes \
+     that need a confirmation are refused.",
 );
 
 /// Parses and validates the list.

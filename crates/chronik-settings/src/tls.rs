@@ -48,13 +48,15 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "listener.security.protocol.map",
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
         Kind::Text,
-        "Security protocol of each listener, as NAME:PROTOCOL pairs. A listener named after a protocol needs no entry; while neither the map nor any TLS or SASL setting for clients is set, any other listener is PLAINTEXT.",
+        "Security protocol of each listener, as NAME:PROTOCOL pairs. A listener named after a protocol needs no \
+         entry; while neither the map nor any TLS or SASL setting for clients is set, any other listener is PLAINTEXT.",
     ),
     plain(
         "chronik.internal.tls",
         "off",
         Kind::Choice(&["off", "accept", "connect", "require"]),
-        "TLS between nodes: off; accept (accept both, connect in plaintext); connect (accept both, connect with TLS); or require. On a running cluster, go one step per rolling restart.",
+        "TLS between nodes: off; accept (accept both, connect in plaintext); connect (accept both, connect with \
+         TLS); or require. On a running cluster, go one step per rolling restart.",
     ),
     plain(
         "chronik.http.tls",
@@ -108,7 +110,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ssl.truststore.location",
         "",
         Kind::Path,
-        "PEM, PKCS#12 or JKS file with the CAs that sign the certificates of clients and other nodes; reloaded when it changes.",
+        "PEM, PKCS#12 or JKS file with the CAs that sign the certificates of clients and other nodes; reloaded when \
+         it changes.",
     ),
     plain(
         "ssl.truststore.type",
@@ -132,13 +135,15 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ssl.client.auth",
         "none",
         Kind::Choice(&["required", "requested", "none"]),
-        "Whether clients must or may present a certificate (mutual TLS). On a SASL_SSL listener, as in Kafka, and on the HTTP listener it applies only with the listener's prefix.",
+        "Whether clients must or may present a certificate (mutual TLS). On a SASL_SSL listener, as in Kafka, and on \
+         the HTTP listener it applies only with the listener's prefix.",
     ),
     plain(
         "ssl.principal.mapping.rules",
         "DEFAULT",
         Kind::Text,
-        "Rules that map the subject of a client certificate to a user name: RULE:PATTERN/REPLACEMENT/ with an optional L or U, or DEFAULT for the whole subject. The first match applies.",
+        "Rules that map the subject of a client certificate to a user name: RULE:PATTERN/REPLACEMENT/ with an \
+         optional L or U, or DEFAULT for the whole subject. The first match applies.",
     ),
     plain(
         "ssl.enabled.protocols",
@@ -150,13 +155,15 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "ssl.cipher.suites",
         "",
         Kind::Text,
-        "Allowed cipher suites, by their IANA names. Default: all with ECDHE and AES-GCM or ChaCha20-Poly1305; others are never used.",
+        "Allowed cipher suites, by their IANA names. Default: all with ECDHE and AES-GCM or ChaCha20-Poly1305; \
+         others are never used.",
     ),
     plain(
         "ssl.endpoint.identification.algorithm",
         "https",
         Kind::Choice(&["https", "none", ""]),
-        "Whether a node verifies that another node's certificate names the host that it connected to; empty or none turns the check off.",
+        "Whether a node verifies that another node's certificate names the host that it connected to; empty or none \
+         turns the check off.",
     ),
     plain(
         "principal.builder.class",

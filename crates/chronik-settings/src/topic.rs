@@ -102,9 +102,10 @@ pub fn effective<'a>(
         // The cluster's value comes from `--durability`. It is not reported as dynamic, because MirrorMaker 2 copies
         // the values of dynamic sources to the target cluster, and Kafka rejects this name.
         let durability = image.durability(topic).as_str();
-        let origin = match durability == row.default {
-            true => Origin::Default,
-            false => Origin::StaticBroker,
+        let origin = if durability == row.default {
+            Origin::Default
+        } else {
+            Origin::StaticBroker
         };
         return found(durability, origin);
     }
@@ -326,7 +327,8 @@ mod tests {
                 value: Some((*value).to_owned()),
             });
         }
-        let (mut image, node) = (MetadataImage::default(), NodeConfig::resolve([]).unwrap());
+        let mut image = MetadataImage::default();
+        let node = NodeConfig::resolve([]).unwrap();
         testing::apply(&mut image, records);
         let rules = produce_rules(
             &image,
@@ -384,7 +386,8 @@ mod tests {
                 ("compression.zstd.level", "5"),
                 ("compression.type", name),
             ]);
-            let (bounds, level) = (rules.timestamps, Some(level));
+            let bounds = rules.timestamps;
+            let level = Some(level);
             assert_eq!((bounds.before_ms, bounds.after_ms), (1, 2));
             assert_eq!(rules.max_message_bytes, 3);
             assert_eq!(rules.compression, Some(Compression { codec, level }));

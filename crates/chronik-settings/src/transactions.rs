@@ -21,7 +21,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         "10000",
         POSITIVE,
-        "A transaction is aborted as soon as it times out; if __transaction_state is not writable then, the interval between further attempts, in milliseconds.",
+        "A transaction is aborted as soon as it times out; if __transaction_state is not writable then, the interval \
+         between further attempts, in milliseconds.",
     ),
     plain(
         "transactional.id.expiration.ms",
@@ -51,7 +52,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "transaction.state.log.min.isr",
         "",
         Kind::Optional(1, INT_MAX),
-        "The min.insync.replicas that __transaction_state is created with. Default: as for any topic, 2 for a replication factor of 3 or more, otherwise 1.",
+        "The min.insync.replicas that __transaction_state is created with. Default: as for any topic, 2 for a \
+         replication factor of 3 or more, otherwise 1.",
     ),
     plain(
         "transaction.state.log.segment.bytes",

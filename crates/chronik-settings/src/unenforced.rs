@@ -79,7 +79,8 @@ impl NodeConfig {
             && self.sasl.listeners.is_empty()
         {
             let problem = format!(
-                "has no effect, so the listener {} would accept clients without a login; give it the protocol SASL_SSL or SASL_PLAINTEXT, or remove this setting",
+                "has no effect, so the listener {} would accept clients without a login; give it the protocol \
+                 SASL_SSL or SASL_PLAINTEXT, or remove this setting",
                 open.name
             );
             return Err(self.invalid(name, problem));
@@ -131,7 +132,8 @@ impl NodeConfig {
             return Ok(());
         };
         let problem = format!(
-            "has no security protocol for the listener {name}, which would accept anonymous clients without encryption; add {name}:SSL, {name}:SASL_SSL, or {name}:PLAINTEXT if that is intended"
+            "has no security protocol for the listener {name}, which would accept anonymous clients without \
+             encryption; add {name}:SSL, {name}:SASL_SSL, or {name}:PLAINTEXT if that is intended"
         );
         Err(self.invalid(PROTOCOLS, problem))
     }
@@ -180,7 +182,8 @@ impl NodeConfig {
             Applicability::Misplaced if is_restriction => {
                 let names: Vec<_> = self.listeners.iter().map(|own| own.name.as_str()).collect();
                 format!(
-                    "its prefix names no listener or mechanism that has this setting (the listeners are {}); correct the prefix",
+                    "its prefix names no listener or mechanism that has this setting (the listeners are {}); correct \
+                     the prefix",
                     names.join(", ")
                 )
             }
@@ -248,9 +251,10 @@ impl NodeConfig {
             };
         }
         if !(name.starts_with("sasl.") || name.starts_with("connection")) {
-            return match is_client && rest.is_empty() {
-                true => Applicability::Applied,
-                false => Applicability::Misplaced,
+            return if is_client && rest.is_empty() {
+                Applicability::Applied
+            } else {
+                Applicability::Misplaced
             };
         }
         let is_named =

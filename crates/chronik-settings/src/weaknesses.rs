@@ -45,7 +45,9 @@ impl Findings {
 
 impl NodeConfig {
     /// The message of the finding `no_cluster_secret`.
-    pub const NO_CLUSTER_SECRET: &str = "nodes do not authenticate each other, so any process on this machine can pose as one, and a cluster with authentication or ACLs admits no new node; add a cluster secret (docs/security.md, \"The cluster secret\")";
+    pub const NO_CLUSTER_SECRET: &str = "nodes do not authenticate each other, so any process on this machine can \
+                                         pose as one, and a cluster with authentication or ACLs admits no new node; \
+                                         add a cluster secret (docs/security.md, \"The cluster secret\")";
 
     /// Returns all findings. `has_internal` is whether the node listens for other nodes. Blocks on the file system.
     pub fn weaknesses(&self, has_internal: bool) -> Vec<Weakness> {
@@ -68,14 +70,25 @@ impl NodeConfig {
         }
         for name in [oidc::ISSUER, oidc::CONSOLE_URL] {
             if is_remote_http(self.text(name).trim()) {
-                found.add("unencrypted_credentials", true, format!("{name} uses plain HTTP, so the network can read and forge logins; use an https URL"));
+                found.add(
+                    "unencrypted_credentials",
+                    true,
+                    format!(
+                        "{name} uses plain HTTP, so the network can read \
+                    and forge logins; use an https URL"
+                    ),
+                );
             }
         }
         self.examine_unused(&mut found);
         for path in self.secret_files() {
             if chronik_io::is_world_readable(path) {
                 let path = path.display();
-                found.add("world_readable", true, format!("{path} contains a secret and is world-readable; run `chmod 600 {}`, or `chmod 640` if the node reads it through its group", shell_word(&path)));
+                found.add("world_readable", true, format!(
+                    "{path} contains a secret and is world-readable; run `chmod 600 {}`, or `chmod 640` if the node \
+                     reads it through its group",
+                    shell_word(&path)
+                ));
             }
         }
         found.0
@@ -91,21 +104,53 @@ impl NodeConfig {
     }
 
     fn examine_listener(&self, listener: &Endpoint, found: &mut Findings) {
-        let (name, sasl) = (&listener.name, self.sasl.listeners.get(&listener.name));
+        let name = &listener.name;
+        let sasl = self.sasl.listeners.get(&listener.name);
         if self.is_unmapped(name) && self.has_key_store() {
-            found.add("anonymous_listener", true, format!("the listener {name} has no security protocol, so it ignores the key store and accepts anonymous clients without encryption; add {name}:SSL, {name}:SASL_SSL or {name}:PLAINTEXT to listener.security.protocol.map"));
+            found.add("anonymous_listener", true, format!("the listener {name} has no security protocol, so it \
+                ignores the key store and accepts anonymous clients without encryption; add {name}:SSL, \
+                {name}:SASL_SSL or {name}:PLAINTEXT to listener.security.protocol.map"));
         } else if self.is_anonymous(name) {
-            found.add("anonymous_listener", false, format!("the listener {name} accepts clients without authentication; use SASL, or require a client certificate"));
+            found.add(
+                "anonymous_listener",
+                false,
+                format!(
+                    "the listener {name} accepts clients without \
+                authentication; use SASL, or require a client certificate"
+                ),
+            );
         }
         if !(self.has_tls(name) || listener.is_loopback()) {
-            match sasl.is_some_and(|sasl| sasl.has(Mechanism::Plain) || sasl.oauth.is_some()) {
-                true => found.add("unencrypted_credentials", true, format!("the listener {name} receives passwords or tokens from other machines without encryption; use SASL_SSL")),
-                false => found.add("unencrypted_listener", false, format!("the listener {name} serves other machines without encryption; use SSL or SASL_SSL")),
+            if sasl.is_some_and(|sasl| sasl.has(Mechanism::Plain) || sasl.oauth.is_some()) {
+                found.add(
+                    "unencrypted_credentials",
+                    true,
+                    format!(
+                        "the listener {name} receives passwords or tokens \
+                    from other machines without encryption; use SASL_SSL"
+                    ),
+                )
+            } else {
+                found.add(
+                    "unencrypted_listener",
+                    false,
+                    format!(
+                        "the listener {name} serves other machines without \
+                    encryption; use SSL or SASL_SSL"
+                    ),
+                )
             }
         }
         let oauth = sasl.and_then(|sasl| sasl.oauth.as_ref());
         if oauth.is_some_and(|oauth| is_remote_http(&oauth.jwks_url)) {
-            found.add("unencrypted_jwks", true, format!("the listener {name} fetches its JWKS over plain HTTP, so the network can replace the keys; use an https URL"));
+            found.add(
+                "unencrypted_jwks",
+                true,
+                format!(
+                    "the listener {name} fetches its JWKS over plain HTTP, so \
+                the network can replace the keys; use an https URL"
+                ),
+            );
         }
     }
 
@@ -113,13 +158,28 @@ impl NodeConfig {
         let Some(authorizer) = &self.authorizer else {
             let is_expected =
                 self.is_set(SUPER_USERS.name) || self.given(ALLOW_EVERYONE.name) == Some("false");
-            return found.add("no_authorizer", is_expected, "ACLs and super.users do not apply, so every client has full access; set authorizer.class.name");
+            return found.add(
+                "no_authorizer",
+                is_expected,
+                "ACLs and super.users do not apply, so every client has \
+                full access; set authorizer.class.name",
+            );
         };
         if authorizer.super_users.contains(&Principal::anonymous()) {
-            found.add("anonymous_super_user", false, "clients without authentication are super users; remove User:ANONYMOUS from super.users");
+            found.add(
+                "anonymous_super_user",
+                false,
+                "clients without authentication are super users; remove \
+                User:ANONYMOUS from super.users",
+            );
         }
         if authorizer.allow_everyone_if_no_acl_found {
-            found.add("allow_everyone", false, "every client may use a resource that no ACL covers; remove allow.everyone.if.no.acl.found");
+            found.add(
+                "allow_everyone",
+                false,
+                "every client may use a resource that no ACL covers; remove \
+                allow.everyone.if.no.acl.found",
+            );
         }
     }
 
@@ -132,14 +192,26 @@ impl NodeConfig {
             );
         }
         if self.previous_cluster_secret.is_some() {
-            found.add("previous_cluster_secret", true, "nodes that lack the current cluster secret are still accepted; once every node has it, remove chronik.cluster.previous.secret or its file in another rolling restart");
+            found.add("previous_cluster_secret", true, "nodes that lack the current cluster secret are still \
+                accepted; once every node has it, remove chronik.cluster.previous.secret or its file in another \
+                rolling restart");
         }
         if self.internal_tls != InternalTls::Require && !internal.is_loopback() {
-            found.add("unencrypted_internal", false, "records and credentials can cross the network between nodes without encryption; bring chronik.internal.tls to require");
+            found.add(
+                "unencrypted_internal",
+                false,
+                "records and credentials can cross the network between nodes \
+                without encryption; bring chronik.internal.tls to require",
+            );
         }
         let check = self.listener_text(INTERNAL_LISTENER, "ssl.endpoint.identification.algorithm");
         if self.has_tls(INTERNAL_LISTENER) && check != "https" {
-            found.add("no_host_name_check", false, "a node's certificate need not name its host; remove ssl.endpoint.identification.algorithm");
+            found.add(
+                "no_host_name_check",
+                false,
+                "a node's certificate need not name its host; remove \
+                ssl.endpoint.identification.algorithm",
+            );
         }
     }
 
@@ -148,13 +220,26 @@ impl NodeConfig {
             return;
         }
         if !self.sasl.is_http_login_required {
-            return found.add("anonymous_http", false, format!("other machines can use the HTTP listener {http} without a login; use SASL, or move it to loopback"));
+            return found.add(
+                "anonymous_http",
+                false,
+                format!(
+                    "other machines can use the HTTP listener {http} \
+                without a login; use SASL, or move it to loopback"
+                ),
+            );
         }
         if self.takes_unencrypted_http_logins() {
-            found.add("unencrypted_credentials", true, format!("the HTTP listener {http} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
+            found.add("unencrypted_credentials", true, format!("the HTTP listener {http} receives passwords or \
+                tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
         }
         if self.sasl.is_metrics_open {
-            found.add("open_metrics", false, "other machines can read /metrics, which names all topics and groups, without a login; remove chronik.http.metrics.open");
+            found.add(
+                "open_metrics",
+                false,
+                "other machines can read /metrics, which names all topics and groups, \
+                without a login; remove chronik.http.metrics.open",
+            );
         }
     }
 
@@ -165,13 +250,23 @@ impl NodeConfig {
                 .listeners
                 .iter()
                 .any(|own| self.is_anonymous(&own.name));
-            found.add("anonymous_registry", is_left_over, format!("the schema registry {registry} serves clients without a login and without encryption; remove chronik.registry.allow.anonymous once its clients log in"));
+            found.add("anonymous_registry", is_left_over, format!("the schema registry {registry} serves clients \
+                without a login and without encryption; remove chronik.registry.allow.anonymous once its clients \
+                log in"));
         }
         if is_remote && !self.sasl.is_http_login_required {
             let is_only_way_in = self.listeners.iter().all(Endpoint::is_loopback);
-            found.add("anonymous_http", is_only_way_in, format!("other machines can use the schema registry {registry} without a login; use SASL, or move it to loopback"));
+            found.add(
+                "anonymous_http",
+                is_only_way_in,
+                format!(
+                    "other machines can use the schema registry \
+                {registry} without a login; use SASL, or move it to loopback"
+                ),
+            );
         } else if is_remote && self.takes_unencrypted_http_logins() {
-            found.add("unencrypted_credentials", true, format!("the schema registry {registry} receives passwords or tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
+            found.add("unencrypted_credentials", true, format!("the schema registry {registry} receives passwords or \
+                tokens from other machines without encryption; set chronik.http.tls=true, or move it to loopback"));
         }
     }
 
@@ -182,15 +277,23 @@ impl NodeConfig {
     /// Checks the logins of both the HTTP listener and the schema registry, which accept the same logins.
     fn examine_http_logins(&self, found: &mut Findings) {
         if self.http_logins().is_empty() {
-            found.add("no_http_login", true, "nobody can log in to the console, /metrics or the schema registry, because the Kafka listeners require a client certificate that HTTP does not check; set chronik.http.tls=true and listener.name.chronik.http.ssl.client.auth=requested, with the same trust store");
+            found.add("no_http_login", true, "nobody can log in to the console, /metrics or the schema registry, \
+                because the Kafka listeners require a client certificate that HTTP does not check; set \
+                chronik.http.tls=true and listener.name.chronik.http.ssl.client.auth=requested, with the same trust \
+                store");
         }
         let mut names = self.listeners.iter().map(|own| own.name.as_str());
-        let takes_certificate = |name: &str| match self.protocol_of(name).has_sasl() {
-            true => self.client_auth(name) == ClientAuth::Required,
-            false => self.client_auth(name) != ClientAuth::None,
+        let takes_certificate = |name: &str| {
+            if self.protocol_of(name).has_sasl() {
+                self.client_auth(name) == ClientAuth::Required
+            } else {
+                self.client_auth(name) != ClientAuth::None
+            }
         };
         if self.client_auth(HTTP_LISTENER) != ClientAuth::None && !names.any(takes_certificate) {
-            found.add("http_certificate_login", true, "any certificate that the HTTP listener trusts is a login, although the Kafka listeners require SASL, and deleting a user does not revoke it; remove listener.name.chronik.http.ssl.client.auth unless that is intended");
+            found.add("http_certificate_login", true, "any certificate that the HTTP listener trusts is a login, \
+                although the Kafka listeners require SASL, and deleting a user does not revoke it; remove \
+                listener.name.chronik.http.ssl.client.auth unless that is intended");
         }
     }
 
@@ -199,13 +302,32 @@ impl NodeConfig {
             |names: &[&'static str]| names.iter().copied().find(|name| self.is_set(name));
         if let Some(name) = first_set(&KEY_STORES).filter(|_| self.tls_listeners().next().is_none())
         {
-            found.add("unused_setting", true, format!("{name} has no effect, because no listener has TLS; give one the protocol SSL or SASL_SSL"));
+            found.add(
+                "unused_setting",
+                true,
+                format!(
+                    "{name} has no effect, because no listener has TLS; give one \
+                the protocol SSL or SASL_SSL"
+                ),
+            );
         }
         if let Some(name) = first_set(&USERS).filter(|_| self.sasl.listeners.is_empty()) {
-            found.add("unused_setting", true, format!("{name} protects nothing, because no listener has SASL; give one the protocol SASL_SSL or SASL_PLAINTEXT"));
+            found.add(
+                "unused_setting",
+                true,
+                format!(
+                    "{name} protects nothing, because no listener has SASL; give \
+                one the protocol SASL_SSL or SASL_PLAINTEXT"
+                ),
+            );
         }
         if self.is_client_auth_ignored() {
-            found.add("unused_setting", true, "ssl.client.auth=required applies only between nodes here; for clients it needs an SSL listener, or the prefix of a SASL_SSL listener");
+            found.add(
+                "unused_setting",
+                true,
+                "ssl.client.auth=required applies only between nodes here; for clients \
+                it needs an SSL listener, or the prefix of a SASL_SSL listener",
+            );
         }
     }
 
@@ -268,11 +390,13 @@ mod tests {
             ),
             ("chronik.http.metrics.open=true", "open_metrics"),
             (
-                "chronik.http.listener= chronik.registry.listener=:4 listener.name.chronik.http.ssl.client.auth=required",
+                "chronik.http.listener= chronik.registry.listener=:4 \
+                 listener.name.chronik.http.ssl.client.auth=required",
                 "http_certificate_login!",
             ),
             (
-                "chronik.http.listener= chronik.registry.listener=localhost:4 listeners=SSL://:1 ssl.client.auth=required",
+                "chronik.http.listener= chronik.registry.listener=localhost:4 listeners=SSL://:1 \
+                 ssl.client.auth=required",
                 "no_http_login!",
             ),
             (

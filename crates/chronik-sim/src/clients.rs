@@ -14,10 +14,10 @@ mod keyed;
 mod migration;
 mod operator;
 mod restless;
+mod short_lived_topics;
 mod table;
 mod tiering;
 mod transactions;
-mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,10 +44,10 @@ pub(crate) use self::groups::{GroupClients, Groups};
 pub(crate) use self::keyed::{KEYED, KeyedRecord, Keys, LastRecords};
 pub(crate) use self::migration::MigrationClients;
 pub(crate) use self::restless::{RESTLESS, Restless};
+pub(crate) use self::short_lived_topics::ShortLivedTopics;
 pub(crate) use self::table::{Outcomes, Table};
 pub(crate) use self::tiering::TieringClients;
 pub(crate) use self::transactions::{TRANSACTIONAL_ID_PREFIX, TransactionClients};
-pub(crate) use self::upkeep::ShortLivedTopics;
 use crate::operation::Operations;
 use crate::recorder::Recorder;
 use crate::roster::Roster;
@@ -79,7 +79,7 @@ pub(crate) struct Clients {
     pub(crate) has_memory_topics: bool,
     pub(crate) stopping: Arc<AtomicBool>,
     pub(crate) groups: Groups,
-    pub(crate) upkeep: ShortLivedTopics,
+    pub(crate) short_lived_topics: ShortLivedTopics,
     pub(crate) keys: Keys,
     pub(crate) made: AutoCreatedTopics,
     pub(crate) restless: Restless,
@@ -213,9 +213,10 @@ impl Clients {
             let options = ProducerOptions {
                 idempotent,
                 in_flight: if retries { 5 } else { 1 },
-                delivery_timeout: match retries {
-                    true => Duration::from_secs(30),
-                    false => Duration::ZERO,
+                delivery_timeout: if retries {
+                    Duration::from_secs(30)
+                } else {
+                    Duration::ZERO
                 },
                 batch_bytes: 16 << 10,
                 ..ProducerOptions::default()
@@ -436,9 +437,9 @@ impl Clients {
         client: &Client,
         process: u32,
     ) -> Option<BTreeMap<PartitionId, ListedOffset>> {
-        let asked: Vec<_> = partitions().map(|p| (p, OffsetSpec::Latest)).collect();
+        let requested: Vec<_> = partitions().map(|p| (p, OffsetSpec::Latest)).collect();
         let invoked = self.recorder.stamp();
-        let found = client.list_offsets(TOPIC, &asked).await.ok()?;
+        let found = client.list_offsets(TOPIC, &requested).await.ok()?;
         let mut ends = BTreeMap::new();
         for (partition, listed) in found {
             let listed = listed?;
@@ -459,7 +460,7 @@ impl Clients {
 
     /// The final check after all faults: writes to every partition, and reads all records and the groups' committed
     /// offsets.
-    pub(crate) async fn judge(self) -> turmoil::Result {
+    pub(crate) async fn evaluate(self) -> turmoil::Result {
         let process = 31;
         let client = self.connect().await;
         self.check_short_lived_topics(&client).await;

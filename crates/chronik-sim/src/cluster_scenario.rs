@@ -224,7 +224,8 @@ fn log_replica_offsets(world: &World<'_>) {
     for replica in replicas(world).iter().flatten() {
         let key = replica.log.key();
         let name = name(&key.topic, key.partition);
-        let (offsets, standing) = (replica.log.offsets(), replica.status);
+        let offsets = replica.log.offsets();
+        let standing = replica.status;
         world.note(&format!("{name} has {offsets:?}, {standing:?}"));
     }
 }
@@ -244,7 +245,7 @@ fn compare_replicas(world: &World<'_>, clients: &Clients) {
                 .map(|replica| compacted::records(&replica.log, start));
             let all = all.collect::<Result<Vec<_>, _>>()?;
             let was_unclean = world.watch.was_led_uncleanly((key.topic_id, key.partition));
-            compacted::judge(&all, &acknowledged, was_unclean)
+            compacted::evaluate(&all, &acknowledged, was_unclean)
         };
         let compared = match key.topic.as_str() {
             RESTLESS => by_records(clients.restless.acknowledged(key.partition)),
@@ -280,7 +281,9 @@ fn name(topic: &TopicName, partition: PartitionId) -> String {
 
 /// Returns all batches of a log from an offset on.
 fn contents(log: &PartitionLog, start: Offset) -> Result<Bytes, String> {
-    let (end, mut from, mut bytes) = (log.offsets().log_end, start, BytesMut::new());
+    let end = log.offsets().log_end;
+    let mut from = start;
+    let mut bytes = BytesMut::new();
     while from < end {
         let read = log.read(from, 1 << 20, Offset::new(i64::MAX), true);
         let read = read.map_err(|error| error.to_string())?;

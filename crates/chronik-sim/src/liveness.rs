@@ -315,7 +315,8 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         while self.nodes.elapsed() < end {
             self.injector.apply(self.nodes.world, node_faults);
             self.nodes.run_for(STEP)?;
-            let (image, minority) = (self.image(), self.all.len() / 2);
+            let image = self.image();
+            let minority = self.all.len() / 2;
             let aside = image.brokers().filter(|broker| broker.has_fault()).count();
             require(aside <= minority, || {
                 format!("{aside} brokers have stepped aside")

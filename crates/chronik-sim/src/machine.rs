@@ -435,7 +435,8 @@ impl Host {
         };
         chronik_io::net::faults::enter_host(self.name());
         let registry = self.state().registry.clone();
-        let (env, mut config) = (self.env(incarnation), self.config());
+        let env = self.env(incarnation);
+        let mut config = self.config();
         let stand_in = (registry.as_ref()).map(|_| Arc::new(StandIn) as Arc<dyn SchemaRegistry>);
         let store = self.state().store.clone();
         let store = store.map(|store| store.attach(self.0.at, &env.clock, &mut config));

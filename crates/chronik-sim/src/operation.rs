@@ -257,7 +257,8 @@ mod tests {
     #[test]
     fn an_operation_binds_unless_a_conflicting_one_may_have_followed() {
         let accepted = |operation| (operation, Response::Accepted, false);
-        let (drain, undrain) = (accepted(Drain(NODE)), accepted(Undrain(NODE)));
+        let drain = accepted(Drain(NODE));
+        let undrain = accepted(Undrain(NODE));
         assert_eq!(binding(&[undrain.clone(), drain.clone()]), [Drain(NODE)]);
         assert_eq!(binding(&[drain.clone(), undrain]), [Undrain(NODE)]);
         let refusal = Response::Refused(ErrorCode::InvalidRequest);

@@ -14,7 +14,8 @@ pub fn map_in_order<Input, Output: Send>(
     assert!(threads > 0, "without a thread no input would run");
     let inputs = Mutex::new(inputs.enumerate());
     let take = || inputs.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let (take, run) = (&take, &run);
+    let take = &take;
+    let run = &run;
     std::thread::scope(|scope| {
         let (sender, results) = mpsc::sync_channel(threads);
         for sender in std::iter::repeat_n(sender, threads) {
@@ -24,7 +25,8 @@ pub fn map_in_order<Input, Output: Send>(
                 {}
             });
         }
-        let (mut waiting, mut next) = (BTreeMap::new(), 0_usize);
+        let mut waiting = BTreeMap::new();
+        let mut next = 0_usize;
         for (index, output) in results {
             waiting.insert(index, output);
             while let Some(output) = waiting.remove(&next) {

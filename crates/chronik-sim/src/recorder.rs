@@ -34,7 +34,8 @@ impl Events {
         match observation {
             Observation::Operation(entry) => {
                 let described = describe(entry.outcome, &entry.operation);
-                let (process, invoked_ns) = (entry.process.0, entry.invoked_ns);
+                let process = entry.process.0;
+                let invoked_ns = entry.invoked_ns;
                 self.note(format_args!("{process} {invoked_ns} {described}"));
             }
             Observation::Violation(what) => self.note(format_args!("VIOLATION {what}")),
@@ -54,7 +55,8 @@ fn lock(events: &Mutex<Events>) -> MutexGuard<'_, Events> {
 impl Default for Recorder {
     fn default() -> Self {
         let events = Arc::new(Mutex::default());
-        let (clock, log) = (Arc::clone(&events), Arc::clone(&events));
+        let clock = Arc::clone(&events);
+        let log = Arc::clone(&events);
         let history = chronik_verify::Recorder::with_observer(
             move || lock(&clock).now(),
             move |observation| lock(&log).observe(observation),

@@ -89,7 +89,8 @@ impl Report {
             [aborted, committed] => format!("transactions {committed} committed {aborted} aborted"),
         };
         format!(
-            "log {:016x}, {} virtual ms, {} starts, sends {ok} ok {failed} failed {unknown} unknown, {reads} reads, {groups}, {}{} snapshots installed, {} violations",
+            "log {:016x}, {} virtual ms, {} starts, sends {ok} ok {failed} failed {unknown} unknown, {reads} reads, \
+             {groups}, {}{} snapshots installed, {} violations",
             self.log.hash(),
             self.elapsed.as_millis(),
             self.starts,
@@ -132,7 +133,7 @@ pub(crate) fn run(
         has_memory_topics: plan.has_memory_topics(),
         stopping: Arc::new(AtomicBool::new(false)),
         groups: Groups::default(),
-        upkeep: ShortLivedTopics::default(),
+        short_lived_topics: ShortLivedTopics::default(),
         restless: Restless::default(),
         keys: Keys::default(),
         made: AutoCreatedTopics::default(),

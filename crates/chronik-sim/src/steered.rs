@@ -189,7 +189,8 @@ impl Nodes<'_, '_> {
 
     /// Sets the round-trip time between this node and every other node.
     pub fn set_round_trip(&mut self, node: NodeId, round_trip: Duration) {
-        let (sim, machines) = (&self.world.sim, self.world.nodes());
+        let sim = &self.world.sim;
+        let machines = self.world.nodes();
         let far = machines[machine_index(node)].name;
         for other in machines.iter().filter(|other| other.name != far) {
             sim.set_link_latency(far, other.name, round_trip / 2);

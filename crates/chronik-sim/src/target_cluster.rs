@@ -84,10 +84,12 @@ impl TargetCluster {
     fn stop_one(&mut self, sim: &mut turmoil::Sim<'_>) {
         let at = usize::try_from(self.rng.below(TARGET_NAMES.len() as u64)).unwrap_or(0);
         let machine = &mut self.machines[at];
-        let (name, has_power) = (machine.name, coin(&self.rng));
-        match has_power {
-            true => machine.disk.kill(),
-            false => machine.disk.crash(&self.rng),
+        let name = machine.name;
+        let has_power = coin(&self.rng);
+        if has_power {
+            machine.disk.kill()
+        } else {
+            machine.disk.crash(&self.rng)
         }
         (self.recorder).note(format_args!("{name} is down, with power: {has_power}"));
         // As in `World::down`, cut the links first, because no other host may observe the order in which the sockets

@@ -238,7 +238,9 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/invariants.md");
         let page = std::fs::read_to_string(path).unwrap();
         for case in CASES {
-            let (name, scenario, seeds) = (case.name, case.scenario.name(), case.seeds);
+            let name = case.name;
+            let scenario = case.scenario.name();
+            let seeds = case.seeds;
             let start = format!("| `{name}` | {scenario} | {seeds} |");
             assert!(page.contains(&start), "no row begins with {start}");
         }

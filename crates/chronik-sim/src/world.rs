@@ -233,7 +233,7 @@ impl World<'_> {
     pub(crate) fn end_clients(&mut self, clients: &Clients) -> Result<(), Stuck> {
         clients.stopping.store(true, Ordering::Relaxed);
         self.until_clients_end("the clients do not end")?;
-        self.start("judge", clients.clone().judge());
+        self.start("evaluate", clients.clone().evaluate());
         self.until_clients_end("the final read does not end")
     }
 
@@ -243,7 +243,8 @@ impl World<'_> {
 
     fn note_of(&self, at: usize, event: &str) {
         let machine = &self.machines[at];
-        let (name, ops) = (machine.name, machine.disk.ops());
+        let name = machine.name;
+        let ops = machine.disk.ops();
         self.recorder
             .note(format_args!("{name} {event} (disk at {ops})"));
     }
@@ -613,11 +614,9 @@ impl World<'_> {
 
     fn check_machine(&mut self, at: usize) -> Result<(), Stuck> {
         let machine = &self.machines[at];
-        let (name, may_exit, had_duplicate_process) = (
-            machine.name,
-            machine.may_exit,
-            machine.had_duplicate_process,
-        );
+        let name = machine.name;
+        let may_exit = machine.may_exit;
+        let had_duplicate_process = machine.had_duplicate_process;
         let node_state = machine.host.node_state();
         // A process that was replaced by a duplicate with the same node id exits with the same code as a removed node.
         let is_removed = || !had_duplicate_process || self.watch.was_removed(node_at(at));

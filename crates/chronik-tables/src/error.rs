@@ -63,15 +63,25 @@ impl fmt::Display for Error {
             Self::Unreadable(key, cause) => write!(f, "cannot use {key}: {cause}"),
             Self::Moved(location) => write!(
                 f,
-                "the table was written at {location:?}, and its files name each other by that URL; use it, or remove the table's folder"
+                "the table was written at {location:?}, and its files name each other by that URL; use it, or remove \
+                 the table's folder"
             ),
             Self::OtherTopic(id) => {
-                write!(f, "the table holds another topic of this name, with the id {id}; if this one has replaced it, run `chronik table resume`")
+                write!(
+                    f,
+                    "the table holds another topic of this name, with the id {id}; if this one has replaced it, run \
+                     `chronik table resume`"
+                )
             }
             Self::Vanished => f.write_str(
-                "its folder is gone; bring it back, or set chronik.table=off and then append for a new table of the records that the topic still has",
+                "its folder is gone; bring it back, or set chronik.table=off and then append for a new table of the \
+                 records that the topic still has",
             ),
-            Self::Incomplete(version) => write!(f, "its folder has files of version {version}, which metadata/ lacks; complete the copy of the folder, or remove all of it for a new table"),
+            Self::Incomplete(version) => write!(
+                f,
+                "its folder has files of version {version}, which metadata/ lacks; complete the copy of the folder, \
+                 or remove all of it for a new table"
+            ),
             Self::OtherMode(mode) => write!(f, "the table has the mode {mode:?}"),
             Self::TopicReplaced => f.write_str("the topic was deleted and created again"),
             Self::Cluster(error) if error.code() == Some(ErrorCode::KafkaStorageError) => {
@@ -80,11 +90,13 @@ impl fmt::Display for Error {
             Self::Cluster(error) => write!(f, "cannot read the topic: {error}"),
             Self::Registry(error) => write!(f, "cannot look up a schema: {error}"),
             Self::NoRegistry => f.write_str(
-                "it has typed columns, and its writer has no schema registry; give every node the same one, or rebuild the table",
+                "it has typed columns, and its writer has no schema registry; give every node the same one, or \
+                 rebuild the table",
             ),
             Self::ErasuresMissing(folder) => write!(
                 f,
-                "rows of the topic were erased, and this store does not list them; copy the folder {folder} from the former \
+                "rows of the topic were erased, and this store does not list them; copy the folder {folder} from the \
+                 former \
                  store, or unset chronik.table.erasures on the topic and repeat the erasures"
             ),
             Self::RecordTimeout(time) => write!(f, "the topic's leaders have sent no record for {time:?}"),

@@ -133,7 +133,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_table_without_a_backlog_overtakes_those_with_one() {
-        let (limits, order) = (Limits::new(1), RefCell::new(Vec::new()));
+        let limits = Limits::new(1);
+        let order = RefCell::new(Vec::new());
         let read = async |table, has_backlog| {
             let _turn = limits.turn(has_backlog).await;
             order.borrow_mut().push(table);

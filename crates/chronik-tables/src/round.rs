@@ -107,9 +107,10 @@ impl<'a> Source<'a> {
     /// so a round checks the id again before it commits.
     pub(crate) async fn check_id(&self) -> Result<Vec<PartitionId>, Error> {
         let topic = self.client.topic(self.topic, IfMissing::Fail).await?;
-        match topic.id == Some(self.id) {
-            true => Ok(topic.partitions.into_keys().collect()),
-            false => Err(Error::TopicReplaced),
+        if topic.id == Some(self.id) {
+            Ok(topic.partitions.into_keys().collect())
+        } else {
+            Err(Error::TopicReplaced)
         }
     }
 
@@ -162,7 +163,9 @@ impl<'a> Source<'a> {
             converter: Converter::new(self.registry.as_ref(), self.topic, columns),
             stall_timeout: STALL_TIMEOUT,
         };
-        let (mut stops, mut error, mut turn) = (stops.clone(), None, None);
+        let mut stops = stops.clone();
+        let mut error = None;
+        let mut turn = None;
         let mut stalled = (previous == Previous::Failed).then(|| stops.clone());
         let mut compacted = Vec::new();
         while !stops.is_empty() {
@@ -297,10 +300,11 @@ impl<'a> Source<'a> {
             is_empty,
             stall_timeout,
         } = rows;
-        let (clock, limits) = (self.client.clock(), self.limits);
+        let clock = self.client.clock();
+        let limits = self.limits;
         let start = clock.now();
-        let (mut last_column, mut available_bytes) =
-            (converter.columns.last_id(), limits.available_bytes());
+        let mut last_column = converter.columns.last_id();
+        let mut available_bytes = limits.available_bytes();
         while file.encoded_bytes() < FILE_BYTES && file.held_bytes() < ONE_FILE_BYTES_MAX {
             let spent = clock.now().since(start);
             if spent >= READ_TIME_MAX || (spent >= TURN_MAX && limits.is_contended()) {

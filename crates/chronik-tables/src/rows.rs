@@ -165,9 +165,10 @@ pub(crate) fn of_record<'r>(
         key_bytes,
         value,
         value_bytes,
-        match errors.is_empty() {
-            true => Value::Null,
-            false => text(errors.join("; ").into()),
+        if errors.is_empty() {
+            Value::Null
+        } else {
+            text(errors.join("; ").into())
         },
     ];
     let mut row: Vec<Value<'r>> = row;

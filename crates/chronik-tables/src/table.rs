@@ -69,9 +69,10 @@ impl Table {
         has_created().await?;
         let is_unconditional = has_created().await?;
         let deleted = self.objects.delete(&key).await;
-        match is_unconditional {
-            true => Err(Error::NoConditionalWrites),
-            false => deleted.map_err(failed("delete", &key)),
+        if is_unconditional {
+            Err(Error::NoConditionalWrites)
+        } else {
+            deleted.map_err(failed("delete", &key))
         }
     }
 
@@ -83,9 +84,10 @@ impl Table {
         };
         let decode = |bytes: &[u8]| Metadata::decode(bytes, version);
         let metadata = self.read(&names::metadata(version), decode).await?;
-        match metadata.location() == self.location {
-            true => Ok(metadata),
-            false => Err(Error::Moved(metadata.location().to_owned())),
+        if metadata.location() == self.location {
+            Ok(metadata)
+        } else {
+            Err(Error::Moved(metadata.location().to_owned()))
         }
     }
 
@@ -129,9 +131,10 @@ impl Table {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(Error::Conflict),
             created => created.map_err(failed("create", &key))?,
         }
-        match self.write_hint(metadata.version()).await? == metadata.version() {
-            true => Ok(metadata),
-            false => Err(Error::Conflict),
+        if self.write_hint(metadata.version()).await? == metadata.version() {
+            Ok(metadata)
+        } else {
+            Err(Error::Conflict)
         }
     }
 
@@ -164,12 +167,13 @@ impl Table {
     pub(crate) async fn data_file(&self, entry: &Entry) -> Result<Bytes, Error> {
         let key = key_of(names::DATA, &entry.path);
         let bytes = self.get(&key).await?;
-        match bytes.len() as i64 == entry.bytes {
-            true => Ok(bytes),
-            false => Err(Error::Unreadable(
+        if bytes.len() as i64 == entry.bytes {
+            Ok(bytes)
+        } else {
+            Err(Error::Unreadable(
                 self.key(&key),
                 Invalid::new("its size has changed"),
-            )),
+            ))
         }
     }
 
@@ -193,9 +197,10 @@ impl Table {
         let decode = |bytes: &[u8]| {
             let mut entries = manifest::decode(bytes)?;
             entries.retain(Entry::is_live);
-            match entries.len() as i64 == listed.live_files() {
-                true => Ok(entries),
-                false => Err(Invalid::new("it differs from its manifest list")),
+            if entries.len() as i64 == listed.live_files() {
+                Ok(entries)
+            } else {
+                Err(Invalid::new("it differs from its manifest list"))
             }
         };
         let key = key_of(names::MANIFESTS, &listed.path);

@@ -92,8 +92,10 @@ impl Task {
     }
 
     pub(crate) async fn run(mut self) {
-        let (clock, interval) = (self.shared.clock.clone(), self.settings.interval);
-        let (mut next_round, mut retry) = (clock.now(), RETRY_MIN);
+        let clock = self.shared.clock.clone();
+        let interval = self.settings.interval;
+        let mut next_round = clock.now();
+        let mut retry = RETRY_MIN;
         let mut start = next_round;
         loop {
             self.plan_sweep_of_erased();
@@ -107,7 +109,8 @@ impl Task {
                     self.run_erasure().await;
                 }
                 () = self.controls.commit_now.notified() => {
-                    // A requested commit reloads the table's metadata from the store, even if the topic has no new records.
+                    // A requested commit reloads the table's metadata from the store, even if the topic has no new
+                    // records.
                     (self.seen, next_round) = (None, next_round.min(start + REQUESTED_ROUND_PAUSE));
                 }
             }
@@ -127,7 +130,8 @@ impl Task {
             if error.is_some() {
                 // Clear the stop offsets, so that a partition that cannot reach its stop does not block the other
                 // partitions at theirs.
-                (self.seen, self.previous) = (None, Previous::Failed);
+                self.seen = None;
+                self.previous = Previous::Failed;
                 self.backlog.stops.clear();
                 next_round = clock.now() + retry.min(RETRY_MAX);
             } else if self.backlog.stops.is_empty() {
@@ -139,9 +143,10 @@ impl Task {
                         interval
                     };
             }
-            retry = match error.is_some() || is_partial {
-                true => (retry * 2).min(interval.max(RETRY_MAX)),
-                false => RETRY_MIN,
+            retry = if error.is_some() || is_partial {
+                (retry * 2).min(interval.max(RETRY_MAX))
+            } else {
+                RETRY_MIN
             };
             self.controls.status.lock().other_topic = match error {
                 Some(Error::OtherTopic(id)) => Some(id),
@@ -156,7 +161,8 @@ impl Task {
     }
 
     async fn round(&mut self, start: Instant) -> Result<Round, Error> {
-        let (shared, topic) = (Arc::clone(&self.shared), self.topic.clone());
+        let shared = Arc::clone(&self.shared);
+        let topic = self.topic.clone();
         let source = Source {
             client: node::connect(&self.node).await?,
             registry: self.node.registry(),
@@ -172,7 +178,8 @@ impl Task {
         lasting.retain(|id| logs.unavailable.binary_search(id).is_ok());
         self.update(|status| status.unavailable = lasting);
         if let Some(mut seen) = self.seen.clone() {
-            let (has_gaps, lag) = (!seen.fit(&logs.known).is_empty(), seen.lag(&logs.known));
+            let has_gaps = !seen.fit(&logs.known).is_empty();
+            let lag = seen.lag(&logs.known);
             self.update(|status| status.lag = Some(lag));
             if !has_gaps && lag == 0 {
                 self.backlog.stops.clear();
@@ -219,7 +226,8 @@ impl Task {
         let now_ms = self.now_ms();
         gaps.extend(origins::lost(&base, read.compacted));
         status::add_gaps(&mut base, &gaps, now_ms);
-        let (has_changed, has_file) = (progress.store(&mut base), read.file.is_some());
+        let has_changed = progress.store(&mut base);
+        let has_file = read.file.is_some();
         let metadata = if let Some(file) = read.file {
             read.columns.store(&mut base);
             status::count_bad_rows(&mut base, &file.statistics, now_ms);
@@ -257,7 +265,8 @@ impl Task {
         progress: &mut Progress,
         columns: Columns,
     ) -> Result<Read<'a>, Error> {
-        let (before, stops) = (progress.clone(), &self.backlog.stops);
+        let before = progress.clone();
+        let stops = &self.backlog.stops;
         let stops = match self.previous {
             // Skip time slicing after a failure, because an unreadable partition would keep the other partitions in its
             // time slice.
@@ -356,7 +365,8 @@ impl Task {
         if matches!(error, Some(Error::Conflict)) {
             return;
         }
-        let (error, mut former) = (error.map(|error| error.to_string()), None);
+        let error = error.map(|error| error.to_string());
+        let mut former = None;
         self.update(|status| former = std::mem::replace(of(status), error.clone()));
         match (former, error) {
             (None, Some(error)) => {
@@ -385,7 +395,14 @@ impl Task {
             to,
         } in gaps
         {
-            tracing::warn!(event = "table_gap", topic = self.topic, %partition, %from, %to, "a table differs from its topic, whose log has removed or lost records");
+            tracing::warn!(
+                event = "table_gap",
+                topic = self.topic,
+                %partition,
+                %from,
+                %to,
+                "a table differs from its topic, whose log has removed or lost records"
+            );
         }
     }
 }
@@ -410,7 +427,8 @@ async fn guarded<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, E
 fn check_round(before: &Progress, after: &Progress, rows: i64) {
     let mut offsets = 0_i64;
     for (partition, from) in &before.positions {
-        let (from, to) = (from.offset, after.positions[partition].offset);
+        let from = from.offset;
+        let to = after.positions[partition].offset;
         assert!(
             from <= to,
             "I21: partition {partition} went back from offset {from} to {to}"

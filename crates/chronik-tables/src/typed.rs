@@ -166,10 +166,8 @@ impl<'a> Converter<'a> {
     }
 
     fn fill(&mut self, value: Payload<'_>, decoded: &mut Decoded) -> Result<(), String> {
-        let (schema, key) = (
-            &value.schema,
-            ValueType::Registered(value.source, value.message),
-        );
+        let schema = &value.schema;
+        let key = ValueType::Registered(value.source, value.message);
         decoded.schema_id = Some(value.id);
         if !self.bindings.contains_key(&key) {
             let is_whole = schema.format() == Format::Avro && self.columns.keeps_unions_whole();
@@ -181,7 +179,8 @@ impl<'a> Converter<'a> {
             );
             self.columns.note_registry();
         }
-        let (bound, is_text) = (&self.bindings[&key], schema.format() == Format::Json);
+        let bound = &self.bindings[&key];
+        let is_text = schema.format() == Format::Json;
         decoded.type_name.clone_from(&bound.type_name);
         let (json, repeated) = convert::parse(&value.json)?;
         let (typed, losses) = convert::row(&bound.binding, json, is_text);
@@ -218,7 +217,8 @@ impl<'a> Converter<'a> {
         decoded: &mut Decoded,
     ) -> Result<(), String> {
         let text = envelope.schema.to_string();
-        let (bytes, key) = (text.len(), ValueType::Embedded(text));
+        let bytes = text.len();
+        let key = ValueType::Embedded(text);
         if !self.bindings.contains_key(&key) {
             self.clear_cache_if_full();
             self.schema_bytes += bytes;
@@ -227,7 +227,8 @@ impl<'a> Converter<'a> {
         let bound = &self.bindings[&key];
         let (typed, losses) = convert::row(&bound.binding, envelope.payload, true);
         let error = losses.misfit.or(losses.undeclared);
-        (decoded.typed, decoded.type_name) = (typed, bound.type_name.clone());
+        decoded.typed = typed;
+        decoded.type_name = bound.type_name.clone();
         decoded.note = losses.inexact.map(|note| format!("value: {note}"));
         decoded.has_whole_value =
             error.is_none() && decoded.note.is_none() && !self.columns.keeps_envelopes();
@@ -288,7 +289,8 @@ impl<'a> Converter<'a> {
 
     fn clear_cache_if_full(&mut self) {
         if self.schemas.len() >= SCHEMAS_MAX || self.schema_bytes > SCHEMA_BYTES_MAX {
-            (self.schemas, self.schema_bytes) = (BTreeMap::new(), 0);
+            self.schemas = BTreeMap::new();
+            self.schema_bytes = 0;
             self.bindings.clear();
         }
     }
@@ -328,9 +330,10 @@ impl<'a> Converter<'a> {
 type Sourced<'r> = (Source, Cow<'r, [u8]>);
 
 fn source_of(record: &FetchedRecord, is_key: bool) -> Result<Option<Sourced<'_>>, String> {
-    let (name, bytes) = match is_key {
-        true => (KEY_HEADER, &record.key),
-        false => (VALUE_HEADER, &record.value),
+    let (name, bytes) = if is_key {
+        (KEY_HEADER, &record.key)
+    } else {
+        (VALUE_HEADER, &record.value)
     };
     let Some(bytes) = bytes.as_deref() else {
         return Ok(None);
@@ -351,7 +354,8 @@ async fn fetch(
     topic: &str,
     source: Source,
 ) -> Result<Option<(SchemaId, (Schema, usize))>, RegistryError> {
-    let (key, value) = (format!("{topic}-key"), format!("{topic}-value"));
+    let key = format!("{topic}-key");
+    let value = format!("{topic}-value");
     match source {
         Source::Key(id) => Ok(Some((id, registry.schema_of_record(id, &key).await?))),
         Source::Value(id) => Ok(Some((id, registry.schema_of_record(id, &value).await?))),

@@ -82,7 +82,8 @@ impl Writer {
                 for (topic, settings) in assigned {
                     running.entry(topic).or_insert_with_key(|topic| {
                         let controls = shared.add(topic, &settings);
-                        let (shared, node) = (Arc::clone(&shared), Arc::clone(&node));
+                        let shared = Arc::clone(&shared);
+                        let node = Arc::clone(&node);
                         let task = Task::new(shared, node, controls, topic, settings.clone());
                         (settings, tasks.spawn(Box::pin(task.run())))
                     });
@@ -117,7 +118,11 @@ impl Writer {
             let status = controls.status.lock();
             response.obstacle.clone_from(&first.progress.obstacle);
             if status.complete < Some(first.submitted) {
-                let open = (status.caught_up >= Some(first.submitted)).then(|| "the table lacks the records behind an open transaction, which `chronik txn list` shows".to_owned());
+                let open = (status.caught_up >= Some(first.submitted)).then(|| {
+                    "the table lacks the records behind \
+                    an open transaction, which `chronik txn list` shows"
+                        .to_owned()
+                });
                 let unavailable = status
                     .unavailable
                     .first()

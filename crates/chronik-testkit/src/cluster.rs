@@ -144,12 +144,13 @@ impl Cluster {
             .output()
             .map_err(Error::context(binary.display()))?;
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-        match output.status.success() {
-            true => Ok(stdout),
-            false => Err(Error::new(format!(
+        if output.status.success() {
+            Ok(stdout)
+        } else {
+            Err(Error::new(format!(
                 "the cluster is not healthy after {timeout:?}: {}{stdout}",
                 String::from_utf8_lossy(&output.stderr)
-            ))),
+            )))
         }
     }
 }

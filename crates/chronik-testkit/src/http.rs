@@ -44,7 +44,8 @@ impl Connection {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        let (address, stream) = (address.to_owned(), BufReader::new(stream));
+        let address = address.to_owned();
+        let stream = BufReader::new(stream);
         Ok(Self { address, stream })
     }
 
@@ -109,7 +110,8 @@ mod tests {
 
     #[test]
     fn responses_on_one_connection_are_separated_by_their_lengths() {
-        let text = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]HTTP/1.1 503 Unavailable\r\na: b\r\n\r\none\r\n\r\ntwo";
+        let text = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]HTTP/1.1 503 Unavailable\r\na: b\r\n\r\none\r\n\
+                    \r\ntwo";
         let mut stream = text.as_bytes();
         for expected in [(Some(200), "[]"), (Some(503), "one\r\n\r\ntwo")] {
             let response = read_response(&mut stream).unwrap();

@@ -136,7 +136,8 @@ impl Launcher {
     /// Starts the node and returns at once.
     pub fn spawn(&self) -> Result<Node, Error> {
         let open = || self.log_file.as_deref().map(open_log).transpose();
-        let (stdout, copy) = (open()?, open()?);
+        let stdout = open()?;
+        let copy = open()?;
         let child = self
             .command()
             .stdin(Stdio::null())
@@ -151,9 +152,10 @@ impl Launcher {
     fn command(&self) -> Command {
         let mut words = self.wrapper.clone();
         words.push(self.binary.clone().into());
-        let mut command = match self.is_supervised {
-            true => process::supervised(&words[0]),
-            false => Command::new(&words[0]),
+        let mut command = if self.is_supervised {
+            process::supervised(&words[0])
+        } else {
+            Command::new(&words[0])
         };
         command.args(&words[1..]);
         if let Some(data_dir) = &self.data_dir {

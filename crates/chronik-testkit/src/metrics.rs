@@ -41,7 +41,8 @@ impl Metrics {
 
     /// Parses a scrape. Fails on a malformed line, a duplicate series, or text after `# EOF`.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let (mut samples, mut counters) = (Vec::new(), BTreeSet::new());
+        let mut samples = Vec::new();
+        let mut counters = BTreeSet::new();
         let mut seen = BTreeSet::new();
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         for line in lines.by_ref().take_while(|line| *line != "# EOF") {
@@ -124,13 +125,15 @@ impl Metrics {
         name: &str,
         quantile: f64,
     ) -> Result<Duration, Error> {
-        let (now, before) = (self.buckets(name), earlier.buckets(name));
+        let now = self.buckets(name);
+        let before = earlier.buckets(name);
         let observed = |index: usize| now[index].1 - before.get(index).map_or(0.0, |b| b.1);
         let all = now.len().checked_sub(1).map_or(0.0, observed);
         if all <= 0.0 {
             return Err(Error::new(format!("{name} has no new observations")));
         }
-        let (mut below, mut from) = (0.0, 0.0);
+        let mut below = 0.0;
+        let mut from = 0.0;
         for (index, (bound, _)) in now.iter().enumerate() {
             if !bound.is_finite() {
                 break;
@@ -140,7 +143,8 @@ impl Metrics {
                 let share = (all * quantile - below) / (upto - below).max(1.0);
                 return Ok(Duration::from_secs_f64(from + (bound - from) * share));
             }
-            (below, from) = (upto, *bound);
+            below = upto;
+            from = *bound;
         }
         // The quantile is above the last finite bound.
         Ok(Duration::from_secs_f64(from))
@@ -195,9 +199,10 @@ fn parse_series(text: &str) -> Option<(&str, Labels, &str)> {
         if labels.insert(key.to_owned(), value).is_some() {
             return None;
         }
-        rest = match after.starts_with('}') {
-            true => after,
-            false => after.strip_prefix(',')?.trim_start(),
+        rest = if after.starts_with('}') {
+            after
+        } else {
+            after.strip_prefix(',')?.trim_start()
         };
     }
 }
@@ -238,7 +243,8 @@ mod tests {
             let text: String = bounds.iter().zip(counts).rev().map(line).collect();
             Metrics::parse(&text).unwrap()
         };
-        let (before, after) = (histogram([50, 50, 50, 50]), histogram([50, 100, 150, 150]));
+        let before = histogram([50, 50, 50, 50]);
+        let after = histogram([50, 100, 150, 150]);
         let quantile = |part| after.quantile_since(&before, "s", part).unwrap();
         assert_eq!(quantile(0.5), Duration::from_millis(2));
         assert_eq!(quantile(0.75), Duration::from_millis(3));

@@ -53,7 +53,8 @@ impl Network {
         ))?;
         ip(&format!("link set {bridge} up"))?;
         for id in 1..=count {
-            let (link, host) = (network.link(id), network.host(id));
+            let link = network.link(id);
+            let host = network.host(id);
             network.nodes.push(new_namespace(|pid| {
                 let peer = format!("peer name eth0 netns {pid}");
                 ip(&format!("link add {link} type veth {peer}"))?;
@@ -149,7 +150,8 @@ impl Network {
             })
     }
 
-    /// Applies an nftables rule, such as `meta length gt 1400 drop`, to the packets from one node to another. Needs `nft`.
+    /// Applies an nftables rule, such as `meta length gt 1400 drop`, to the packets from one node to another. Needs
+    /// `nft`.
     pub fn filter(&self, from: usize, to: usize, rule: &str) -> Result<(), Error> {
         // Turn off segmentation offload, because a rule that matches by size or at random would otherwise see merged
         // packets.
@@ -260,11 +262,12 @@ fn ip(words: &str) -> Result<(), Error> {
 fn run(program: &str, words: &str) -> Result<(), Error> {
     let output = Command::new(program).args(words.split(' ')).output();
     let output = output.map_err(Error::context(format!("cannot start {program}")))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(Error::new(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(Error::new(format!(
             "{program} {words}: {}",
             String::from_utf8_lossy(&output.stderr).trim()
-        ))),
+        )))
     }
 }

@@ -20,9 +20,10 @@ pub fn supervised(program: impl AsRef<OsStr>) -> Command {
     };
     let probe = || setpriv("true".as_ref()).output();
     let has_setpriv = HAS_SETPRIV.get_or_init(|| probe().is_ok_and(|ran| ran.status.success()));
-    let mut command = match has_setpriv {
-        true => setpriv(program.as_ref()),
-        false => Command::new(program),
+    let mut command = if *has_setpriv {
+        setpriv(program.as_ref())
+    } else {
+        Command::new(program)
     };
     command.stdin(Stdio::null());
     command

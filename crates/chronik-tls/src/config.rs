@@ -122,7 +122,8 @@ impl Credentials {
     /// Builds a server configuration. A server never trusts the system's root certificates for client certificates.
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<Arc<ServerConfig>, TlsError> {
         let Some(resolver) = self.resolver() else {
-            let text = "TLS needs a certificate and its private key: set ssl.keystore.location, or create them with `chronik tls init`";
+            let text = "TLS needs a certificate and its private key: set ssl.keystore.location, or create them with \
+                        `chronik tls init`";
             return Err(TlsError(text.to_owned()));
         };
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))

@@ -107,16 +107,18 @@ impl<'a> Der<'a> {
 
     /// An object identifier in dotted form.
     pub(crate) fn oid(&mut self) -> Result<String> {
-        let (mut text, mut arc) = (String::new(), 0_u128);
+        let mut text = String::new();
+        let mut arc = 0_u128;
         for byte in self.take(OID)? {
             arc = arc.checked_mul(128).ok_or(StoreError::Malformed)? | u128::from(byte & 0x7f);
             if byte & 0x80 != 0 {
                 continue;
             }
             let first = (arc / 40).min(2);
-            text += &match text.is_empty() {
-                true => format!("{first}.{}", arc - first * 40),
-                false => format!(".{arc}"),
+            text += &if text.is_empty() {
+                format!("{first}.{}", arc - first * 40)
+            } else {
+                format!(".{arc}")
             };
             arc = 0;
         }

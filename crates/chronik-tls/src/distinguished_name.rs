@@ -18,9 +18,11 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// The attributes of each relative name, in the order of the encoding.
 fn parse(name: &[u8]) -> der::Result<Vec<Vec<(String, Element<'_>)>>> {
-    let (mut name, mut parts) = (Der(name), Vec::new());
+    let mut name = Der(name);
+    let mut parts = Vec::new();
     while !name.is_empty() {
-        let (mut set, mut attributes) = (name.enter(SET)?, Vec::new());
+        let mut set = name.enter(SET)?;
+        let mut attributes = Vec::new();
         while !set.is_empty() {
             let mut attribute = set.sequence()?;
             attributes.push((attribute.oid()?, attribute.any()?));

@@ -46,5 +46,6 @@ pub(crate) fn explain(error: &CertificateError) -> String {
     }
 }
 
-/// The explanation for a certificate from an unknown CA. Nodes of different releases exchange it, so it must not change.
+/// The explanation for a certificate from an unknown CA. Nodes of different releases exchange it, so it must not
+/// change.
 pub const UNKNOWN_ISSUER: &str = "is not signed by a CA in the trust store";

@@ -25,7 +25,8 @@ pub(crate) fn verify(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<
     };
     let certificate = Certificate::parse(der).ok_or(CertificateError::BadEncoding)?;
     let alternatives = certificate.alternative_names().ok_or(strict)?;
-    let (mut hosts, mut addresses) = (Vec::new(), Vec::new());
+    let mut hosts = Vec::new();
+    let mut addresses = Vec::new();
     for alternative in &alternatives {
         match alternative {
             GeneralName::DnsName(host) => hosts.push(host.to_string()),

@@ -35,7 +35,8 @@ pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries>
     let mut entries = Entries::default();
     for _ in 0..reader.number(4)? {
         let tag = reader.number(4)?;
-        let (_alias, _date) = (reader.sized(2)?, reader.take(8)?);
+        let _alias = reader.sized(2)?;
+        let _date = reader.take(8)?;
         let count = match tag {
             KEY_ENTRY => {
                 entries.keys.push(Key::Encrypted(reader.sized(4)?.to_vec()));
@@ -56,9 +57,10 @@ pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries>
     }
     let content = &bytes[..bytes.len() - reader.0.len()];
     let stored = reader.take(SHA1_OUTPUT_LEN)?;
-    match password.is_none_or(|password| digest(password, &[PHRASE, content]) == stored) {
-        true => Ok(entries),
-        false => Err(StoreError::Password),
+    if password.is_none_or(|password| digest(password, &[PHRASE, content]) == stored) {
+        Ok(entries)
+    } else {
+        Err(StoreError::Password)
     }
 }
 
@@ -70,9 +72,10 @@ pub(crate) fn decrypt_key(data: &[u8], password: &str) -> der::Result<Vec<u8>> {
     let blocks = std::iter::successors(Some(*salt), |last| Some(digest(password, &[last])));
     let stream = blocks.skip(1).flatten();
     let plain: Vec<u8> = encrypted.iter().zip(stream).map(|(a, b)| a ^ b).collect();
-    match digest(password, &[&plain]) == *stored {
-        true => Ok(plain),
-        false => Err(StoreError::Password),
+    if digest(password, &[&plain]) == *stored {
+        Ok(plain)
+    } else {
+        Err(StoreError::Password)
     }
 }
 

@@ -54,9 +54,10 @@ impl Entries {
             _ => pkcs12::read(bytes, password),
         }?;
         let is_valid = |der: &CertificateDer<'_>| Certificate::parse(der).is_some();
-        match entries.certificates.iter().all(is_valid) {
-            true => Ok(entries),
-            false => Err(StoreError::Malformed),
+        if entries.certificates.iter().all(is_valid) {
+            Ok(entries)
+        } else {
+            Err(StoreError::Malformed)
         }
     }
 
@@ -116,7 +117,8 @@ type Entry<'a> = (&'a CertificateDer<'static>, Certificate<'a>);
 /// Collects the leaf and its issuers. A key store may also hold unrelated and duplicate certificates, which are
 /// skipped.
 fn chain<'a>(leaf: Entry<'a>, all: &[Entry<'a>]) -> Vec<CertificateDer<'static>> {
-    let (mut chain, mut next) = (vec![leaf], 0);
+    let mut chain = vec![leaf];
+    let mut next = 0;
     while let Some(issuer) = chain.get(next).map(|(_, certificate)| certificate.issuer) {
         for entry in all.iter().filter(|entry| entry.1.subject == issuer) {
             if entry.1.key != leaf.1.key && chain.iter().all(|known| known.0 != entry.0) {

@@ -21,7 +21,8 @@ use crate::signature::has_signed_certificate;
 /// The maximum number of signatures to verify. It limits the work that an unauthenticated peer can cause, and therefore
 /// the length of a path.
 const SIGNATURES_MAX: usize = 12;
-const SUPPORTED: &str = "each signature in its chain must be Ed25519, or use SHA-256, SHA-384 or SHA-512 with P-256, P-384, P-521 or RSA of at least 2048 bits";
+const SUPPORTED: &str = "each signature in its chain must be Ed25519, or use SHA-256, SHA-384 or SHA-512 with P-256, \
+                         P-384, P-521 or RSA of at least 2048 bits";
 
 /// Why no path is valid.
 pub(crate) enum PathError {
@@ -52,9 +53,10 @@ impl Search<'_> {
         let mut signatures_left = SIGNATURES_MAX;
         let has_listed_issuer = self.find_issuer(leaf, 0, &mut signatures_left)?;
         self.check(leaf)?;
-        match has_listed_issuer || leaf.has_java_only_form(true) {
-            true => Ok(()),
-            false => Err(PathError::NotApplicable),
+        if has_listed_issuer || leaf.has_java_only_form(true) {
+            Ok(())
+        } else {
+            Err(PathError::NotApplicable)
         }
     }
 
@@ -109,9 +111,10 @@ impl Search<'_> {
         if certificate.has_unknown_critical_extension {
             return Err(CertificateError::UnhandledCriticalExtension);
         }
-        match certificate.allows(self.purpose) {
-            true => Ok(()),
-            false => Err(CertificateError::InvalidPurpose),
+        if certificate.allows(self.purpose) {
+            Ok(())
+        } else {
+            Err(CertificateError::InvalidPurpose)
         }
     }
 }
@@ -120,7 +123,8 @@ pub(crate) fn check_validity(
     certificate: &Certificate<'_>,
     time: UnixTime,
 ) -> Result<(), CertificateError> {
-    let (not_before, not_after) = (at(certificate.not_before), at(certificate.not_after));
+    let not_before = at(certificate.not_before);
+    let not_after = at(certificate.not_after);
     if time < not_before {
         return Err(CertificateError::NotValidYetContext { time, not_before });
     }

@@ -27,7 +27,8 @@ type Cipher = fn(&[u8], &[u8], &[u8]) -> der::Result<Vec<u8>>;
 /// Decrypts the PKCS#8 key inside an EncryptedPrivateKeyInfo.
 pub(crate) fn decrypt_key(encrypted: &[u8], password: &str) -> der::Result<Vec<u8>> {
     let mut info = Der(encrypted).sequence()?;
-    let (algorithm, data) = (info.sequence()?, info.take(OCTET_STRING)?);
+    let algorithm = info.sequence()?;
+    let data = info.take(OCTET_STRING)?;
     match Der(algorithm.0).oid()?.as_str() {
         jks::KEY_PROTECTOR => jks::decrypt_key(data, password),
         _ => decrypt(algorithm, data, password),
@@ -36,9 +37,11 @@ pub(crate) fn decrypt_key(encrypted: &[u8], password: &str) -> der::Result<Vec<u
 
 /// Decrypts one DER sequence with the scheme that `algorithm` names.
 pub(crate) fn decrypt(mut algorithm: Der<'_>, data: &[u8], password: &str) -> der::Result<Vec<u8>> {
-    let (scheme, mut parameters) = (algorithm.oid()?, algorithm.sequence()?);
+    let scheme = algorithm.oid()?;
+    let mut parameters = algorithm.sequence()?;
     let mut legacy = |cipher: Cipher, key_bytes| {
-        let (salt, iterations) = (parameters.take(OCTET_STRING)?, parameters.number()?);
+        let salt = parameters.take(OCTET_STRING)?;
+        let iterations = parameters.number()?;
         let sha1 = &digest::SHA1_FOR_LEGACY_USE_ONLY;
         let derive = |purpose, bytes| derive(sha1, purpose, password, salt, iterations, bytes);
         cipher(
@@ -56,14 +59,16 @@ pub(crate) fn decrypt(mut algorithm: Der<'_>, data: &[u8], password: &str) -> de
     }?;
     // Check the structure too, because one wrong password in 256 yields valid padding.
     let mut content = Der(&plain);
-    match content.take(SEQUENCE).is_ok() && content.is_empty() {
-        true => Ok(plain),
-        false => Err(StoreError::Password),
+    if content.take(SEQUENCE).is_ok() && content.is_empty() {
+        Ok(plain)
+    } else {
+        Err(StoreError::Password)
     }
 }
 
 fn pbes2(mut parameters: Der<'_>, data: &[u8], password: &str) -> der::Result<Vec<u8>> {
-    let (mut derivation, mut encryption) = (parameters.sequence()?, parameters.sequence()?);
+    let mut derivation = parameters.sequence()?;
+    let mut encryption = parameters.sequence()?;
     if derivation.oid()? != "1.2.840.113549.1.5.12" {
         return Err(StoreError::Algorithm);
     }
@@ -118,7 +123,8 @@ pub(crate) fn derive(
     iterations: u32,
     bytes: usize,
 ) -> der::Result<Vec<u8>> {
-    let (iterations, block) = (check_iterations(iterations)?.get(), hash.block_len());
+    let iterations = check_iterations(iterations)?.get();
+    let block = hash.block_len();
     let fill = |part: &[u8]| -> Vec<u8> {
         let repeated = part.iter().copied().cycle();
         repeated.take(part.len().next_multiple_of(block)).collect()

@@ -33,10 +33,12 @@ pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries>
     if let Some((mac, password)) = pfx.optional(SEQUENCE)?.zip(password) {
         verify_mac(Der(mac), contents, password)?;
     }
-    let (mut contents, mut entries) = (Der(contents).sequence()?, Entries::default());
+    let mut contents = Der(contents).sequence()?;
+    let mut entries = Entries::default();
     while !contents.is_empty() {
         let mut content = contents.sequence()?;
-        let (kind, mut content) = (content.oid()?, content.enter(CONTEXT)?);
+        let kind = content.oid()?;
+        let mut content = content.enter(CONTEXT)?;
         match kind.as_str() {
             DATA => read_bags(content.take(OCTET_STRING)?, &mut entries)?,
             ENCRYPTED_DATA => {
@@ -44,7 +46,8 @@ pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Entries>
                 encrypted.take(INTEGER)?;
                 let mut info = encrypted.sequence()?;
                 info.oid()?;
-                let (algorithm, data) = (info.sequence()?, info.take(0x80)?);
+                let algorithm = info.sequence()?;
+                let data = info.take(0x80)?;
                 let bags = pbe::decrypt(algorithm, data, password.unwrap_or_default())?;
                 read_bags(&bags, &mut entries)?;
             }
@@ -58,7 +61,8 @@ fn read_bags(bags: &[u8], entries: &mut Entries) -> der::Result<()> {
     let mut bags = Der(bags).sequence()?;
     while !bags.is_empty() {
         let mut bag = bags.sequence()?;
-        let (kind, value) = (bag.oid()?, bag.take(CONTEXT)?);
+        let kind = bag.oid()?;
+        let value = bag.take(CONTEXT)?;
         match kind.as_str() {
             KEY_BAG => entries.keys.push(Key::Pkcs8(value.to_vec())),
             ENCRYPTED_KEY_BAG => entries.keys.push(Key::Encrypted(value.to_vec())),
@@ -91,7 +95,8 @@ fn verify_mac(mut mac: Der<'_>, contents: &[u8], password: &str) -> der::Result<
         "2.16.840.1.101.3.4.2.3" => hmac::HMAC_SHA512,
         _ => return Err(StoreError::Algorithm),
     };
-    let (tag, salt) = (info.take(OCTET_STRING)?, mac.take(OCTET_STRING)?);
+    let tag = info.take(OCTET_STRING)?;
+    let salt = mac.take(OCTET_STRING)?;
     let iterations = if mac.is_empty() { 1 } else { mac.number()? };
     let hash = algorithm.digest_algorithm();
     let key = pbe::derive(

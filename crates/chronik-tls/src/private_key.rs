@@ -53,9 +53,10 @@ struct P521Key(p521::ecdsa::SigningKey);
 
 impl SigningKey for P521Key {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        match offered.contains(&self.scheme()) {
-            true => Some(Box::new(self.clone())),
-            false => None,
+        if offered.contains(&self.scheme()) {
+            Some(Box::new(self.clone()))
+        } else {
+            None
         }
     }
 

@@ -80,11 +80,12 @@ impl Session {
     pub(crate) fn decrypt(&mut self, bytes: &mut [u8], to: &mut ReadBuf<'_>) -> io::Result<()> {
         let (consumed, _) = self.run(bytes, to, Then::Nothing).map_err(invalid)?;
         self.incoming = bytes[consumed..].to_vec();
-        match self.output.control.len() > CONTROL_BYTES_MAX {
-            true => Err(io::Error::other(
+        if self.output.control.len() > CONTROL_BYTES_MAX {
+            Err(io::Error::other(
                 "the peer sends too many TLS control messages",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -152,7 +153,8 @@ impl Output {
         to.put_slice(&kept[..count]);
         self.plaintext_start += count;
         if self.plaintext_start == self.plaintext.len() {
-            (self.plaintext, self.plaintext_start) = (Vec::new(), 0);
+            self.plaintext = Vec::new();
+            self.plaintext_start = 0;
         }
     }
 

@@ -139,7 +139,11 @@ impl TlsSettings {
     pub(crate) fn load_identity(&self) -> Result<Option<CertifiedKey>, TlsError> {
         let Some(store) = &self.keystore else {
             return match self.key {
-                Some(_) => Err(TlsError("a private key is set without its certificate; set ssl.keystore.location or ssl.keystore.certificate.chain".to_owned())),
+                Some(_) => Err(TlsError(
+                    "a private key is set without its certificate; set ssl.keystore.location or \
+                                         ssl.keystore.certificate.chain"
+                        .to_owned(),
+                )),
                 None => Ok(None),
             };
         };
@@ -157,14 +161,16 @@ impl TlsSettings {
         let of_key = self.key.as_ref().unwrap_or(store);
         certified.map(Some).map_err(|error| {
             TlsError(match error {
-                KeyError::NoKey => format!("there is no private key in {of_key}; add it there, or set ssl.key.location (on a node chronik.ssl.key.location)"),
+                KeyError::NoKey => format!("there is no private key in {of_key}; add it there, or set \
+                                            ssl.key.location (on a node chronik.ssl.key.location)"),
                 KeyError::NoCertificate => format!("there is no certificate in {store}"),
                 KeyError::Decryption(error) => format!(
                     "cannot decrypt the private key in {of_key}: {}",
                     of_key.explain(error, "ssl.key.password")
                 ),
                 KeyError::Mismatch => format!(
-                    "the private key in {of_key} matches no certificate in {store}, or is not RSA (2048 to 4096 bits), ECDSA (P-256, P-384, P-521) or Ed25519"
+                    "the private key in {of_key} matches no certificate in {store}, or is not RSA (2048 to 4096 \
+                     bits), ECDSA (P-256, P-384, P-521) or Ed25519"
                 ),
             })
         })
@@ -177,9 +183,10 @@ impl TlsSettings {
         let password = self.truststore_password.as_deref();
         let entries = store.read("trust store", "ssl.truststore.password", password)?;
         let trusted = entries.into_trusted();
-        match trusted.is_empty() {
-            true => Err(TlsError(format!("there is no certificate in {store}"))),
-            false => Ok(Some(trusted)),
+        if trusted.is_empty() {
+            Err(TlsError(format!("there is no certificate in {store}")))
+        } else {
+            Ok(Some(trusted))
         }
     }
 }
@@ -212,14 +219,25 @@ impl Store {
         };
         let shown = file.display();
         match error {
-            StoreError::Malformed => "it is incomplete, or not valid PEM, PKCS#12 or JKS".to_owned(),
-            StoreError::Password => format!("the password is wrong or missing ({password_setting})"),
-            StoreError::Algorithm => "its encryption is not supported; export it again with AES-256-CBC, PBKDF2 and an HMAC".to_owned(),
+            StoreError::Malformed => {
+                "it is incomplete, or not valid PEM, PKCS#12 or JKS".to_owned()
+            }
+            StoreError::Password => {
+                format!("the password is wrong or missing ({password_setting})")
+            }
+            StoreError::Algorithm => {
+                "its encryption is not supported; export it again with AES-256-CBC, PBKDF2 and \
+                                      an HMAC"
+                    .to_owned()
+            }
             StoreError::TraditionalEncryption => format!(
-                "OpenSSL's traditional key encryption is not supported; convert the key with `openssl pkcs8 -topk8 -in {} -out NEW_FILE`", shell_word(&shown)
+                "OpenSSL's traditional key encryption is not supported; convert the key with `openssl pkcs8 -topk8 \
+                 -in {} -out NEW_FILE`",
+                shell_word(&shown)
             ),
             StoreError::Jceks => format!(
-                "JCEKS stores are not supported; convert it with `keytool -importkeystore -srckeystore {shown} -destkeystore {} -deststoretype PKCS12`",
+                "JCEKS stores are not supported; convert it with `keytool -importkeystore -srckeystore {shown} \
+                 -destkeystore {} -deststoretype PKCS12`",
                 file.with_extension("converted.p12").display()
             ),
         }
@@ -251,9 +269,10 @@ fn with_password<T, E>(
 ) -> Result<T, E> {
     open(password).or_else(|error| {
         let as_kafka = password.map(|text| text.trim().replace(r"\\", r"\"));
-        match as_kafka.as_deref() == password {
-            true => Err(error),
-            false => open(as_kafka.as_deref()).map_err(|_| error),
+        if as_kafka.as_deref() == password {
+            Err(error)
+        } else {
+            open(as_kafka.as_deref()).map_err(|_| error)
         }
     })
 }

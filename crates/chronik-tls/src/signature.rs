@@ -112,7 +112,9 @@ pub(crate) fn has_signed_certificate(
     issuer: &Certificate<'_>,
     certificate: &Certificate<'_>,
 ) -> Option<bool> {
-    let (key, message, signature) = (issuer.key, certificate.signed, certificate.signature);
+    let key = issuer.key;
+    let message = certificate.signed;
+    let signature = certificate.signature;
     if has_short_key(issuer) {
         return None;
     }

@@ -85,7 +85,8 @@ impl Stores {
     /// Whether this node's certificate has expired, or an intermediate has expired and neither store has a replacement
     /// for it. `now` is in seconds since 1970.
     pub fn has_expired(&self, now: u64) -> bool {
-        let (chain, trusted) = (parse(self.chain()), parse(self.credentials.trusted()));
+        let chain = parse(self.chain());
+        let trusted = parse(self.credentials.trusted());
         let is_current = |subject: &[u8]| {
             let mut all = chain.iter().chain(&trusted);
             all.any(|certificate| certificate.subject == subject && certificate.not_after >= now)
@@ -147,7 +148,8 @@ impl Stores {
         hosts: &[String],
         now: u64,
     ) -> Result<(), String> {
-        let (new, old) = (parse(self.chain()), parse(previous.chain()));
+        let new = parse(self.chain());
+        let old = parse(previous.chain());
         let leaf = new.first().expect("a server has a certificate");
         let validity = path::check_validity(leaf, path::at(now));
         validity.map_err(|error| explain(&error))?;
@@ -182,9 +184,10 @@ impl Stores {
                 named.map_err(|error| describe(&error, "serverAuth"))?;
             }
         }
-        match self.credentials.has_suite_for_key() {
-            true => Ok(()),
-            false => Err("has a type of key that none of ssl.cipher.suites can use".to_owned()),
+        if self.credentials.has_suite_for_key() {
+            Ok(())
+        } else {
+            Err("has a type of key that none of ssl.cipher.suites can use".to_owned())
         }
     }
 }

@@ -102,7 +102,8 @@ impl<W> WriteHalf<W> {
 
 impl<R: AsyncRead + Unpin> TlsReader<R> {
     fn poll_read(&mut self, cx: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (mut session, space) = (self.session.lock(), to.remaining());
+        let mut session = self.session.lock();
+        let space = to.remaining();
         session.output.read(to);
         RECORDS.with_borrow_mut(|records| {
             while space > 0 && to.remaining() == space && !session.output.is_peer_closed {
@@ -152,7 +153,8 @@ impl<W: AsyncWrite + Unpin> TlsWriter<W> {
         if self.unsent_start < self.unsent.len() {
             return Poll::Pending;
         }
-        (self.unsent, self.unsent_start) = (Vec::new(), 0);
+        self.unsent = Vec::new();
+        self.unsent_start = 0;
         Poll::Ready(Ok(()))
     }
 

@@ -41,7 +41,8 @@ impl Trust {
             |der: &&CertificateDer<'_>| parse(der).is_ok_and(|certificate| certificate.may_issue());
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().filter(may_issue).cloned());
-        let (roots, provider) = (Arc::new(roots), Arc::clone(provider));
+        let roots = Arc::new(roots);
+        let provider = Arc::clone(provider);
         let client_paths =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
         Self {
@@ -123,7 +124,8 @@ impl Trust {
     ) -> Result<(), Error> {
         match (purpose, &self.client_paths) {
             (Purpose::Server, _) => {
-                let (parsed, roots) = (ParsedCertificate::try_from(der)?, &self.roots);
+                let parsed = ParsedCertificate::try_from(der)?;
+                let roots = &self.roots;
                 let all = ALGORITHMS.all;
                 verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)
             }
@@ -170,9 +172,10 @@ impl ServerCertVerifier for ServerVerifier {
             // Name constraints do not cover the common name, so the common name is accepted only if no issuer has name
             // constraints.
             host_name::verify_strictly(der, name).or_else(|error| {
-                match self.trust.may_constrain_names(der, intermediates) {
-                    true => Err(error),
-                    false => host_name::verify(der, name),
+                if self.trust.may_constrain_names(der, intermediates) {
+                    Err(error)
+                } else {
+                    host_name::verify(der, name)
                 }
             })?;
         }
@@ -213,9 +216,12 @@ pub(crate) struct ClientVerifier {
 
 impl ClientVerifier {
     pub(crate) fn new(trust: Trust, is_required: bool) -> Self {
-        let issuers = trust.parsed().map(|trusted| match trusted.may_issue() {
-            true => DistinguishedName::in_sequence(trusted.subject),
-            false => DistinguishedName::in_sequence(trusted.issuer),
+        let issuers = trust.parsed().map(|trusted| {
+            if trusted.may_issue() {
+                DistinguishedName::in_sequence(trusted.subject)
+            } else {
+                DistinguishedName::in_sequence(trusted.issuer)
+            }
         });
         Self {
             issuers: issuers.collect(),
@@ -278,9 +284,10 @@ fn verify_tls12(
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
     let signer = parse(der)?;
-    match signature::has_signed_handshake(&signer, signed.scheme, message, signed.signature()) {
-        true => Ok(HandshakeSignatureValid::assertion()),
-        false => Err(CertificateError::BadSignature.into()),
+    if signature::has_signed_handshake(&signer, signed.scheme, message, signed.signature()) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
     }
 }
 

@@ -79,7 +79,8 @@ impl Decimal {
             let mut carry = u64::from(byte);
             for group in &mut groups {
                 let value = *group * 256 + carry;
-                (*group, carry) = (value % GROUP, value / GROUP);
+                *group = value % GROUP;
+                carry = value / GROUP;
             }
             groups.extend((carry > 0).then_some(carry));
         }
@@ -174,7 +175,8 @@ impl Decimal {
             let factor = 10_u128.pow(group.len() as u32);
             for word in words.iter_mut().rev() {
                 let value = u128::from(*word) * factor + carry;
-                (*word, carry) = (value as u64, value >> 64);
+                *word = value as u64;
+                carry = value >> 64;
             }
         }
         let mut bytes: Vec<u8> = words.into_iter().flat_map(u64::to_be_bytes).collect();

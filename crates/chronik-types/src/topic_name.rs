@@ -39,7 +39,8 @@ impl fmt::Display for InvalidTopicName {
             ),
             Self::Characters(name) => write!(
                 f,
-                "Topic name is invalid: '{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
+                "Topic name is invalid: '{name}' contains one or more characters other than ASCII alphanumerics, \
+                 '.', '_' and '-'"
             ),
         }
     }

@@ -34,7 +34,8 @@ pub fn now() -> Timestamp {
 pub fn identify(value: &[u8]) -> Option<(u32, u64)> {
     let (stream, rest) = value.split_first_chunk()?;
     let (number, filler) = rest.split_first_chunk()?;
-    let (stream, number) = (u32::from_be_bytes(*stream), u64::from_be_bytes(*number));
+    let stream = u32::from_be_bytes(*stream);
+    let number = u64::from_be_bytes(*number);
     let mut state = seed(stream, number);
     let is_intact = filler.chunks(8).all(|chunk| {
         let expected = next(&mut state).to_le_bytes();

@@ -145,7 +145,8 @@ impl Run {
         client: &Client,
         end_early: impl Future<Output = ()>,
     ) -> Result<Result<(), String>, ClientError> {
-        let (stop_writers, stop_members) = (watch::Sender::new(false), watch::Sender::new(false));
+        let stop_writers = watch::Sender::new(false);
+        let stop_members = watch::Sender::new(false);
         let members = self.start_members(&stop_members).await?;
         let writers = self.start_writers(&stop_writers).await?;
         let _ = timeout(self.options.duration, end_early).await;
@@ -193,7 +194,7 @@ impl Run {
         ClientOptions {
             connection: self.connection_options(),
             patience: self.patience(),
-            unknown_topic_patience: self.options.recovery_timeout,
+            unknown_topic_timeout: self.options.recovery_timeout,
             backoff_max: Duration::from_millis(250),
             ..ClientOptions::default()
         }
@@ -270,7 +271,8 @@ impl Run {
         let mut processes = FIRST_MEMBER..;
         for group in &self.groups {
             for (consumer, lifetime) in self.connect_members(&mut processes).await? {
-                let (group, addresses) = (Arc::clone(group), self.addresses.clone());
+                let group = Arc::clone(group);
+                let addresses = self.addresses.clone();
                 members.spawn(run_member(
                     group,
                     addresses,
@@ -283,7 +285,8 @@ impl Run {
         }
         for group in &self.share_groups {
             for (consumer, lifetime) in self.connect_members(&mut processes).await? {
-                let (group, stop) = (Arc::clone(group), stop.subscribe());
+                let group = Arc::clone(group);
+                let stop = stop.subscribe();
                 members.spawn(async move { group.run_member(consumer, lifetime, stop).await });
             }
         }
@@ -324,7 +327,8 @@ impl Run {
         let ends = self
             .step("the final read did not finish", self.read_all())
             .await?;
-        let (recorder, limit) = (&self.workload.recorder, self.options.recovery_timeout);
+        let recorder = &self.workload.recorder;
+        let limit = self.options.recovery_timeout;
         Group::wait_for_all(&self.groups, &ends, recorder, limit).await;
         self.wait_for_share_groups(&ends).await;
         let offsets = self.fetch_offsets(client);
@@ -338,7 +342,8 @@ impl Run {
 
     /// Waits until each share group has accepted every record, and records a violation if a group times out.
     async fn wait_for_share_groups(&self, ends: &BTreeMap<u8, i64>) {
-        let (recorder, limit) = (&self.workload.recorder, self.options.recovery_timeout);
+        let recorder = &self.workload.recorder;
+        let limit = self.options.recovery_timeout;
         // As with consumer groups, the wait is skipped after an anomaly, which may keep a group from making progress.
         if self.share_groups.is_empty() || !recorder.check().is_empty() {
             return;

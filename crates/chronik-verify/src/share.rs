@@ -132,7 +132,8 @@ impl ShareGroup {
         invoked: u64,
         records: &[FetchedRecord],
     ) {
-        let (workload, process) = (&consumer.workload, consumer.process);
+        let workload = &consumer.workload;
+        let process = consumer.process;
         let recorder = &workload.recorder;
         for record in records {
             workload.record_read(process, invoked, record, Some(record.offset));

@@ -125,9 +125,10 @@ pub async fn read_to_the_end(
         while let Some(record) = reader.next().await {
             positions.insert(record.partition.get() as u8, record.offset.next().get());
         }
-        match reader.has_failed() {
-            true => Err(format!("{failure}: a partition cannot be read")),
-            false => Ok(positions),
+        if reader.has_failed() {
+            Err(format!("{failure}: a partition cannot be read"))
+        } else {
+            Ok(positions)
         }
     };
     within(limit, &failure, read).await?

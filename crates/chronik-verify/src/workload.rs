@@ -71,10 +71,8 @@ impl Workload {
     pub fn with_cleanup(mut self, cleanup: Cleanup) -> Self {
         for partition in self.partitions() {
             let at = self.at(partition);
-            let (invoked, enable) = (
-                self.recorder.stamp(),
-                Operation::EnableCleanup { at, cleanup },
-            );
+            let invoked = self.recorder.stamp();
+            let enable = Operation::EnableCleanup { at, cleanup };
             self.recorder.ended(0, invoked, Outcome::Ok, enable);
         }
         self.cleanup = Some(cleanup);
@@ -122,7 +120,8 @@ impl Workload {
         writer: Writer,
         stop: watch::Receiver<bool>,
     ) -> Vec<SendError> {
-        let (mut pending, mut errors) = (JoinSet::new(), Vec::new());
+        let mut pending = JoinSet::new();
+        let mut errors = Vec::new();
         for (number, partition) in (0..).zip((0..self.partitions).cycle()) {
             if *stop.borrow() {
                 break;
@@ -149,7 +148,8 @@ impl Workload {
         partition: PartitionId,
         number: u64,
     ) -> impl Future<Output = Result<Delivered, SendError>> + Send + use<> {
-        let (recorder, at) = (self.recorder.clone(), self.at(partition));
+        let recorder = self.recorder.clone();
+        let at = self.at(partition);
         let invoked = recorder.stamp();
         let record = self.record(writer.process, number, writer.value_bytes_max);
         let queued = producer.send(&self.topic, Some(partition), record).await;

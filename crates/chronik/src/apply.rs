@@ -48,7 +48,8 @@ pub(crate) async fn run(node: &Node, files: Option<StartupFiles>, ready: &Arc<No
                 event = "files_drifted",
                 changes,
                 drift = some_of(drift),
-                "the cluster differs from the files of chronik.apply, of which a start applies only the changes; update the files, or enforce them with `chronik apply`"
+                "the cluster differs from the files of chronik.apply, of which a start applies only the changes; \
+                 update the files, or enforce them with `chronik apply`"
             );
             local_node.announce(FilesStatus::Drifted);
         }

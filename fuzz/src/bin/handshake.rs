@@ -46,7 +46,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let [choice, bytes @ ..] = input else {
         return;
     };
-    let (ours, theirs) = (secret(choice >> 2), secret(choice >> 5));
+    let ours = secret(choice >> 2);
+    let theirs = secret(choice >> 5);
     let rng = Rng::seeded(1);
     RUNTIME.block_on(async {
         let mut stream = join(bytes, sink());
@@ -73,8 +74,10 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
 /// Corrupts the bytes of a real handshake. Each node must either reject the handshake or learn only what its peer
 /// really sent.
 async fn exchange(ours: &Secret, theirs: &Secret, changes: &[u8]) {
-    let ((mut caller, near), (mut answerer, far)) = (duplex(4096), duplex(4096));
-    let (rng, channel) = (&Rng::seeded(1), Channel::Append);
+    let (mut caller, near) = duplex(4096);
+    let (mut answerer, far) = duplex(4096);
+    let rng = &Rng::seeded(1);
+    let channel = Channel::Append;
     let (called, accepted, is_changed) = tokio::join!(
         async move { introduce(&mut caller, identity(1), ANY_NODE, channel, ours, rng).await },
         async move { welcome(&mut answerer, identity(2), theirs, rng).await },

@@ -95,7 +95,8 @@ fn envelope(message: &[u8]) {
 
 /// Reassembles a snapshot from the input, which is a sequence of chunks with a one-byte length prefix each.
 fn assemble(mut rest: &[u8]) {
-    let (mut assembly, mut received) = (Assembly::default(), 0);
+    let mut assembly = Assembly::default();
+    let mut received = 0;
     while let [length, more @ ..] = rest {
         let body;
         (body, rest) = more.split_at(more.len().min(usize::from(*length)));

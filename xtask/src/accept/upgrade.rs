@@ -18,9 +18,10 @@ const OLD_COMMITS: [&str; 7] = [
 
 /// Returns the part of the upgrade run to use for this old binary. Only the preview lacks the `user` command.
 pub(super) fn part_for(binary: &Path) -> &'static str {
-    match succeeds(command(binary).args(["user", "--help"])) {
-        true => "secured",
-        false => "preview",
+    if succeeds(command(binary).args(["user", "--help"])) {
+        "secured"
+    } else {
+        "preview"
     }
 }
 

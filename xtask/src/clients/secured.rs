@@ -51,7 +51,8 @@ fn run_in(dir: &Path, options: &Options, log: &Path) -> Result<(), String> {
     };
     chronik(&["tls", "init", "--dir", "tls", "--client", "bob"])?;
     let file = |name: &str| dir.join("tls").join(name).display().to_string();
-    let (sasl_ssl, ssl) = (Reserved::new()?, Reserved::new()?);
+    let sasl_ssl = Reserved::new()?;
+    let ssl = Reserved::new()?;
     let listeners = format!("SASL_SSL://{},SSL://{}", sasl_ssl.address, ssl.address);
     let settings = settings(&file("node-localhost.pem"), &file("ca.pem"));
     let secured = serde_json::json!({
@@ -97,7 +98,8 @@ fn run_in(dir: &Path, options: &Options, log: &Path) -> Result<(), String> {
 fn settings(keystore: &str, truststore: &str) -> Vec<String> {
     let login = |mechanism: &str, module: &str, options: &str| {
         format!(
-            "listener.name.sasl_ssl.{mechanism}.sasl.jaas.config=org.apache.kafka.common.security.{module}LoginModule required {options};"
+            "listener.name.sasl_ssl.{mechanism}.sasl.jaas.config=\
+             org.apache.kafka.common.security.{module}LoginModule required {options};"
         )
     };
     let fixed = [

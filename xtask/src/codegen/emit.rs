@@ -123,7 +123,7 @@ fn emit_api_keys(messages: &[Message]) -> String {
         "",
     );
     table(
-        "/// The newest version that Kafka serves without being told to serve unstable ones.",
+        "/// The newest version that Kafka serves while unstable versions are disabled.",
         "newest_stable_version(self) -> i16",
         "self",
         &|m| {
@@ -216,7 +216,7 @@ fn emit_message(message: &Message) -> Result<String, String> {
         Kind::CoordinatorKey => {
             let _ = writeln!(
                 body,
-                "\nimpl {name} {{\n/// Stands before the key where it is stored.\n\
+                "\nimpl {name} {{\n/// The number that precedes the stored key.\n\
                  pub const RECORD_TYPE: i16 = {};\n}}",
                 message.key.unwrap_or_default()
             );
@@ -384,7 +384,8 @@ fn emit_wire(message: &Message, def: &Struct, out: &mut String) -> Result<(), St
     let _ = writeln!(
         out,
         "impl Wire for {} {{\nconst MIN_WIRE: usize = {};\n\n\
-         #[inline]\nfn read(d: &mut Decoder) -> Result<Self, DecodeError> {{\n{v_read}let mut m = Self::default();\n{read}Ok(m)\n}}\n\n\
+         #[inline]\nfn read(d: &mut Decoder) -> Result<Self, DecodeError> {{\n{v_read}let mut m = Self::default();\n\
+         {read}Ok(m)\n}}\n\n\
          #[inline]\nfn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {{\n{v_write}{write}Ok(())\n}}\n}}\n",
         def.name,
         min_wire(message, def)

@@ -4,7 +4,8 @@ use super::schema::{Field, Message, Type, Versions};
 
 /// A condition on `v` that holds exactly in `versions`, given that `v` is within `within`.
 pub(super) fn condition(versions: &Versions, within: &Versions) -> String {
-    let (first, last) = (*versions.start(), *versions.end());
+    let first = *versions.start();
+    let last = *versions.end();
     let from_start = first <= *within.start();
     let to_end = last >= *within.end();
     if first > *within.end() || last < *within.start() {
@@ -20,7 +21,8 @@ pub(super) fn condition(versions: &Versions, within: &Versions) -> String {
 }
 
 pub(super) fn show(versions: &Versions, message: &Message) -> String {
-    let (first, last) = (versions.start(), versions.end());
+    let first = versions.start();
+    let last = versions.end();
     if last >= message.versions.end() {
         format!("{first}+")
     } else if first == last {

@@ -29,7 +29,8 @@ pub(super) fn build(release: &Release, prefix: &Path) -> Result<String, String> 
     let copyright = tree.join("usr/share/doc/chronik/copyright");
     copy(&root().join("LICENSE"), &copyright)?;
     // A pre-release version uses `~`, because Debian sorts 1.0.0~rc.1 before 1.0.0.
-    let (version, arch) = (release.version.replace('-', "~"), release.arch);
+    let version = release.version.replace('-', "~");
+    let arch = release.arch;
     let usage = output(command("du").args(["-sk", "--apparent-size"]).arg(&tree))?;
     let kib = usage.split_whitespace().next().unwrap_or("0");
     let control = format!(

@@ -126,7 +126,8 @@ fn add_shell(tree: &Path) -> Result<(), String> {
         let from = Path::new("/usr/share").join(file);
         copy(&from, &doc.join(from.file_name().unwrap_or_default()))?;
     }
-    let format = "--showformat=BusyBox is unchanged from the package ${Package} ${Version} of ${Maintainer}.\nIts source: apt-get source ${source:Package}=${source:Version}\n";
+    let format = "--showformat=BusyBox is unchanged from the package ${Package} ${Version} of ${Maintainer}.\nIts \
+                  source: apt-get source ${source:Package}=${source:Version}\n";
     let source = output(command("dpkg-query").args(["--show", format, "busybox-static"]))?;
     write(&doc.join("SOURCE"), source)
 }

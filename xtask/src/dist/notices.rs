@@ -90,7 +90,8 @@ fn linked_crates() -> Result<BTreeMap<String, Value>, String> {
     // The crates of this workspace are left out: `cargo tree` prints a path after their version, so their lines do not
     // match.
     let named = packages.filter_map(|package| {
-        let (name, version) = (package["name"].as_str()?, package["version"].as_str()?);
+        let name = package["name"].as_str()?;
+        let version = package["version"].as_str()?;
         let is_linked = linked.contains(format!("{name} v{version}").as_str());
         is_linked.then(|| (format!("{name} {version}"), package.clone()))
     });
@@ -103,7 +104,8 @@ fn licence_files(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for entry in dir.read_dir().map_err(failed("read", dir))? {
         let entry = entry.map_err(failed("read", dir))?;
-        let (path, name) = (entry.path(), entry.file_name().to_ascii_lowercase());
+        let path = entry.path();
+        let name = entry.file_name().to_ascii_lowercase();
         let name = name.to_string_lossy();
         if name.starts_with('.') {
             continue;

@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn a_lookup_outside_the_resolver_needs_a_cluster_wide_check() {
         let findings = |name: &str, text: &str| {
-            let (path, text) = (format!("{HANDLERS}{name}"), text.to_owned());
+            let path = format!("{HANDLERS}{name}");
+            let text = text.to_owned();
             check(&[SourceFile { path, text }]).len()
         };
         assert_eq!(findings("fetch/read.rs", "image.topic_by_id(id)"), 1);

@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn inline_test_modules_are_no_product_code() {
-        let text = "fn a() {}\n#[cfg(test)]\nmod tests {\n fn b() { c(); }\n}\nfn d() {}\n#[cfg(test)]\nmod more;\nfn e() {}";
+        let text = "fn a() {}\n#[cfg(test)]\nmod tests {\n fn b() { c(); }\n}\nfn d() {}\n#[cfg(test)]\nmod more;\n\
+                    fn e() {}";
         let code = product_code(text);
         for kept in ["fn a", "fn d", "fn e"] {
             assert!(code.contains(kept), "{kept} stays");

@@ -122,8 +122,8 @@ fn compare(page: &str, written: &BTreeMap<String, Event>) -> Vec<Finding> {
 /// Returns all logging calls in a file's product code.
 fn lines(text: &str) -> Vec<Line> {
     // `text` and `code` have the same characters at the same positions, except where `code` is blanked.
-    let (text, code): (Vec<char>, Vec<char>) =
-        (text.chars().collect(), product_code(text).chars().collect());
+    let code: Vec<char> = product_code(text).chars().collect();
+    let text: Vec<char> = text.chars().collect();
     let macros = LEVELS.map(|level| format!("tracing::{level}!(").chars().collect::<Vec<_>>());
     let mut found = Vec::new();
     for at in 0..code.len() {
@@ -145,8 +145,10 @@ fn lines(text: &str) -> Vec<Line> {
 
 /// Parses the arguments of a logging call up to the message. Returns the event's name and the other fields.
 fn fields(text: &[char], code: &[char]) -> (Option<String>, Vec<String>) {
-    let (mut name, mut fields) = (None, Vec::new());
-    let (mut depth, mut begin) = (0_usize, 0);
+    let mut name = None;
+    let mut fields = Vec::new();
+    let mut depth = 0_usize;
+    let mut begin = 0;
     for (at, c) in code.iter().enumerate() {
         match c {
             '(' | '[' | '{' => depth += 1,

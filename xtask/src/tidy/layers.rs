@@ -1,4 +1,4 @@
-//! Checks the manifests against the dependencies between crates that ARCHITECTURE.md allows.
+//! Checks the manifests against the allowed dependencies between crates.
 
 use super::{Finding, SourceFile};
 
@@ -313,6 +313,9 @@ const PURE: &[&str] = &[
     "chronik-schema",
     "chronik-registry",
     "chronik-iceberg",
+    "chronik-findings",
+    "chronik-regex",
+    "chronik-metrics",
 ];
 const IMPURE: &[&str] = &[
     "tokio",

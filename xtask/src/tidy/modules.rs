@@ -3,7 +3,7 @@
 use super::code::product_code;
 use super::{Finding, SourceFile};
 
-/// The modules of a crate. ARCHITECTURE.md has the same tables.
+/// The modules of a crate. ARCHITECTURE.md repeats the server's table.
 struct Layers {
     sources: &'static str,
     /// The levels, lowest first. A module may import only from lower levels, never from its own level.
@@ -159,9 +159,7 @@ fn check_file(file: &SourceFile) -> Vec<Finding> {
         return Vec::new();
     }
     let Some(level) = layers.level(name) else {
-        let what = format!(
-            "{name} is in no layer: add it to xtask/src/tidy/modules.rs and ARCHITECTURE.md"
-        );
+        let what = format!("{name} is in no layer: add it to xtask/src/tidy/modules.rs");
         return vec![finding(0, what)];
     };
     let code = product_code(&file.text);
@@ -205,7 +203,8 @@ fn first_segments(path: &str) -> Vec<&str> {
     if !path.starts_with('{') {
         return vec![word(path)];
     }
-    let (mut names, mut depth) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut depth = 0;
     for (at, c) in path.char_indices() {
         match c {
             '{' => depth += 1,

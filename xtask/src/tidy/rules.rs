@@ -361,7 +361,12 @@ impl Check<'_> {
                 line.contains("collections::") || (imports_std && line.contains("::new()"));
             (map && default) || has_word(line, "RandomState")
         };
-        self.find_lines(&code, random, "a map with the default hasher has a different order in every run: use BTreeMap, or a map with a fixed hasher");
+        self.find_lines(
+            &code,
+            random,
+            "a map with the default hasher has a different order in every run: use \
+                                        BTreeMap, or a map with a fixed hasher",
+        );
     }
 
     fn reads_no_environment(&mut self) {

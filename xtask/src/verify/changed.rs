@@ -103,9 +103,10 @@ fn changed_files(since: Option<&str>) -> Result<String, String> {
     };
     let untracked = output(command("git").args(["ls-files", "--others", "--exclude-standard"]))?;
     let files = diff(since.unwrap_or("HEAD"))? + &untracked;
-    match files.is_empty() && since.is_none() {
-        true => diff("HEAD~"),
-        false => Ok(files),
+    if files.is_empty() && since.is_none() {
+        diff("HEAD~")
+    } else {
+        Ok(files)
     }
 }
 

@@ -45,7 +45,8 @@ pub(super) fn build_shared(
     let built = messages_of(build())?;
     for other in others {
         run.cargo(other())?;
-        let (shown, needed) = (show(&other()), messages_of(other())?);
+        let shown = show(&other());
+        let needed = messages_of(other())?;
         let extra = extra_units(&built, &needed);
         if !extra.is_empty() {
             return Err(format!(

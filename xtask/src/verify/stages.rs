@@ -63,9 +63,12 @@ pub(super) const STAGES: &[Stage] = &[
         after: &[],
         is_long: false,
         minutes_max: 15,
-        run: |run| match run.is_full {
-            true => setup::run(&run.log, setup::Scope::Full, in_ci()),
-            false => setup::run(&run.log, setup::Scope::Gate, false),
+        run: |run| {
+            if run.is_full {
+                setup::run(&run.log, setup::Scope::Full, in_ci())
+            } else {
+                setup::run(&run.log, setup::Scope::Gate, false)
+            }
         },
     },
     FMT,
@@ -336,7 +339,8 @@ pub(super) const STAGES: &[Stage] = &[
     },
     Stage {
         name: "arm64",
-        about: "built with the oldest supported Rust and emulated, a node opens the stored samples, produces, restarts and consumes",
+        about: "built with the oldest supported Rust and emulated, a node opens the stored samples, produces, \
+                restarts and consumes",
         after: &["setup", "build", "matrix", "macos"],
         is_long: true,
         minutes_max: BUILD_MINUTES_MAX,
@@ -428,7 +432,8 @@ fn fmt(run: &Run) -> Result<(), String> {
 }
 
 fn build(run: &Run) -> Result<(), String> {
-    let (binary, tests) = (|| cargo(["b"]), || cargo(["t", "--no-run"]));
+    let binary = || cargo(["b"]);
+    let tests = || cargo(["t", "--no-run"]);
     let node = messages::build_shared(run, build_tested, &[&binary, &tests]);
     all([node, run.cargo(rdkafka_build()?)])
 }
@@ -497,12 +502,15 @@ fn clippy(run: &Run) -> Result<(), String> {
 }
 
 fn lint(run: &Run) -> Result<(), String> {
-    let skip = |linter: &str| match in_ci() {
-        true => Err(format!("{linter} is not installed")),
-        false => append(
-            &run.log,
-            &format!("skipped suite {linter}: it is not installed"),
-        ),
+    let skip = |linter: &str| {
+        if in_ci() {
+            Err(format!("{linter} is not installed"))
+        } else {
+            append(
+                &run.log,
+                &format!("skipped suite {linter}: it is not installed"),
+            )
+        }
     };
     let python = match lint::files(".py") {
         files if files.is_empty() => Ok(()),
@@ -520,13 +528,14 @@ fn lint(run: &Run) -> Result<(), String> {
         files if installed("go") => lint::go_vet(&files, &run.log),
         _ => skip("go vet"),
     };
-    let pages = match installed("npm") {
-        true => console::prepare(&run.log).and_then(|()| {
+    let pages = if installed("npm") {
+        console::prepare(&run.log).and_then(|()| {
             all(std::iter::once(console::check())
                 .chain(console::check_npm_package())
                 .map(|check| run.cargo(check)))
-        }),
-        false => skip("npm"),
+        })
+    } else {
+        skip("npm")
     };
     let types = match setup::tool("mypy").zip(setup::clients_python()) {
         Some((mypy, python)) => run.cargo(lint::mypy(&mypy, &python)),
@@ -655,10 +664,8 @@ fn xfs(run: &Run) -> Result<(), String> {
         "restart::",
         "conformance::",
     ];
-    let (image, dir) = (
-        crate::process::target().join("xfs.img"),
-        crate::process::target().join("tmp"),
-    );
+    let image = crate::process::target().join("xfs.img");
+    let dir = crate::process::target().join("tmp");
     let tool = |program: &str, flags: &[&str], paths: &[&std::path::Path]| {
         let mut command = crate::process::command(program);
         crate::process::run_logged(command.args(flags).args(paths), &run.log, run.deadline)
@@ -689,9 +696,10 @@ fn clients(run: &Run, cluster: bool, tier: Tier) -> Result<(), String> {
         single_node_only: !cluster && !run.is_full,
         is_short: !run.is_full,
         tier,
-        deadline: match run.is_full {
-            true => clients::ALL_DRIVERS_MAX,
-            false => run.deadline,
+        deadline: if run.is_full {
+            clients::ALL_DRIVERS_MAX
+        } else {
+            run.deadline
         },
     };
     clients::run(&options, &run.log)

@@ -64,7 +64,8 @@ fn main() -> ExitCode {
 /// Runs the selected parts. Returns `true` if no target is missed.
 fn accept(args: &Args) -> Result<bool, String> {
     let run = RUNS.iter().find(|run| run.name == args.run);
-    let (run, setup) = (run.expect("the name was checked"), &args.setup);
+    let run = run.expect("the name was checked");
+    let setup = &args.setup;
     let is_unknown = |name: &&String| run.parts.iter().all(|part| part.name != name.as_str());
     if let Some(unknown) = args.only.iter().find(is_unknown) {
         let line = |part: &Part| format!("\n  {:10} {}", part.name, part.about);
@@ -90,9 +91,12 @@ fn accept(args: &Args) -> Result<bool, String> {
 
 /// The parts that the command line selects.
 fn selected_parts(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part> {
-    let is_selected = |part: &&Part| match args.only.is_empty() {
-        true => !args.setup.quick || run.quick.contains(&part.name),
-        false => args.only.iter().any(|name| name == part.name),
+    let is_selected = |part: &&Part| {
+        if args.only.is_empty() {
+            !args.setup.quick || run.quick.contains(&part.name)
+        } else {
+            args.only.iter().any(|name| name == part.name)
+        }
     };
     run.parts.iter().filter(is_selected)
 }
@@ -100,7 +104,8 @@ fn selected_parts(args: &Args, run: &Run) -> impl Iterator<Item = &'static Part>
 /// Runs the parts and reports them like tests. Returns `true` if all passed.
 fn run_as_tests(args: &Args, run: &Run, size: Size) -> bool {
     let begun = Instant::now();
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for part in selected_parts(args, run) {
         let result = run_part(part, &args.setup, size);
         let met = result.as_ref().is_ok_and(Outcome::is_met);
@@ -115,7 +120,8 @@ fn run_as_tests(args: &Args, run: &Run, size: Size) -> bool {
     }
     let word = if failed == 0 { "ok" } else { "FAILED" };
     println!(
-        "test result: {word}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out; finished in {:.2}s",
+        "test result: {word}. {passed} passed; {failed} failed; 0 ignored; 0 measured; 0 filtered out; finished in \
+         {:.2}s",
         begun.elapsed().as_secs_f64()
     );
     failed == 0
@@ -143,7 +149,8 @@ fn run_part(part: &Part, setup: &Setup, size: Size) -> Result<Outcome, String> {
 /// Runs the parts that have no result for this commit, and writes the results page. Returns `true` if no target is
 /// missed.
 fn run_and_write_page(args: &Args, run: &Run) -> Result<bool, String> {
-    let (setup, results) = (&args.setup, &args.output.join("parts").join(run.name));
+    let setup = &args.setup;
+    let results = &args.output.join("parts").join(run.name);
     let page_path = &args.output.join(format!("{}.md", run.name));
     let written = |path: &Path, text: String| {
         std::fs::write(path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))

@@ -3,9 +3,9 @@
 //! | command, on standard input | meaning |
 //! |---|---|
 //! | `send ID TOPIC PARTITION VALUE` | produce a record with the topic's producer; all topics start with the same one |
-//! | `join MEMBER PROTOCOL GROUP TOPIC...` | start a consumer that subscribes and commits automatically; the protocol is `classic` or `consumer` |
+//! | `join MEMBER PROTOCOL GROUP TOPIC...` | start a `classic` or `consumer` member that commits automatically |
 //! | `leave MEMBER` | close that consumer |
-//! | `share MEMBER SECONDS GROUP TOPIC...` | start a share consumer that accepts every record, and replace it after every so many seconds |
+//! | `share MEMBER SECONDS GROUP TOPIC...` | start a share consumer that accepts all; replace it at that interval |
 //! | `recreated TOPIC` | do what the library requires of an application after a topic's re-creation |
 //!
 //! | event, on standard output | meaning |
@@ -109,7 +109,8 @@ impl Client {
         ledger: &SharedLedger,
         seed: u64,
     ) -> Result<Self, Failure> {
-        let (writing, reading) = (ledger.clone(), ledger.clone());
+        let writing = ledger.clone();
+        let reading = ledger.clone();
         let on_event = move |line: String| {
             let event = parse(&line).unwrap_or(Event::Fatal(&line));
             reading.lock().handle(library, event);

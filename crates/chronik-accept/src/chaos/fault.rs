@@ -83,7 +83,8 @@ impl Kind {
     pub(super) fn draw(self, rng: &mut impl Rng) -> Fault {
         let mut order = NODES;
         order.shuffle(rng);
-        let (node, coin) = (order[0], rng.random::<bool>());
+        let node = order[0];
+        let coin = rng.random::<bool>();
         let another = coin.then_some(order[1]);
         match self {
             Self::Kill => Fault::Kill {
@@ -96,9 +97,10 @@ impl Kind {
             },
             Self::Pause => Fault::Pause {
                 node,
-                lasts: Duration::from_millis(rng.random_range(match coin {
-                    true => 300..3000,
-                    false => 10_000..12_000,
+                lasts: Duration::from_millis(rng.random_range(if coin {
+                    300..3000
+                } else {
+                    10_000..12_000
                 })),
             },
             Self::Wipe => Fault::Wipe { node },
@@ -323,7 +325,8 @@ async fn delete_records(
 /// applies the expiration.
 async fn expire_producers(system: &mut System) -> Result<(), Failure> {
     system.drain(&TOPICS).await?;
-    let (name, cluster) = (PRODUCER_EXPIRATION.to_owned(), ConfigTarget::Cluster);
+    let name = PRODUCER_EXPIRATION.to_owned();
+    let cluster = ConfigTarget::Cluster;
     let short = [ConfigChange::Set(name.clone(), "200".to_owned())];
     system.admin.alter_configs(&cluster, &short).await?;
     sleep(Duration::from_millis(500)).await;

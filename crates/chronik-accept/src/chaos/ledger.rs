@@ -260,7 +260,8 @@ impl Ledger {
         offset: u64,
     ) -> Result<(), String> {
         self.work[library as usize].accepted += 1;
-        let (key, number) = ((library, partition, offset), self.work(library).accepted);
+        let key = (library, partition, offset);
+        let number = self.work(library).accepted;
         self.topic(topic)?.acceptances.entry(key).or_insert(number);
         Ok(())
     }
@@ -280,11 +281,13 @@ impl Ledger {
             }
         }
         let opened = self.work(library).accepted_at_opening.get(&member).copied();
-        let (state, offset) = (self.topic(topic)?, read.offset);
+        let state = self.topic(topic)?;
+        let offset = read.offset;
         state.record_read(library, member, partition, read)?;
         match (state.acceptances.get(&(library, partition, offset)), opened) {
             (Some(accepted), Some(opened)) if *accepted <= opened => Err(format!(
-                "member {member} received {topic}-{partition} offset {offset}, whose acceptance was confirmed before its consumer was opened"
+                "member {member} received {topic}-{partition} offset {offset}, whose acceptance was confirmed before \
+                 its consumer was opened"
             )),
             _ => Ok(()),
         }
@@ -361,12 +364,12 @@ impl Ledger {
         self.deleted.extend(old.map(|old| old.workload));
     }
 
-    /// Fails if any anomaly has occurred. A record that is outstanding for longer than `patience` counts as an anomaly.
-    pub(super) fn check_progress(&mut self, patience: Duration) -> Result<(), Failure> {
+    /// Fails if any anomaly has occurred. A record that is outstanding for longer than `wait_limit` counts as an anomaly.
+    pub(super) fn check_progress(&mut self, wait_limit: Duration) -> Result<(), Failure> {
         let all = self.outstanding.iter();
         if let Some((id, sent)) = all.min_by_key(|(_, sent)| sent.invoked_ns)
             && let at = Duration::from_nanos(sent.invoked_ns)
-            && self.started.elapsed() >= at + patience
+            && self.started.elapsed() >= at + wait_limit
         {
             let missing = match sent.unread_by.first() {
                 Some((library, protocol)) if sent.is_acked => {
@@ -376,9 +379,11 @@ impl Ledger {
                 }
                 _ => "was not acknowledged".to_owned(),
             };
-            let (producer, topic, partition) = (sent.library, sent.topic, sent.partition);
+            let producer = sent.library;
+            let topic = sent.topic;
+            let partition = sent.partition;
             let record = format!("{id}, sent by {producer} to {topic}-{partition},");
-            self.report(at, format!("{record} {missing} within {patience:?}"));
+            self.report(at, format!("{record} {missing} within {wait_limit:?}"));
         }
         let first = self.anomalies.first();
         first.map_or(Ok(()), |first| Err(Failure::new(&first.text)))
@@ -450,9 +455,10 @@ impl Topic {
             offset,
             transaction: None,
         };
-        let outcome = match sent.is_acked {
-            true => Outcome::Ok,
-            false => Outcome::Unknown,
+        let outcome = if sent.is_acked {
+            Outcome::Ok
+        } else {
+            Outcome::Unknown
         };
         let recorder = &self.workload.recorder;
         recorder.ended(process(sent.library, 0), sent.invoked_ns, outcome, produce);
@@ -474,7 +480,8 @@ impl Topic {
         partition: i32,
         read: Read,
     ) -> Result<(), String> {
-        let (process, offset) = (process(library, member), read.offset);
+        let process = process(library, member);
+        let offset = read.offset;
         let at = self.workload.at(PartitionId::new(partition));
         let position = match Protocol::of(member) {
             // A share consumer receives records in any order, so it has no position.

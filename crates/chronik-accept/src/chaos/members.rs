@@ -58,7 +58,8 @@ pub(super) fn of(library: Library) -> impl Iterator<Item = u32> {
 
 /// The group of a library's member.
 pub(super) fn group(library: Library, member: u32) -> String {
-    let (protocol, topic) = (Protocol::of(member), subscription(member)[0]);
+    let protocol = Protocol::of(member);
+    let topic = subscription(member)[0];
     format!("{library}-{protocol}-{topic}")
 }
 
@@ -71,7 +72,8 @@ pub(super) fn subscription(member: u32) -> &'static [&'static str] {
 
 /// The command that starts a member; see `client.rs`.
 pub(super) fn start_command(library: Library, member: u32) -> String {
-    let (group, topics) = (group(library, member), subscription(member).join(" "));
+    let group = group(library, member);
+    let topics = subscription(member).join(" ");
     match SHARE_MEMBERS.iter().position(|share| *share == member) {
         Some(index) => {
             let seconds = SHARE_CONSUMER_SECONDS[index];

@@ -28,7 +28,7 @@ use crate::Failure;
 const INTERNAL_PORT: u16 = 9192;
 /// How long the clients are observed after the outage's time bound has passed.
 const OBSERVATION: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_LIMIT: Duration = Duration::from_secs(90);
 
 /// A lasting fault. It affects a node that is not the controller, unless its name says otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -265,7 +265,8 @@ impl<'a> Testbed<'a> {
     }
 
     fn controller(&self) -> Result<usize, Failure> {
-        self.cluster.wait_healthy(&self.options.binary, PATIENCE)?;
+        self.cluster
+            .wait_healthy(&self.options.binary, WAIT_LIMIT)?;
         let controller = self.status(1)?["metadata"]["controller"].as_u64();
         controller
             .and_then(|id| id.try_into().ok())
@@ -308,7 +309,7 @@ impl<'a> Testbed<'a> {
             self.cluster.addresses.kafka_of(faulty),
             written,
         )?;
-        traffic.warm_up(PATIENCE)?;
+        traffic.warm_up(WAIT_LIMIT)?;
         let began = Instant::now();
         self.inject(outage, [faulty, peer, third])?;
         if outage == Outage::LastSurvivor {
@@ -459,8 +460,10 @@ impl<'a> Testbed<'a> {
         ]);
         let mut java = super::client::java();
         java.arg("-cp").arg(self.options.kafka_libs.join("*")).args(format!(
-            "org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {address} --topic {TOPIC} --partition 0 --offset 0 \
-             --max-messages {records} --timeout-ms 30000 --formatter-property print.value=false --formatter-property print.offset=true"
+            "org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {address} --topic {TOPIC} \
+             --partition 0 --offset 0 \
+             --max-messages {records} --timeout-ms 30000 --formatter-property print.value=false --formatter-property \
+             print.offset=true"
         ).split(' '));
         for (name, command) in [("kcat", &mut kcat), ("java", &mut java)] {
             let output = command.output().map_err(Failure::io(name))?;

@@ -35,8 +35,11 @@ impl<K> Injected<K> {
 
 impl<K> fmt::Display for Injected<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (at, wall) = (self.at.as_secs_f64(), self.wall.as_secs());
-        let (hours, minutes, seconds) = (wall / 3600 % 24, wall / 60 % 60, wall % 60);
+        let at = self.at.as_secs_f64();
+        let wall = self.wall.as_secs();
+        let hours = wall / 3600 % 24;
+        let minutes = wall / 60 % 60;
+        let seconds = wall % 60;
         let fault = &self.description;
         write!(
             f,

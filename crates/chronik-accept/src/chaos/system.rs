@@ -29,9 +29,9 @@ const FINAL_READER: u32 = 1;
 
 /// The timeout of every wait. A rebalance can wait for the clients' default session timeout of 45 s, and the next fault
 /// can cause the same wait again.
-pub(super) const PATIENCE: Duration = Duration::from_secs(150);
+pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(150);
 /// No fault begins while a record has been outstanding for longer than this. Each failover restarts the session of a
-/// dead member, so an unbroken series of faults could use up `PATIENCE` even in a correct cluster.
+/// dead member, so an unbroken series of faults could use up `WAIT_LIMIT` even in a correct cluster.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -210,7 +210,7 @@ impl System {
 
     /// Waits until `chronik cluster status` finds the cluster healthy.
     pub(super) async fn wait_healthy(&mut self) -> Result<(), Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         loop {
             self.check()?;
             match self
@@ -220,7 +220,7 @@ impl System {
             {
                 Ok(_) => return Ok(()),
                 Err(last) if Instant::now() > deadline => {
-                    let text = format!("timed out after {PATIENCE:?}; the last check: {last}");
+                    let text = format!("timed out after {WAIT_LIMIT:?}; the last check: {last}");
                     return Err(Failure::new(text));
                 }
                 Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
@@ -353,11 +353,11 @@ impl System {
         what: &str,
         holds: impl AsyncFn(&Self) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         while !holds(self).await? {
             self.check()?;
             if Instant::now() > deadline {
-                let text = format!("timed out after {PATIENCE:?} waiting for {what}");
+                let text = format!("timed out after {WAIT_LIMIT:?} waiting for {what}");
                 return Err(Failure::new(text));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -377,7 +377,7 @@ impl System {
     fn check(&mut self) -> Result<(), Failure> {
         let programs = self.clients.iter_mut().map(|client| &mut client.program);
         check_running(&mut self.cluster, programs)?;
-        self.ledger.lock().check_progress(PATIENCE)
+        self.ledger.lock().check_progress(WAIT_LIMIT)
     }
 }
 

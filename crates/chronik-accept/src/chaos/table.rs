@@ -70,7 +70,8 @@ impl Table {
     }
 
     pub(super) async fn verify(&self, system: &mut System) -> Result<(), Failure> {
-        let (began, expected) = (system.elapsed(), i64::from(self.acknowledged));
+        let began = system.elapsed();
+        let expected = i64::from(self.acknowledged);
         let is_complete = async |system: &System| {
             let waited = system.elapsed().saturating_sub(began);
             drop(system.admin.metadata(&[]).await);

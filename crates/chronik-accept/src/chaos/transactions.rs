@@ -129,10 +129,12 @@ impl Kind {
     ];
 
     fn draw(self, rng: &mut impl Rng) -> Fault {
-        let (mut nodes, mut instances) = (NODES.to_vec(), INSTANCES.to_vec());
+        let mut nodes = NODES.to_vec();
+        let mut instances = INSTANCES.to_vec();
         nodes.shuffle(rng);
         instances.shuffle(rng);
-        let (node, instance) = (nodes[0], instances[0]);
+        let node = nodes[0];
+        let instance = instances[0];
         nodes.truncate([1, 1, 2, 3][rng.random_range(0..4)]);
         instances.truncate(rng.random_range(1..=INSTANCES.len()));
         let down = Duration::from_millis(rng.random_range(0..2000));

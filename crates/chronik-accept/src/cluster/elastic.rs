@@ -40,7 +40,8 @@ impl<'a> Elastic<'a> {
 
     /// Starts a node that joins the running ones as an observer, and waits until it is ready.
     pub(crate) fn add(&mut self, id: i32) -> Result<(), Failure> {
-        let (kafka, internal) = (Reserved::new()?, Reserved::new()?);
+        let kafka = Reserved::new()?;
+        let internal = Reserved::new()?;
         let mut launcher = Launcher::new(self.setup.chronik(), self.data_dir(id));
         launcher.listen(kafka.address).timeout(NODE_TIMEOUT);
         launcher.log_file(self.setup.work.join(format!("logs/{}-{id}.log", self.name)));

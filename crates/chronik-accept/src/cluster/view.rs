@@ -47,7 +47,8 @@ impl View {
 
     /// Requests the metadata of one topic from a node, over a new connection.
     pub(crate) async fn of_topic(address: &str, topic: &str) -> Result<Self, Failure> {
-        let (connection, request) = (connect(address).await?, metadata_request(topic));
+        let connection = connect(address).await?;
+        let request = metadata_request(topic);
         Ok(Self::of(&connection.call(&request, METADATA).await?))
     }
 
@@ -170,9 +171,11 @@ pub(crate) async fn watch_metadata(
     phase: watch::Receiver<Phase>,
 ) -> WatchResult {
     let mut pollers: Vec<NodePoller> = addresses.into_iter().map(NodePoller::new).collect();
-    let (mut watched, mut changed) = (WatchResult::default(), Instant::now());
+    let mut watched = WatchResult::default();
+    let mut changed = Instant::now();
     loop {
-        let (during, begun) = (*phase.borrow(), Instant::now());
+        let during = *phase.borrow();
+        let begun = Instant::now();
         if during == Phase::Over {
             return watched;
         }

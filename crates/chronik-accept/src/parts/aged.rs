@@ -88,7 +88,8 @@ fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failure> {
-    let (mut tenth, mut full) = (Age::at(scale / 10.0), Age::at(scale));
+    let mut tenth = Age::at(scale / 10.0);
+    let mut full = Age::at(scale);
     if let Some(megabytes) = setup.log_megabytes {
         full.log_bytes = u64::from(megabytes) * 1_000_000;
         tenth.log_bytes = full.log_bytes / 10;
@@ -103,7 +104,8 @@ async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failu
 
     let log_bytes = full.log_bytes;
     aged.grow(Age { log_bytes, ..tenth }).await?;
-    let (steady, mut with_log) = (aged.start_steady().await?, Costs::default());
+    let steady = aged.start_steady().await?;
+    let mut with_log = Costs::default();
     aged.restart_and_truncate(&steady, &mut with_log).await?;
     drop(steady);
 
@@ -125,7 +127,8 @@ async fn measure(setup: &Setup, size: Size, scale: f64) -> Result<Outcome, Failu
 
 /// Checks the free disk space up front, so that the run fails at once instead of after minutes.
 fn check_disk_space(setup: &Setup, full: Age) -> Result<(), Failure> {
-    let (needed, available) = (full.disk_bytes(), available_bytes(&setup.work)?);
+    let needed = full.disk_bytes();
+    let available = available_bytes(&setup.work)?;
     if needed <= available {
         return Ok(());
     }
@@ -160,7 +163,8 @@ impl<'a> Aged<'a> {
     }
 
     async fn measure_all(&mut self) -> Result<Costs, Failure> {
-        let (steady, mut costs) = (self.start_steady().await?, Costs::default());
+        let steady = self.start_steady().await?;
+        let mut costs = Costs::default();
         self.query(&mut costs).await?;
         costs.gap("list and describe requests", steady.take_gap().await?);
         self.write_beside_producers(&mut costs).await?;

@@ -28,7 +28,7 @@ const TOPICS: [(&str, i32, u32); 2] = [("deleted", 6, 3), ("overwritten", 2, 1)]
 const SYNCS: &str = "chronik_journal_sync_seconds";
 
 /// The timeout for preallocating the journal, and for the first background work to occur.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -41,12 +41,14 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     // background work only by luck.
     let time = size.pick(Duration::from_secs(15), Duration::from_secs(6));
     let folders = (setup.folder("quiet")?, setup.folder("busy")?);
-    let (at, at_busy) = (Reserved::new()?, Reserved::new()?);
+    let at = Reserved::new()?;
+    let at_busy = Reserved::new()?;
     let quiet = start_quiet(setup, size, folders.0.path(), &at).await?;
     quiet.pause()?;
     let busy = start_busy(setup, size, folders.1.path(), &at_busy).await?;
     busy.pause()?;
-    let (mut latencies, mut work) = ([Vec::new(), Vec::new()], [BackgroundWork::default(); 2]);
+    let mut latencies = [Vec::new(), Vec::new()];
+    let mut work = [BackgroundWork::default(); 2];
     let mut windows = [Vec::new(), Vec::new()];
     for kind in interleaved(2, pairs) {
         let node = [&quiet, &busy][kind];
@@ -54,7 +56,8 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         node.resume()?;
         bench::run(connect(node, size, time / 10).await?).await?;
         let load = connect(node, size, time).await?;
-        let (before, metrics) = (BackgroundWork::of(node).await?, node.metrics()?);
+        let before = BackgroundWork::of(node).await?;
+        let metrics = node.metrics()?;
         let measured = bench::run(load).await?.produce;
         let done = BackgroundWork::of(node).await?.since(before);
         let window = node.metrics()?.quantile_since(&metrics, SYNCS, 0.99)?;
@@ -71,7 +74,8 @@ async fn background(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             done.summary(),
         ));
     }
-    let (quiet, busy) = (baseline(&latencies[0]), median(&mut latencies[1]));
+    let quiet = baseline(&latencies[0]);
+    let busy = median(&mut latencies[1]);
     let ratio = times(busy, quiet);
     let mut outcome = Outcome::default();
     outcome.check_target(
@@ -190,8 +194,8 @@ async fn until(
 ) -> Result<(), Failure> {
     let begun = std::time::Instant::now();
     while !reached().await? {
-        if begun.elapsed() > PATIENCE {
-            return Err(Failure::new(format!("{what} after {PATIENCE:?}")));
+        if begun.elapsed() > WAIT_LIMIT {
+            return Err(Failure::new(format!("{what} after {WAIT_LIMIT:?}")));
         }
     }
     Ok(())

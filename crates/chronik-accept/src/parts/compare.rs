@@ -31,12 +31,16 @@ use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size, disk, tools};
 
 pub(super) const NOTES: &str = "\
-The broker runs on core 0 and librdkafka on core 1; with Java's steady loads nothing is pinned. Kafka is one combined node with its default durability, the page
+The broker runs on core 0 and librdkafka on core 1; with Java's steady loads nothing is pinned. Kafka is one \
+combined node with its default durability, the page
 cache. The broker that is not measured is stopped with SIGSTOP, which keeps what the JVM has compiled. Kafka is warmed
-up with rounds of 1 GB until three agree within 10 % in speed and CPU, or with the steady loads until its compilers take at
-most 15 % of its CPU, which those loads do not count. Pairs run in the order A B B A, and one with much steal time is repeated.
+up with rounds of 1 GB until three agree within 10 % in speed and CPU, or with the steady loads until its \
+compilers take at
+most 15 % of its CPU, which those loads do not count. Pairs run in the order A B B A, and one with much steal time \
+is repeated.
 The page cache is filled before each
-burst, and records are read back before a figure counts. A GB is 10^9 bytes of payload, and CPU is the time of the broker's
+burst, and records are read back before a figure counts. A GB is 10^9 bytes of payload, and CPU is the time of the \
+broker's
 threads. Figures are the median [lowest, highest] of the pairs, and ratios are Chronik's divided by Kafka's.
 
 ";
@@ -138,7 +142,8 @@ struct Plan {
 
 impl Plan {
     fn of(setup: &Setup, size: Size, part: &str) -> Result<Self, String> {
-        let (options, capped) = (&setup.compare, capped::ROWS.map(|row| row.name));
+        let options = &setup.compare;
+        let capped = capped::ROWS.map(|row| row.name);
         let rows = [
             &COMPARED.map(|row| row.name)[..],
             &capped,
@@ -190,9 +195,10 @@ impl Plan {
                 .into_iter()
                 .filter_map(|(applies, reason)| applies.then_some(reason))
                 .collect(),
-            rows: match options.row.is_empty() && setup.quick && part == THROUGHPUT {
-                true => BURSTS.map(str::to_owned).to_vec(),
-                false => options.row.clone(),
+            rows: if options.row.is_empty() && setup.quick && part == THROUGHPUT {
+                BURSTS.map(str::to_owned).to_vec()
+            } else {
+                options.row.clone()
             },
         })
     }
@@ -225,7 +231,8 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         outcome.skip(setup, part, "librdkafka, kcat, taskset or Kafka is missing")?;
         return Ok(outcome);
     };
-    let (mut plan, folder) = (Plan::of(setup, size, part)?, setup.folder(part)?);
+    let mut plan = Plan::of(setup, size, part)?;
+    let folder = setup.folder(part)?;
     if [REPLICATED, SECURED].contains(&part) {
         return Ok(block_on(replicated::run(setup, &plan, part))?.without_verdicts_if_short(size));
     }
@@ -317,9 +324,9 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     }
 
     let runs = &session.runs;
-    steady::judge(runs, loads, &mut outcome);
-    for judge in [capped::judge, throughput::judge, tls::judge] {
-        judge(runs, &mut outcome);
+    steady::evaluate(runs, loads, &mut outcome);
+    for evaluate in [capped::evaluate, throughput::evaluate, tls::evaluate] {
+        evaluate(runs, &mut outcome);
     }
     plan.require_rows(&outcome)?;
     disturbed.report(&mut outcome);

@@ -34,10 +34,8 @@ async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
     let written = bench::run(load).await?;
     let used = Cpu::of(node.pid())?.since(&before);
     progress(format_args!("million: {records} written"));
-    let (per_second, megabytes) = (
-        written.produce.records_per_second,
-        written.produce.mb_per_second,
-    );
+    let per_second = written.produce.records_per_second;
+    let megabytes = written.produce.mb_per_second;
     let cpu = used.as_secs_f64() * 1e9 / bench::value_bytes(records) as f64;
     outcome.figure(
         format!("produce, acks=all, {PARTITIONS} partitions, batches of 128 KiB"),
@@ -46,27 +44,29 @@ async fn million(setup: &Setup, records: u64) -> Result<Outcome, Failure> {
     let begun = Instant::now();
     let ours = written.read_back().await.map_err(Failure::new)?;
     let taken = begun.elapsed().as_secs_f64();
-    judge(&mut outcome, "our client", records, &ours);
+    evaluate(&mut outcome, "our client", records, &ours);
     let per_second = ours.counts.read as f64 / taken;
     outcome.figure(
         "the same, reading and checking every byte",
         format!("{per_second:.0} records/s"),
     );
-    match tools::is_installed("kcat", "-V") {
-        true => judge(&mut outcome, "kcat", records, &kcat(&node.kafka, &written)?),
-        false => outcome.skip(setup, "million with kcat", "kcat is not installed")?,
+    if tools::is_installed("kcat", "-V") {
+        evaluate(&mut outcome, "kcat", records, &kcat(&node.kafka, &written)?)
+    } else {
+        outcome.skip(setup, "million with kcat", "kcat is not installed")?
     }
     node.terminate()?;
     Ok(outcome)
 }
 
-fn judge(outcome: &mut Outcome, client: &str, records: u64, checked: &Checked) {
+fn evaluate(outcome: &mut Outcome, client: &str, records: u64, checked: &Checked) {
     outcome.check_target(
         format!("{records} records of 1 KiB read back with {client}"),
         "complete, in order, every byte",
-        match checked.is_exact() {
-            true => format!("{} records", checked.counts.read),
-            false => format!("{checked:?}"),
+        if checked.is_exact() {
+            format!("{} records", checked.counts.read)
+        } else {
+            format!("{checked:?}")
         },
         checked.is_exact() && checked.counts.read == records,
     );
@@ -94,16 +94,18 @@ fn kcat(kafka: &str, written: &Written) -> Result<Checked, Failure> {
     }
     let status = child.wait().map_err(Failure::io("kcat"))?;
     reading?;
-    match status.success() {
-        true => Ok(checker.finish()),
-        false => Err(Failure::new(format!("kcat ended with {status}"))),
+    if status.success() {
+        Ok(checker.finish())
+    } else {
+        Err(Failure::new(format!("kcat ended with {status}")))
     }
 }
 
 /// Calls `record` with each record's partition and value. The offsets of a partition must count up from 0.
 fn parse(mut output: impl BufRead, mut record: impl FnMut(u32, &[u8])) -> Result<(), Failure> {
     let mut next_offsets = BTreeMap::new();
-    let (mut line, mut value) = (String::new(), Vec::new());
+    let mut line = String::new();
+    let mut value = Vec::new();
     loop {
         line.clear();
         let read = output.read_line(&mut line);

@@ -33,7 +33,8 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 }
 
 async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
-    let (groups, times) = (size.pick(10_000, 400), size.pick(5, 2));
+    let groups = size.pick(10_000, 400);
+    let times = size.pick(5, 2);
     let folder = setup.folder("offsets")?;
     let at = Reserved::new()?;
     let mut node = setup.node(folder.path(), &at, &[]).start()?;
@@ -46,9 +47,11 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         .await?;
     let all: Vec<i32> = (0..groups).collect();
     commit_all(&node.kafka, &all).await?;
-    let asked = one_of_each_shard(&all).into_iter();
-    let asked: Vec<_> = asked.map(|group| (group, at.address.to_string())).collect();
-    if asked.len() != SHARDS.unsigned_abs() as usize {
+    let requested = one_of_each_shard(&all).into_iter();
+    let requested: Vec<_> = requested
+        .map(|group| (group, at.address.to_string()))
+        .collect();
+    if requested.len() != SHARDS.unsigned_abs() as usize {
         return Err(Failure::new(
             "too few groups to cover every partition of __consumer_offsets",
         ));
@@ -59,7 +62,7 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         node.kill()?;
         let begun = Instant::now();
         node = setup.node(folder.path(), &at, &[]).spawn()?;
-        wait_for_correct_offsets(&asked, begun).await?;
+        wait_for_correct_offsets(&requested, begun).await?;
         taken.push(begun.elapsed());
         node.wait_ready()?;
         progress(format_args!(
@@ -67,13 +70,15 @@ async fn offsets(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             millis(taken[time - 1])
         ));
     }
-    let (middle, worst) = (median(&mut taken), taken[times - 1]);
+    let middle = median(&mut taken);
+    let worst = taken[times - 1];
     let memory = resident_bytes(node.pid())?;
     let right = count_correct_offsets(&node.kafka, &all).await?;
     let mut outcome = Outcome::default();
     outcome.check_target(
         format!(
-            "start after `kill -9` to the first right OffsetFetch of every partition of `__consumer_offsets`, {} offsets, median of {times}",
+            "start after `kill -9` to the first right OffsetFetch of every partition of `__consumer_offsets`, {} \
+             offsets, median of {times}",
             groups * PARTITIONS
         ),
         "at most 1 s",
@@ -100,10 +105,8 @@ async fn commits(
     groups: i32,
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
-    let (times, time) = (
-        size.pick(5, 1),
-        size.pick(Duration::from_secs(10), Duration::from_secs(2)),
-    );
+    let times = size.pick(5, 1);
+    let time = size.pick(Duration::from_secs(10), Duration::from_secs(2));
     let one = move |number: u32| {
         let group = (number % groups.unsigned_abs()) as i32;
         commit(group, [(number % 100) as i32])
@@ -116,21 +119,22 @@ async fn commits(
         let after = node.metrics()?;
         let share = percent as f64 / 100.0;
         let window = after.quantile_since(&before, "chronik_journal_sync_seconds", share)?;
-        let (p50, judged) = (latencies.percentile(50), latencies.percentile(percent));
-        measured.push((super::times(judged, window), judged, window, p50));
+        let p50 = latencies.percentile(50);
+        let checked = latencies.percentile(percent);
+        measured.push((super::times(checked, window), checked, window, p50));
     }
     measured.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let (windows, judged, window, p50) = measured[times / 2];
+    let (windows, checked, window, p50) = measured[times / 2];
     outcome.check_target(
         format!("OffsetCommit p{percent}, {COMMITS_PER_SECOND} a second, median of {times}"),
         "at most two journal windows",
         format!(
             "{} are {windows:.2} windows of {} (p{percent}); p50 {}",
-            millis(judged),
+            millis(checked),
             millis(window),
             millis(p50)
         ),
-        is_within(size, judged, GROUP_COMMITS_MAX, window),
+        is_within(size, checked, GROUP_COMMITS_MAX, window),
     );
     Ok(())
 }

@@ -65,14 +65,17 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let record = produce_request("quiet", 0, batch_of_one(0, 100)?);
     check_produced(&writer.call(&record, PRODUCE).await?)?;
-    let mut answered = 0;
-    while let Some(answer) = waiting.join_next().await {
-        let answer = answer.map_err(|e| Failure::new(format!("a fetch died: {e}")))??;
-        let partition = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let mut responded = 0;
+    while let Some(response) = waiting.join_next().await {
+        let response = response.map_err(|e| Failure::new(format!("a fetch died: {e}")))??;
+        let partition = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
         let bytes = partition
             .filter_map(|p| p.records.as_ref())
             .map(|r| r.len());
-        answered += usize::from(bytes.sum::<usize>() > 0);
+        responded += usize::from(bytes.sum::<usize>() > 0);
     }
     let mut outcome = Outcome::default();
     let added = used.saturating_sub(alone);
@@ -96,8 +99,8 @@ async fn parked(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     outcome.check_target(
         "parked fetches answered with the first record that comes",
         "all",
-        format!("{answered} of {count}"),
-        answered == count,
+        format!("{responded} of {count}"),
+        responded == count,
     );
     outcome.figure("CPU of the same node without them, as long", millis(alone));
     Ok(outcome)

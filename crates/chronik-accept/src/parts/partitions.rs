@@ -43,7 +43,8 @@ async fn partitions(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     tools::raise_open_files()?;
     let mut outcome = Outcome::default();
     let folders = (setup.folder("few")?, setup.folder("many")?);
-    let (at, at_many) = (Reserved::new()?, Reserved::new()?);
+    let at = Reserved::new()?;
+    let at_many = Reserved::new()?;
     let few = setup.node(folders.0.path(), &at, &[]).start()?;
     create_topic(&Connection::connect(&few.kafka).await?, "few", SPREAD).await?;
     few.pause()?;

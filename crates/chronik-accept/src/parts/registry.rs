@@ -111,7 +111,8 @@ impl Registry {
 
     /// Waits until a node returns the newest schema.
     async fn wait_until_served(&self, node: i32) -> Result<(), Failure> {
-        let (id, mut http) = (self.versions.count(), self.connect(node)?);
+        let id = self.versions.count();
+        let mut http = self.connect(node)?;
         let response =
             until_available(|| http.send(&format!("GET /schemas/ids/{id}"), "", "")).await?;
         versions::check(id, &response)

@@ -43,7 +43,8 @@ async fn restart(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     // The steady load runs unmeasured first, because filling the log at full speed leaves a larger checkpoint lag than
     // the measured load does.
     bench::write(&node.kafka, &to, &bench::steady(size, time / 2)).await?;
-    let (mut taken, mut lags) = (Vec::new(), Vec::new());
+    let mut taken = Vec::new();
+    let mut lags = Vec::new();
     for round in 1..=times {
         let load = bench::connect(&node.kafka, &to, &bench::steady(size, GIVE_UP)).await?;
         let kill = async {
@@ -104,11 +105,11 @@ async fn first_acknowledged(address: &str, record: Bytes, begun: Instant) -> Res
     let request = produce_request("new", 0, record);
     loop {
         let response = connection.call(&request, PRODUCE).await?;
-        let mut answers = response
+        let mut responses = response
             .responses
             .iter()
             .flat_map(|t| &t.partition_responses);
-        let error = answers
+        let error = responses
             .next()
             .and_then(|p| ErrorCode::from_code(p.error_code));
         match error {

@@ -39,9 +39,11 @@ const LATENCY_TIMES_MAX: u32 = 2;
 
 /// Measures the produce throughput of two nodes in turn, one without an authorizer and one with many ACLs.
 pub(super) fn acls(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
-    let (count, pairs) = (size.pick(10_000, 1000), size.pick(9, 1));
+    let count = size.pick(10_000, 1000);
+    let pairs = size.pick(9, 1);
     let folders = (setup.folder("open")?, setup.folder("acls")?);
-    let (at, at_guarded) = (Reserved::new()?, Reserved::new()?);
+    let at = Reserved::new()?;
+    let at_guarded = Reserved::new()?;
     let open = setup.node(folders.0.path(), &at, &[]).start()?;
     let settings = [
         AUTHORIZER,
@@ -110,7 +112,8 @@ async fn create_acls(node: &Node, count: usize) -> Result<(), Failure> {
 /// Measures the latency of an authenticated client, with and without concurrent failing logins.
 pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     tools::raise_open_files()?;
-    let (folder, at) = (setup.folder("logins")?, Reserved::new()?);
+    let folder = setup.folder("logins")?;
+    let at = Reserved::new()?;
     let settings = [
         ("CHRONIK_ADMIN_PASSWORD", PASSWORD),
         ("CHRONIK_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-512,PLAIN"),
@@ -132,7 +135,8 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         &format!("--sasl-username={ADMIN}"),
         &format!("--sasl-password-file={}", password.display()),
     ];
-    let (mut latencies, mut rates) = ([Vec::new(), Vec::new()], Vec::new());
+    let mut latencies = [Vec::new(), Vec::new()];
+    let mut rates = Vec::new();
     let produced = || node.metrics()?.sum("chronik_produced_bytes");
     for kind in interleaved(2, pairs) {
         let before = produced()?;
@@ -151,7 +155,8 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         latencies[kind].push(bench::percentile(&measured, size.percentile()));
     }
     progress(format_args!("logins: without and with {latencies:.1?}"));
-    let (calm, flooded) = (baseline(&latencies[0]), median(&mut latencies[1]));
+    let calm = baseline(&latencies[0]);
+    let flooded = median(&mut latencies[1]);
     let mut outcome = Outcome::default();
     outcome.check_target(
         format!(
@@ -186,16 +191,19 @@ async fn fail_logins(address: &str, is_done: impl Fn() -> bool) -> Result<f64, F
         ..ConnectionOptions::default()
     };
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / LOGINS_PER_SECOND);
-    let (began, mut logins) = (tokio::time::Instant::now(), JoinSet::new());
+    let began = tokio::time::Instant::now();
+    let mut logins = JoinSet::new();
     while !is_done() {
         ticks.tick().await;
-        let (address, options) = (address.to_owned(), options.clone());
+        let address = address.to_owned();
+        let options = options.clone();
         logins.spawn(async move { Connection::connect_with(&address, options).await.is_ok() });
     }
     let rate = logins.len() as f64 / began.elapsed().as_secs_f64();
-    match logins.join_all().await.contains(&true) {
-        true => Err(Failure::new("a wrong password was accepted")),
-        false => Ok(rate),
+    if logins.join_all().await.contains(&true) {
+        Err(Failure::new("a wrong password was accepted"))
+    } else {
+        Ok(rate)
     }
 }
 

@@ -33,9 +33,10 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         ));
     }
     let middle = median(&mut taken);
-    let (best, worst) = (taken[0], taken[times - 1]);
+    let best = taken[0];
+    let worst = taken[times - 1];
     // The short form runs on a busy machine, where only the best of several times is meaningful.
-    let judged = size.pick(middle, best);
+    let checked = size.pick(middle, best);
     let mut outcome = Outcome::default();
     outcome.check_target(
         format!(
@@ -43,8 +44,8 @@ async fn start(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             size.pick("median", "best")
         ),
         "below 100 ms",
-        millis(judged),
-        judged < size.bound(MEDIAN_MAX),
+        millis(checked),
+        checked < size.bound(MEDIAN_MAX),
     );
     outcome.check_target(
         "the same, worst",

@@ -68,9 +68,10 @@ fn load(setup: &Setup, cluster: &Cluster, arguments: &str) -> Result<Command, Fa
 fn installed(setup: &Setup, program: &str) -> Result<Command, Failure> {
     let path = setup.installed.join(program);
     let missing = format!("{} is missing: run `cargo xtask setup`", path.display());
-    match path.is_file() {
-        true => Ok(supervised(path)),
-        false => Err(Failure::new(missing)),
+    if path.is_file() {
+        Ok(supervised(path))
+    } else {
+        Err(Failure::new(missing))
     }
 }
 
@@ -85,7 +86,9 @@ struct Producers {
 
 impl Producers {
     fn arguments(self, topic: &str, duration: Duration) -> String {
-        let (protocol, count, pause_ms) = (self.protocol, self.count, self.pause_ms);
+        let protocol = self.protocol;
+        let count = self.count;
+        let pause_ms = self.pause_ms;
         let duration_ms = duration.as_millis();
         format!("commit {topic} {PARTITIONS} {protocol} {count} {pause_ms} {duration_ms}")
     }

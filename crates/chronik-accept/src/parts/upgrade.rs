@@ -1,10 +1,10 @@
 //! A rolling upgrade: three nodes of an older binary are replaced one at a time, under load.
 //!
-//! Each node is stopped with SIGTERM and started again with the new binary on the same directory.
-//! After every step the cluster must acknowledge writes to all partitions, accept commits and create
-//! a topic. Preferred leaders are restored first, so that in a mixed cluster each version both leads
-//! and follows the other. The controller of each mixed cluster is killed. Then the feature level is finalised: see [`finalise`]. At the end
-//! everything is read back and the history is checked.
+//! Each node is stopped with SIGTERM and started again with the new binary on the same directory. After every step the
+//! cluster must acknowledge writes to all partitions, accept commits and create a topic. Preferred leaders are restored
+//! first, so that in a mixed cluster each version both leads and follows the other. The controller of each mixed
+//! cluster is killed. Then the feature level is finalised: see [`finalise`]. At the end everything is read back and the
+//! history is checked.
 //!
 //! The part `preview` starts from a binary with feature level 1. The part `secured` starts from a
 //! release, with security and transactions in use: see [`secured`].
@@ -76,7 +76,7 @@ async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
         finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome).await?;
         finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
         // The topics are checked before the drain, because the drain changes their replicas.
-        judge_topics(&cluster, &topics, &mut outcome).await?;
+        check_all_topics(&cluster, &topics, &mut outcome).await?;
         let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
         finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
         Ok::<_, Failure>(spare)
@@ -112,7 +112,8 @@ fn explain(failure: &Failure, cluster: &Cluster, clients: &Clients) -> Failure {
     // flight.
     let violation = clients.workload.recorder.take().1.into_iter().next();
     let violation = violation.map(|first| format!("; first violation: {first}"));
-    let (violation, hint) = (violation.unwrap_or_default(), cluster.log_hint());
+    let violation = violation.unwrap_or_default();
+    let hint = cluster.log_hint();
     Failure::new(format!("{failure}{violation}; {hint}"))
 }
 
@@ -134,9 +135,10 @@ async fn read_back(
     );
     let client = connect(&cluster.bootstrap()).await?;
     let mut lost = Vec::from_iter(group.check_offsets(&client).await.err());
-    let (found, idle) = (client.group_offsets(IDLE_GROUP).await?, idle_offsets());
+    let found = client.group_offsets(IDLE_GROUP).await?;
+    let idle = idle_offsets();
     lost.extend((found != idle).then(|| format!("{IDLE_GROUP} has {found:?}, not {idle:?}")));
-    judge_unchanged(outcome, "committed offsets of 2 groups", &lost);
+    check_unchanged(outcome, "committed offsets of 2 groups", &lost);
     Ok(())
 }
 
@@ -312,7 +314,7 @@ async fn describe(client: &Client, name: &str) -> Result<String, Failure> {
 }
 
 /// Checks that every topic still exists and matches its earlier description.
-async fn judge_topics(
+async fn check_all_topics(
     cluster: &Cluster,
     topics: &Topics,
     outcome: &mut Outcome,
@@ -327,11 +329,11 @@ async fn judge_topics(
         }
     }
     let what = format!("ids, replicas and configs of {} topics", topics.len());
-    judge_unchanged(outcome, &what, &changed);
+    check_unchanged(outcome, &what, &changed);
     Ok(())
 }
 
-fn judge_unchanged(outcome: &mut Outcome, what: &str, differences: &[String]) {
+fn check_unchanged(outcome: &mut Outcome, what: &str, differences: &[String]) {
     let measured = match differences {
         [] => "preserved".to_owned(),
         _ => differences.join("; "),

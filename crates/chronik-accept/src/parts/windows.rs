@@ -42,7 +42,7 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         progress(format_args!(
             "windows: {partitions} partitions, {counted:?}"
         ));
-        counted.judge(partitions, &mut outcome);
+        counted.evaluate(partitions, &mut outcome);
     }
     Ok(outcome)
 }
@@ -60,7 +60,7 @@ struct Counted {
 }
 
 impl Counted {
-    fn judge(self, partitions: i32, outcome: &mut Outcome) {
+    fn evaluate(self, partitions: i32, outcome: &mut Outcome) {
         let per_thousand = |count: u64| count as f64 * 1e3 / self.requests as f64;
         outcome.check_target(
             format!("`fdatasync` of the journal, load over {partitions} partitions"),
@@ -158,11 +158,12 @@ impl Strace {
         let first_line = lines.next().and_then(Result::ok).unwrap_or_default();
         // `strace` keeps writing to stderr. The output is drained and discarded, so that the pipe does not break.
         std::thread::spawn(move || lines.for_each(drop));
-        match first_line.contains("attached") {
-            true => Ok(strace),
-            false => Err(Failure::new(format!(
+        if first_line.contains("attached") {
+            Ok(strace)
+        } else {
+            Err(Failure::new(format!(
                 "strace does not attach: {first_line}"
-            ))),
+            )))
         }
     }
 
@@ -184,16 +185,19 @@ impl Drop for Strace {
 /// Counts the syncs of the journal and of other files. A call that is split over two lines of the trace counts once. A
 /// file that is being filled with zeros is not yet part of the journal.
 fn syncs(trace: &str) -> (u64, u64) {
-    let (mut journal, mut other, mut is_zeroed) = (0, 0, BTreeMap::new());
+    let mut journal = 0;
+    let mut other = 0;
+    let mut is_zeroed = BTreeMap::new();
     for line in trace.lines() {
         let file = line.split(['<', '>']).nth(1).unwrap_or_default();
         if line.contains("pwritev(") {
             let data = line.split('"').nth(1).unwrap_or_default();
             is_zeroed.insert(file, data.starts_with(r"\0\0\0\0"));
         } else if line.contains("fdatasync(") || line.contains("fsync(") {
-            match file.contains("/journal/") && is_zeroed.get(file) != Some(&true) {
-                true => journal += 1,
-                false => other += 1,
+            if file.contains("/journal/") && is_zeroed.get(file) != Some(&true) {
+                journal += 1;
+            } else {
+                other += 1;
             }
         }
     }
@@ -244,7 +248,7 @@ mod tests {
                 other_syncs: 9,
                 calls: 3000,
             };
-            counted.judge(1, &mut outcome);
+            counted.evaluate(1, &mut outcome);
             outcome.is_met()
         };
         assert!(counted(100));

@@ -1,7 +1,7 @@
 //! Asks the cluster to validate each change without applying it, and counts the records that the new settings would
 //! delete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use chronik_client::{ClientError, ConfigChange, ConfigTarget, Operation};
 use chronik_controller::acl::AclOperation;
@@ -26,7 +26,9 @@ impl Cluster<'_> {
         plan: &mut Plan,
         purpose: Purpose,
     ) -> Result<(), Error> {
-        let (mut problems, mut transient, mut denied) = (plan.problems.clone(), None, 0);
+        let mut problems = plan.problems.clone();
+        let mut transient = None;
+        let mut denied = 0;
         for (change, error) in self.refusals(plan).await? {
             match error.code() {
                 Some(
@@ -133,15 +135,18 @@ impl Cluster<'_> {
                 ..
             } = value
             {
-                problems.push(origin.message(format!("user {user} needs a password: add `password`, or pass --password-dir with a file named {user}")));
+                problems.push(origin.message(format!(
+                    "user {user} needs a password: add `password`, or pass \
+                    --password-dir with a file named {user}"
+                )));
             }
         }
         Ok(problems)
     }
 
     pub(super) async fn preview(&self, plan: &mut Plan, state: &State) -> Result<(), Error> {
-        let (mut of_topics, mut uncounted) =
-            (BTreeMap::<String, Vec<ConfigChange>>::new(), Vec::new());
+        let mut of_topics = BTreeMap::<String, Vec<ConfigChange>>::new();
+        let mut uncounted = Vec::new();
         for (target, changes) in plan
             .settings()
             .filter(|(target, changes)| affects_topics(target, changes))

@@ -204,7 +204,8 @@ impl Cluster<'_> {
             });
         let users: BTreeSet<_> = users.collect_btree();
         let clock = self.client.clock();
-        let (deadline, mut pause) = (clock.now() + READ_BACK_MAX, Duration::from_millis(20));
+        let deadline = clock.now() + READ_BACK_MAX;
+        let mut pause = Duration::from_millis(20);
         loop {
             let is_last = clock.now() >= deadline;
             let state = self.read_listed(spec, &|user| users.contains(user)).await?;
@@ -254,7 +255,8 @@ fn is_same_stage(left: &Change, right: &Change) -> bool {
 
 /// Splits the new topics among the changes into batches that are small enough for one controller request.
 pub(super) fn topic_batches(changes: &[Listed<Change>]) -> Vec<Vec<NewTopic>> {
-    let (mut batches, mut records) = (Vec::<Vec<_>>::new(), 0);
+    let mut batches = Vec::<Vec<_>>::new();
+    let mut records = 0;
     for change in changes {
         let Change::CreateTopic(topic) = &change.value else {
             continue;

@@ -74,7 +74,8 @@ impl Cluster<'_> {
         login: Sasl,
         disabled: &RefCell<BTreeSet<&'static str>>,
     ) -> Result<Option<bool>, Error> {
-        let (options, mechanism) = (self.client.options(), login.mechanism());
+        let options = self.client.options();
+        let mechanism = login.mechanism();
         if options.connection.security.sasl.is_none() || disabled.borrow().contains(mechanism) {
             return Ok(None);
         }

@@ -190,7 +190,8 @@ impl Cluster<'_> {
         };
         match targets {
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
-                state.notes.push("this user may not list reassignments, so a topic that is moving shows too many replicas".to_owned());
+                state.notes.push("this user may not list reassignments, so a topic that is moving shows too many \
+                                  replicas".to_owned());
                 Ok(BTreeMap::new())
             }
             targets => if_supported(targets, "reassignments", state),
@@ -228,7 +229,10 @@ impl Cluster<'_> {
         let acls: Vec<_> = bindings.into_iter().map(Acl::from_binding).collect();
         let unknown = acls.iter().filter(|acl| acl.is_none()).count();
         if unknown > 0 {
-            state.notes.push(format!("left out: {unknown} ACLs whose resource type or operation this version does not know"));
+            state.notes.push(format!(
+                "left out: {unknown} ACLs whose resource type or operation this version does \
+                                      not know"
+            ));
         }
         state.acls.extend(acls.into_iter().flatten());
         Ok(())

@@ -9,7 +9,11 @@ use crate::state::{SchemaState, State, SubjectState};
 impl Cluster<'_> {
     pub(super) fn registry(&self) -> Result<&Registry, Error> {
         let missing = || {
-            Error::Refused(vec!["the files have schemas, and the cluster has no schema registry; start its nodes with --registry".to_owned()])
+            Error::Refused(vec![
+                "the files have schemas, and the cluster has no schema registry; start its nodes \
+                                 with --registry"
+                    .to_owned(),
+            ])
         };
         self.registry.as_ref().ok_or_else(missing)
     }
@@ -35,7 +39,8 @@ impl Cluster<'_> {
             return Ok(());
         };
         if !state.lacks_authorizer {
-            state.notes.push("a registry with ACLs leaves out the subjects whose topics this user may neither read nor write".to_owned());
+            state.notes.push("a registry with ACLs leaves out the subjects whose topics this user may neither read \
+                              nor write".to_owned());
         }
         let versions = registry
             .latest_versions("")

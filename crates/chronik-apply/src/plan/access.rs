@@ -31,7 +31,8 @@ impl Plan {
         let mut added: Rules<'_> = wanted
             .filter(|(acl, _)| !state.acls.contains(acl))
             .collect();
-        let (mut removed, mut unlisted) = (Rules::new(), BTreeSet::new());
+        let mut removed = Rules::new();
+        let mut unlisted = BTreeSet::new();
         for acl in &state.acls {
             match spec.accounts.get(&acl.principal) {
                 Some(account) if !account.value.revokes(acl) || !spec.may_remove(acl) => {}
@@ -87,7 +88,10 @@ impl Plan {
 
     fn check_additions(&mut self, added: &Rules<'_>, state: &State) {
         if let Some((_, origin)) = added.first().filter(|_| state.lacks_authorizer) {
-            self.problems.push(origin.message("the cluster has no authorizer, so it takes no ACLs; set authorizer.class.name on its nodes"));
+            self.problems.push(origin.message(
+                "the cluster has no authorizer, so it takes no ACLs; set \
+                authorizer.class.name on its nodes",
+            ));
         }
         for (acl, origin) in added {
             if let Some(cause) = acl.why_unmatchable() {
@@ -114,7 +118,8 @@ impl Plan {
 
     /// A new password replaces every credential of its user, so that no mechanism keeps the old one.
     fn passwords(&mut self, spec: &Spec, state: &State, caller: &Caller, resets_passwords: bool) {
-        let (mut not_given, mut not_tried) = (Vec::new(), Vec::new());
+        let mut not_given = Vec::new();
+        let mut not_tried = Vec::new();
         for (
             user,
             Listed {
@@ -165,11 +170,13 @@ impl Plan {
                 && caller.principal == Some(Principal::user(user))
             {
                 self.problems.push(origin.message(format!(
-                    "this would change the password of {user}, with which this command logs in; change it with `chronik user set-password {}` first", shell_word(user)
+                    "this would change the password of {user}, with which this command logs in; change it with \
+                     `chronik user set-password {}` first", shell_word(user)
                 )));
             }
             if !credentials.is_empty() {
-                let (user, password) = (user.to_owned(), account.password.clone());
+                let user = user.to_owned();
+                let password = account.password.clone();
                 self.changes.push(origin.with(Change::SetPassword {
                     user,
                     password,
@@ -182,7 +189,11 @@ impl Plan {
             "users whose passwords are not compared, because none is given",
             not_given,
         );
-        self.note_names("users whose passwords are not compared, because this listener takes no SCRAM login of theirs (--reset-passwords sets them)", not_tried);
+        self.note_names(
+            "users whose passwords are not compared, because this listener takes no SCRAM login of \
+                         theirs (--reset-passwords sets them)",
+            not_tried,
+        );
     }
 }
 
@@ -206,5 +217,8 @@ pub fn opening_risk<'a>(removed: impl Iterator<Item = &'a Acl>, after: &[&Acl]) 
     let open: BTreeSet<_> = open
         .map(|acl| format!("{} {}", acl.resource_type.name().to_lowercase(), acl.name))
         .collect_btree();
-    (!open.is_empty()).then(|| format!("these lose their last ACL, which opens them to every client where allow.everyone.if.no.acl.found is true: {}", some_of(open)))
+    (!open.is_empty()).then(|| format!(
+        "these lose their last ACL, which opens them to every client where allow.everyone.if.no.acl.found is true: {}",
+        some_of(open)
+    ))
 }

@@ -30,7 +30,8 @@ pub(super) struct LockOut<'a> {
 impl LockOut<'_> {
     pub(super) fn problem(&self, spec: &Spec) -> Option<String> {
         let Some(own) = &self.caller.principal else {
-            let text = "this takes the right to alter ACLs from a principal that may be this command's own; name its own with --caller User:NAME";
+            let text = "this takes the right to alter ACLs from a principal that may be this command's own; name its \
+                        own with --caller User:NAME";
             return Some(self.loss_of_administration()?.message(text));
         };
         let administration = self

@@ -39,8 +39,10 @@ impl Plan {
                 }
             }
         };
-        let (mut deferred, mut created, mut partitions, mut replicas) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut deferred = Vec::new();
+        let mut created = Vec::new();
+        let mut partitions = Vec::new();
+        let mut replicas = Vec::new();
         for (
             name,
             wanted @ Listed {
@@ -126,7 +128,8 @@ impl Plan {
         state: &State,
         of_cluster: &[ConfigChange],
     ) -> Vec<ConfigChange> {
-        let (topic, found) = (&spec.topics[name].value, &state.topics[name]);
+        let topic = &spec.topics[name].value;
+        let found = &state.topics[name];
         let mut wanted = topic.settings.clone();
         wanted.retain(|name, setting| {
             let synonym = topic_config(name).and_then(|row| row.broker_synonym);
@@ -143,7 +146,10 @@ impl Plan {
             .get(table::MODE)
             .is_some_and(|mode| mode.as_deref().is_some_and(table::is_on));
         if has_table && changes.contains(&ConfigChange::Delete(table::MODE.to_owned())) {
-            self.risks.push(format!("{name} lists no {}, so its table stops and misses the records that expire meanwhile", table::MODE));
+            self.risks.push(format!(
+                "{name} lists no {}, so its table stops and misses the records that expire meanwhile",
+                table::MODE
+            ));
         }
         changes
     }
@@ -181,7 +187,8 @@ impl Plan {
         wanted: &Listed<Topic>,
         found: &TopicState,
     ) -> Option<Listed<Change>> {
-        let (from, to) = (found.replicas.len(), wanted.value.partitions?);
+        let from = found.replicas.len();
+        let to = wanted.value.partitions?;
         let count = usize::try_from(to).ok().filter(|count| *count != from)?;
         if count < from {
             self.problems.push(wanted.origin.message(format!(
@@ -189,7 +196,10 @@ impl Plan {
             )));
             return None;
         }
-        self.risks.push(format!("with {to} partitions instead of {from}, keys of {topic} move to other partitions, which breaks their order"));
+        self.risks.push(format!(
+            "with {to} partitions instead of {from}, keys of {topic} move to other partitions, \
+                                 which breaks their order"
+        ));
         Some(wanted.origin.with(Change::AddPartitions {
             topic: topic.to_owned(),
             from,
@@ -214,15 +224,22 @@ impl Plan {
             .max()?;
         if !state.is_chronik {
             let text = format!(
-                "topic {topic} has a replication factor of {from}, not {to}; on Kafka, change it with kafka-reassign-partitions"
+                "topic {topic} has a replication factor of {from}, not {to}; on Kafka, change it with \
+                 kafka-reassign-partitions"
             );
             self.problems.push(wanted.origin.message(text));
             return None;
         }
         if count < from {
-            self.risks.push(format!("with a replication factor of {to} instead of {from}, {topic} survives fewer failures"));
+            self.risks.push(format!(
+                "with a replication factor of {to} instead of {from}, {topic} survives fewer \
+                                     failures"
+            ));
         }
-        self.notes.push(format!("the replicas of {topic} move in the background; `chronik cluster moves` shows the progress"));
+        self.notes.push(format!(
+            "the replicas of {topic} move in the background; `chronik cluster moves` shows the \
+                                 progress"
+        ));
         Some(wanted.origin.with(Change::SetReplicas {
             topic: topic.to_owned(),
             from,
@@ -330,7 +347,8 @@ fn misplaced(name: &str, state: &State) -> Option<String> {
 /// Compares values by meaning, because Kafka reports a value as it has parsed it: `0.50` as `0.5`, `True` as `true`,
 /// and a list without spaces.
 fn is_same_value(left: &str, right: &str) -> bool {
-    let (left, right) = (left.trim(), right.trim());
+    let left = left.trim();
+    let right = right.trim();
     if let (Ok(left), Ok(right)) = (left.parse::<i128>(), right.parse::<i128>()) {
         return left == right;
     }

@@ -119,8 +119,9 @@ impl Reader {
             has_resource |= !names.is_empty();
             for name in names {
                 for &(permission, operation) in &rights {
-                    let (name, principal, host) =
-                        (name.to_owned(), principal.to_owned(), host.to_owned());
+                    let name = name.to_owned();
+                    let principal = principal.to_owned();
+                    let host = host.to_owned();
                     let acl = Acl {
                         resource_type,
                         pattern_type,

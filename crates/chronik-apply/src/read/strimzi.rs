@@ -53,10 +53,8 @@ pub(super) fn is_kubernetes_resource(document: &Node) -> Result<bool, String> {
 impl Reader {
     pub(super) fn kubernetes_resource(&mut self, resource: &Node) -> Result<(), String> {
         let head = resource.some_fields(&["apiVersion", "kind", "items"])?;
-        let (version, kind) = (
-            head.required("apiVersion")?.name()?,
-            head.required("kind")?.name()?,
-        );
+        let version = head.required("apiVersion")?.name()?;
+        let kind = head.required("kind")?.name()?;
         if kind.ends_with("List") {
             return head
                 .items("items")
@@ -133,7 +131,8 @@ impl Reader {
             "spec.",
             &["authentication", "authorization", "quotas"],
         )?;
-        let (mut user, mut account) = (name.to_owned(), Account::default());
+        let mut user = name.to_owned();
+        let mut account = Account::default();
         if let Some(node) = fields.get("authentication") {
             let kinds = ["scram-sha-512", "tls", "tls-external"].map(|kind| (kind, kind));
             let kind = left_out

@@ -11,7 +11,8 @@ use super::*;
 fn a_topic_never_has_a_default_that_was_not_meant_for_it() {
     let cluster = state("
 cluster: {config: {log.retention.ms: 7d, min.insync.replicas: 2}}
-topics: {absent: {}, compacted: {config: {cleanup.policy: compact}}, gives-up: {config: {retention.ms: 30d}}, keeps: {}}");
+topics: {absent: {}, compacted: {config: {cleanup.policy: compact}}, gives-up: {config: {retention.ms: 30d}}, \
+keeps: {}}");
     let text = "
 cluster: {config: {log.retention.ms: 30d}}
 topics: {a-new: {}, compacted: {}, gives-up: {}, keeps: {config: {retention.ms: 7d}}}";
@@ -32,11 +33,13 @@ fn equivalent_spellings_and_operational_settings_are_not_drift() {
 quotas: {ip: '0:0:0:0:0:0:0:1', connection_creation_rate: 5}
 topics:
   a:
-    config: {cleanup.policy: 'compact,delete', min.cleanable.dirty.ratio: 0.5, preallocate: true, segment.bytes: 1048576,
+    config: {cleanup.policy: 'compact,delete', min.cleanable.dirty.ratio: 0.5, preallocate: true, segment.bytes: \
+    1048576,
       leader.replication.throttled.replicas: '*', chronik.table.resume: other}");
     let text = "
 quotas: {ip: '::1', connection_creation_rate: 5.0}
-topics: {a: {config: {cleanup.policy: 'compact, delete', min.cleanable.dirty.ratio: .50, preallocate: True, segment.bytes: 1MiB}}}";
+topics: {a: {config: {cleanup.policy: 'compact, delete', min.cleanable.dirty.ratio: .50, preallocate: True, \
+segment.bytes: 1MiB}}}";
     assert_eq!(plan(text, &cluster), "");
 }
 
@@ -69,7 +72,11 @@ fn omitting_the_table_setting_of_a_topic_needs_a_confirmation() {
 
 #[test]
 fn a_node_without_a_registry_leaves_out_schemas_and_their_validation() {
-    let mut spec = read("topics: {a: {config: {confluent.value.schema.validation: true}}}\nschemas: {a-value: {schema: '\"int\"'}}").unwrap();
+    let mut spec = read(
+        "topics: {a: {config: {confluent.value.schema.validation: true}}}\nschemas: \
+                         {a-value: {schema: '\"int\"'}}",
+    )
+    .unwrap();
     spec.fit_to(crate::DevelopmentNode::default());
     let expected = "+ topic a\nnote: left out on this node for development: confluent.value.schema.validation, schemas";
     assert_eq!(
@@ -105,11 +112,9 @@ users:
 
 #[test]
 fn the_caller_is_never_locked_out() {
-    let (me, other, all) = (
-        "me: {acls: {cluster: true, allow: alter}}",
-        "other: {acls: {cluster: true, allow: all}}",
-        "'*': {acls: {cluster: true, allow: all}}",
-    );
+    let me = "me: {acls: {cluster: true, allow: alter}}";
+    let other = "other: {acls: {cluster: true, allow: all}}";
+    let all = "'*': {acls: {cluster: true, allow: all}}";
     // Each case is: the ACLs before, the file, the caller, whether access may be open, and whether the file is refused.
     for (before, text, caller, is_open, is_refused) in [
         (me, "me: {}", Some("me"), false, true),
@@ -147,10 +152,8 @@ fn the_caller_is_never_locked_out() {
             may_rely_on_open_access: is_open,
             ..Caller::default()
         };
-        let (spec, cluster) = (
-            read(&format!("users: {{{text}}}")).unwrap(),
-            state(&format!("users: {{{before}}}")),
-        );
+        let spec = read(&format!("users: {{{text}}}")).unwrap();
+        let cluster = state(&format!("users: {{{before}}}"));
         assert_eq!(
             Plan::new(&spec, &cluster, &caller, false).problems.len(),
             usize::from(is_refused),
@@ -168,7 +171,8 @@ fn the_caller_is_never_locked_out() {
 #[test]
 fn with_open_access_the_first_acl_hides_a_topic_and_the_last_exposes_it() {
     let cluster = state(
-        "topics: {orders}\nusers: {a: {acls: {topic: [pay, logs.a], allow: read}}, b: {acls: {topic: logs, prefixed: true, allow: read}}}",
+        "topics: {orders}\nusers: {a: {acls: {topic: [pay, logs.a], allow: read}}, b: {acls: {topic: logs, prefixed: \
+         true, allow: read}}}",
     );
     let spec = read("topics: {orders}\nusers: {a: {acls: {topic: orders, allow: read}}}").unwrap();
     let caller = Caller {
@@ -187,10 +191,8 @@ fn with_open_access_the_first_acl_hides_a_topic_and_the_last_exposes_it() {
 
 #[test]
 fn a_caller_with_a_token_may_depend_on_any_groups_role() {
-    let (cluster, spec) = (
-        state("principals: {Group:ops: {acls: {role: admin}}}"),
-        read("principals: {Group:ops: {acls: {role: editor}}}").unwrap(),
-    );
+    let cluster = state("principals: {Group:ops: {acls: {role: admin}}}");
+    let spec = read("principals: {Group:ops: {acls: {role: editor}}}").unwrap();
     for may_have_groups in [false, true] {
         let caller = Caller {
             principal: Some(Principal::user("ci")),
@@ -215,7 +217,11 @@ fn a_password_is_written_only_if_its_login_has_failed() {
     cluster
         .logins
         .insert("changed".to_owned(), [(Sha256, false)].into());
-    let mut spec = read("users: {same: &any {password: {env: A}}, changed: *any, untried: *any, new: *any, only-acls: {}}").unwrap();
+    let mut spec = read(
+        "users: {same: &any {password: {env: A}}, changed: *any, untried: *any, new: *any, \
+                         only-acls: {}}",
+    )
+    .unwrap();
     spec.load_passwords(|_, _| Ok(Some(Secret::new("hunter2"))));
     let caller = Caller {
         principal: Some(Principal::user("changed")),
@@ -241,7 +247,11 @@ fn a_user_whose_creation_was_interrupted_gets_its_second_credential() {
     cluster
         .logins
         .extend(["half", "meant"].map(|user| (user.to_owned(), [(Sha256, true)].into())));
-    let mut spec = read("users: {half: {password: {env: A}}, meant: {password: {env: A}, mechanisms: scram-sha-256}}").unwrap();
+    let mut spec = read(
+        "users: {half: {password: {env: A}}, meant: {password: {env: A}, mechanisms: \
+                         scram-sha-256}}",
+    )
+    .unwrap();
     spec.load_passwords(|_, _| Ok(Some(Secret::new("hunter2"))));
     expect!["+ password half: SCRAM-SHA-512"].assert_eq(&transcript(&Plan::new(
         &spec,

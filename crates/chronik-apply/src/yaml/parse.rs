@@ -37,7 +37,8 @@ impl Iterator for Input<'_> {
 /// Inserts `---` before each JSON-style document. No key can follow that marker, so the parser does not need to buffer
 /// the whole document.
 fn with_markers(text: &str) -> String {
-    let (mut marked, mut is_first) = (String::with_capacity(text.len() + 4), true);
+    let mut marked = String::with_capacity(text.len() + 4);
+    let mut is_first = true;
     for line in text.split_inclusive('\n') {
         let content = line.trim_ascii();
         if is_first && content.starts_with(['{', '[']) && !content.starts_with("{{") {
@@ -54,7 +55,8 @@ fn with_markers(text: &str) -> String {
 /// Parses the documents of one file. `size` accumulates the bytes of the trees of all files so far, with their aliases
 /// expanded.
 pub(crate) fn documents(file: &str, text: &str, size: &mut usize) -> Result<Vec<Node>, String> {
-    let (marked, ahead) = (with_markers(text), &Cell::new(0));
+    let marked = with_markers(text);
+    let ahead = &Cell::new(0);
     let mut builder = Builder {
         parser: Parser::new_from_iter(Input {
             chars: marked.chars(),
@@ -91,7 +93,10 @@ impl<'a> Builder<'a> {
     fn event(&mut self) -> Result<Event<'a>, String> {
         let event = self.parser.next_event();
         if self.ahead.take() > INDICATORS_AHEAD_MAX {
-            return Err(self.origin.message(format!("a single value has more than {INDICATORS_AHEAD_MAX} punctuation marks; begin its braces in the line of their key, or put a schema into its own file")));
+            return Err(self.origin.message(format!(
+                "a single value has more than {INDICATORS_AHEAD_MAX} punctuation \
+                marks; begin its braces in the line of their key, or put a schema into its own file"
+            )));
         }
         match event {
             None => Ok(Event::StreamEnd),
@@ -134,7 +139,8 @@ impl<'a> Builder<'a> {
         let mut nodes = Vec::new();
         loop {
             let event = self.event()?;
-            let (origin, size_before) = (self.origin.clone(), *self.size);
+            let origin = self.origin.clone();
+            let size_before = *self.size;
             let above =
                 |nodes: &[Node]| nodes.iter().map(|node| node.height).max().unwrap_or(0) + 1;
             let (height, value, anchor, tag) = match event {
@@ -197,7 +203,9 @@ impl<'a> Builder<'a> {
 
 /// Pairs keys with values. A merge key (`<<`) adds the entries whose keys the mapping lacks.
 fn entries(items: &[Node]) -> Result<Vec<Entry>, String> {
-    let (mut entries, mut lines, mut merged) = (Vec::new(), BTreeMap::new(), &[][..]);
+    let mut entries = Vec::new();
+    let mut lines = BTreeMap::new();
+    let mut merged = &[][..];
     for [key, value] in items.as_chunks().0 {
         let Value::Scalar { text, is_quoted } = &key.value else {
             return key.error(

@@ -196,7 +196,8 @@ mod tests {
             "the first batch is alone in flight"
         );
         partition.acknowledge(&first, Some(0));
-        let (second, third) = (take(&mut partition).unwrap(), take(&mut partition).unwrap());
+        let second = take(&mut partition).unwrap();
+        let third = take(&mut partition).unwrap();
         partition.fail(second, 0);
         assert!(!partition.requeue_failed() && take(&mut partition).is_none());
         partition.fail(third, 0);

@@ -38,7 +38,8 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Returns the schedule of one producer in a run that begins at `begin_ns`. Producers are numbered from 0.
     pub(super) fn new(options: &Options, producer: u32, begin_ns: u64, start_ns: u64) -> Self {
-        let (producers, position) = (u64::from(options.producers), u64::from(producer));
+        let producers = u64::from(options.producers);
+        let position = u64::from(producer);
         let (end_ns, records_left) = match options.limit {
             Limit::Duration(duration) => (start_ns + nanos(duration), u64::MAX),
             Limit::Records(all) => (
@@ -95,17 +96,16 @@ impl Schedule {
             // This fast path saves three divisions for each record.
             return self.position;
         }
-        let (own, producer) = (
-            self.position / self.producers,
-            self.position % self.producers,
-        );
+        let own = self.position / self.producers;
+        let producer = self.position % self.producers;
         (own / self.burst * self.producers + producer) * self.burst
     }
 
     fn due_ns(&self, now_ns: u64) -> u64 {
         self.rate.map_or(now_ns, |rate| {
             let position = self.burst_position();
-            let (seconds, rest) = (position / rate, position % rate);
+            let seconds = position / rate;
+            let rest = position % rate;
             self.begin_ns + seconds * 1_000_000_000 + rest * 1_000_000_000 / rate
         })
     }

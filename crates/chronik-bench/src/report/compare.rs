@@ -103,7 +103,8 @@ fn differences(a: &Report, b: &Report) -> Vec<Difference> {
         conditions.insert("topic configs", configs.join(", "));
         conditions
     };
-    let (a, b) = (conditions(a), conditions(b));
+    let a = conditions(a);
+    let b = conditions(b);
     let names = a
         .keys()
         .chain(b.keys().filter(|name| !a.contains_key(*name)));

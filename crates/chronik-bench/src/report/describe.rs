@@ -29,7 +29,8 @@ pub fn number(value: f64) -> String {
 impl Report {
     /// The conditions of the run, each with a name.
     pub fn conditions(&self) -> Vec<(&'static str, String)> {
-        let (broker, client) = (&self.broker, &self.client);
+        let broker = &self.broker;
+        let client = &self.client;
         let min_isr = broker
             .min_insync_replicas
             .map(|count| format!(", min.insync.replicas {count}"));

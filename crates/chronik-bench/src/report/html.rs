@@ -8,7 +8,8 @@ use super::{Latency, MEASUREMENT_HEADER, Measurement, Report, Sample};
 const STYLE: &str = "\
 :root{color-scheme:light dark;--text:#1c2128;--dim:#59636e;--rule:#d8dee4;--bad:#c62828;--page:#fff}
 @media(prefers-color-scheme:dark){:root{--text:#e6edf3;--dim:#9aa4af;--rule:#30363d;--bad:#ff7b72;--page:#0d1117}}
-body{font:15px/1.5 system-ui,sans-serif;color:var(--text);background:var(--page);max-width:880px;margin:2em auto;padding:0 1em}
+body{font:15px/1.5 system-ui,sans-serif;color:var(--text);background:var(--page);max-width:880px;margin:2em \
+auto;padding:0 1em}
 h1{font-size:1.5em}h2{font-size:1.1em;margin:1.8em 0 .3em}
 table{border-collapse:collapse;width:100%;margin:1em 0}
 th,td{padding:.25em .6em .25em 0;border-bottom:1px solid var(--rule);text-align:left;vertical-align:top}

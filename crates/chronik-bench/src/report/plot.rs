@@ -32,9 +32,10 @@ struct Axis {
 impl Axis {
     fn at(&self, value: f64) -> f64 {
         let value = value.clamp(self.low, self.high);
-        let share = match self.is_logarithmic {
-            true => (value / self.low).ln() / (self.high / self.low).ln(),
-            false => (value - self.low) / (self.high - self.low),
+        let share = if self.is_logarithmic {
+            (value / self.low).ln() / (self.high / self.low).ln()
+        } else {
+            (value - self.low) / (self.high - self.low)
         };
         self.pixels.0 + share * (self.pixels.1 - self.pixels.0)
     }
@@ -71,7 +72,8 @@ impl Plot {
             self.unit
         );
         if x.low < 0.0 {
-            let (width, height) = (x.at(0.0) - LEFT, BOTTOM - TOP);
+            let width = x.at(0.0) - LEFT;
+            let height = BOTTOM - TOP;
             svg += &format!(
                 "<rect class=\"warmup\" x=\"{LEFT}\" y=\"{TOP}\" width=\"{width:.1}\" height=\"{height}\"/>\n"
             );
@@ -136,7 +138,8 @@ impl Plot {
 
 impl Series {
     fn path(&self, x: &Axis, y: &Axis) -> String {
-        let (mut path, mut is_drawing) = (String::new(), false);
+        let mut path = String::new();
+        let mut is_drawing = false;
         for (seconds, value) in &self.points {
             if let Some(value) = value {
                 let point = format!("{:.1} {:.1}", x.at(*seconds), y.at(*value));

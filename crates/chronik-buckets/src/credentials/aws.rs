@@ -70,7 +70,8 @@ fn choose_token_service(options: &mut Options, endpoint: Option<&str>) -> Result
             .cloned();
         options.or(STS, common);
         if options.get(STS).is_none() {
-            return Err("AWS_WEB_IDENTITY_TOKEN_FILE with AWS_ENDPOINT_URL_S3: set AWS_ENDPOINT_URL_STS to the service that is to get the token".to_owned());
+            return Err("AWS_WEB_IDENTITY_TOKEN_FILE with AWS_ENDPOINT_URL_S3: set AWS_ENDPOINT_URL_STS to the \
+                        service that is to get the token".to_owned());
         }
     }
     check_endpoint(options.get(STS), "AWS_ENDPOINT_URL_STS")
@@ -106,19 +107,22 @@ fn add_profile(options: &mut Options, access: &Access) -> Result<(), String> {
         return Ok(());
     }
     if named.is_some() && !exists {
-        return Err(match files.is_empty() {
-            true => format!(
-                "AWS_PROFILE: the profile {name:?} is unknown, because there is neither ~/.aws/config nor ~/.aws/credentials"
-            ),
-            false => format!(
+        return Err(if files.is_empty() {
+            format!(
+                "AWS_PROFILE: the profile {name:?} is unknown, because there is neither ~/.aws/config nor \
+                 ~/.aws/credentials"
+            )
+        } else {
+            format!(
                 "AWS_PROFILE: the profile {name:?} is not in {}",
                 files.join(" or ")
-            ),
+            )
         });
     }
     let refuse = |needs: &str| {
         Err(format!(
-            "the AWS profile {name:?} needs {needs}, which is not supported; use another profile with `credential_process = aws configure export-credentials --profile {}`",
+            "the AWS profile {name:?} needs {needs}, which is not supported; use another profile with \
+             `credential_process = aws configure export-credentials --profile {}`",
             shell_word(name)
         ))
     };

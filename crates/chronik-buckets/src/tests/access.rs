@@ -95,7 +95,8 @@ impl Server {
 #[tokio::test]
 async fn a_self_signed_certificate_is_accepted_from_the_bundle_for_its_name_only() {
     let dir = tempfile::tempdir().unwrap();
-    let ((config, pem), (misnamed, other)) = (self_signed("127.0.0.1"), self_signed("minio"));
+    let (config, pem) = self_signed("127.0.0.1");
+    let (misnamed, other) = self_signed("minio");
     let own = file(&dir, "own.pem", &pem);
     let other = file(&dir, "other.pem", &other);
     let server = tls_server(config).await;
@@ -122,7 +123,8 @@ async fn a_self_signed_certificate_is_accepted_from_the_bundle_for_its_name_only
 
 #[tokio::test]
 async fn https_goes_through_one_tunnel_unless_the_store_is_excluded() {
-    let (dir, (config, pem)) = (tempfile::tempdir().unwrap(), self_signed("127.0.0.1"));
+    let dir = tempfile::tempdir().unwrap();
+    let (config, pem) = self_signed("127.0.0.1");
     let server = tls_server(config).await;
     let proxy = tunnelling_proxy().await;
     let bundle = file(&dir, "ca.pem", &pem);

@@ -91,17 +91,19 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
     let notes = notes.iter().map(|note| format!("note: {note}"));
     let lines: Vec<_> = decisions.iter().map(to_text).chain(notes).collect();
     output::result(args, &json, &lines.join("\n"))?;
-    match is_allowed {
-        true => Ok(()),
-        false => Err(failure("denied")),
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(failure("denied"))
     }
 }
 
 /// Returns the selected operations, with ALL expanded to every operation of the resource's type.
 fn operations(resource: &Selected) -> Vec<AclOperation> {
-    match resource.operations.contains(&AclOperation::All) {
-        true => resource.resource_type.operations().to_vec(),
-        false => resource.operations.iter().copied().collect(),
+    if resource.operations.contains(&AclOperation::All) {
+        resource.resource_type.operations().to_vec()
+    } else {
+        resource.operations.iter().copied().collect()
     }
 }
 
@@ -115,9 +117,10 @@ fn decide<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'_>) -> 
         );
     let resource = Resource::CLUSTER;
     let on_cluster = authorize(config, acls, Action { resource, ..action });
-    match is_covered && !ruling.is_allowed() && on_cluster.is_allowed() {
-        true => on_cluster,
-        false => ruling,
+    if is_covered && !ruling.is_allowed() && on_cluster.is_allowed() {
+        on_cluster
+    } else {
+        ruling
     }
 }
 
@@ -164,7 +167,8 @@ fn to_text((action, ruling): &(Action<'_>, Ruling<'_>)) -> String {
         resource,
         ..
     } = action;
-    let (kind, name) = (resource.resource_type, resource.name);
+    let kind = resource.resource_type;
+    let name = resource.name;
     let line = format!("{verdict}: {principal} {operation} on {kind} {name}: {ruling}");
     printable(&line).into_owned()
 }

@@ -36,23 +36,28 @@ pub(super) fn with_options(command: Command) -> Command {
     let group = |name| ArgGroup::new(name).multiple(true);
     command
         .arg(
-            option("principal", "PRINCIPAL", "User:NAME, just NAME, Group:NAME or Oidc:NAME; 'User:*' is every client, but allows a single sign-on nothing; repeatable")
+            option("principal", "PRINCIPAL", "User:NAME, just NAME, Group:NAME or Oidc:NAME; 'User:*' is every \
+                client, but allows a single sign-on nothing; repeatable")
                 .action(ArgAction::Append)
                 .value_parser(parse_principal),
         )
         .args(resources)
         .args([
             flag("cluster", "The cluster"),
-            option("operation", "OPERATION", "read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens, two-phase-commit or all; repeatable")
+            option("operation", "OPERATION", "read, write, create, delete, alter, describe, describe-configs, \
+                alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens, two-phase-commit or \
+                all; repeatable")
                 .action(ArgAction::Append)
                 .value_delimiter(',')
                 .value_parser(parse_operation)
                 .conflicts_with_all(["producer", "consumer"]),
-            option("role", "ROLE", "The rights of a viewer, an editor or an admin: on the named resources, or else on all")
+            option("role", "ROLE", "The rights of a viewer, an editor or an admin: on the named resources, or else \
+                                    on all")
                 .value_parser(Role::NAMED.map(|(name, _)| name))
                 .requires("principal")
                 .conflicts_with_all(["operation", "producer", "consumer"]),
-            flag("producer", "What a producer needs: write, describe and create on --topic; write and describe on --transactional-id")
+            flag("producer", "What a producer needs: write, describe and create on --topic; write and describe on \
+                              --transactional-id")
                 .requires("topic"),
             flag("consumer", "What a consumer needs: read and describe on --topic; read on --group")
                 .requires_all(["topic", "group"]),
@@ -100,9 +105,10 @@ fn parse_host(text: &str) -> Result<String, String> {
         (Ok(address), Ok(prefix)) => prefix <= if address.is_ipv4() { 32 } else { 128 },
         _ => text == WILDCARD,
     };
-    match is_valid {
-        true => Ok(text.to_owned()),
-        false => Err("expected an IP address, a CIDR network or '*'".to_owned()),
+    if is_valid {
+        Ok(text.to_owned())
+    } else {
+        Err("expected an IP address, a CIDR network or '*'".to_owned())
     }
 }
 
@@ -174,26 +180,29 @@ impl Selection {
             hosts: many(args, "host"),
             role: role(args),
             is_prefixed,
-            permission: match is_on("deny") {
-                true => Permission::Deny,
-                false => Permission::Allow,
+            permission: if is_on("deny") {
+                Permission::Deny
+            } else {
+                Permission::Allow
             },
         })
     }
 
     fn pattern(&self, resource_type: ResourceType) -> PatternType {
-        match self.is_prefixed && resource_type != ResourceType::Cluster {
-            true => PatternType::Prefixed,
-            false => PatternType::Literal,
+        if self.is_prefixed && resource_type != ResourceType::Cluster {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
         }
     }
 
     /// Every combination of a resource, an operation, a principal and a host.
     pub(super) fn acls(&self) -> Vec<Acl> {
         let any_host = [WILDCARD.to_owned()];
-        let hosts = match self.hosts.is_empty() {
-            true => &any_host[..],
-            false => &self.hosts[..],
+        let hosts = if self.hosts.is_empty() {
+            &any_host[..]
+        } else {
+            &self.hosts[..]
         };
         let mut acls = BTreeSet::new();
         for resource in &self.resources {
@@ -225,11 +234,12 @@ impl Selection {
 
     /// Rejects a selection that names neither a principal nor a resource, because it would cover all ACLs.
     pub(super) fn check_is_narrow(&self) -> Outcome {
-        match self.principals.is_empty() && self.resources.is_empty() {
-            true => Err(usage(
+        if self.principals.is_empty() && self.resources.is_empty() {
+            Err(usage(
                 "name a --principal, or a resource such as --topic NAME",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -301,7 +311,8 @@ fn operations_on(
 ) -> Result<BTreeSet<AclOperation>, Failure> {
     use AclOperation::All;
     let mut operations = BTreeSet::from_iter(many::<AclOperation>(args, "operation"));
-    let (is_producer, is_consumer) = (args.get_flag("producer"), args.get_flag("consumer"));
+    let is_producer = args.get_flag("producer");
+    let is_consumer = args.get_flag("consumer");
     let (producer, consumer) = chronik_apply::client_operations(resource_type);
     operations.extend(producer.iter().filter(|_| is_producer));
     operations.extend(consumer.iter().filter(|_| is_consumer));

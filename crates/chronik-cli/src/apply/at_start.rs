@@ -172,7 +172,8 @@ impl StartupFiles {
         Box::pin(async move {
             let spec = self.spec.as_ref()?;
             let mode = self.wait_until_applicable(&*node, spec).await;
-            let (began, mut pause) = (Instant::now(), Duration::from_millis(250));
+            let began = Instant::now();
+            let mut pause = Duration::from_millis(250);
             loop {
                 match self.attempt(&node, spec, mode).await {
                     Ok(applied) => return Ok(applied),
@@ -219,7 +220,9 @@ impl StartupFiles {
     /// Waits until all nodes support recording the applied files, and until any backup that conflicts with the files
     /// has been restored.
     async fn wait_until_applicable(&self, node: &dyn OwnNode, spec: &Spec) -> Mode {
-        let (mut is_unrecorded, mut logged, mut awaited) = (false, None, None);
+        let mut is_unrecorded = false;
+        let mut logged = None;
+        let mut awaited = None;
         let mut items = Items::new();
         loop {
             if let Some(image) = node.current_image().await {
@@ -236,7 +239,8 @@ impl StartupFiles {
                             Ok(found) => awaited = found,
                             Err(cause) => {
                                 obstacle = Some(format!(
-                                    "cannot tell whether the store has a backup to restore first: {cause}; `chronik apply` applies the files anyway"
+                                    "cannot tell whether the store has a backup to restore first: {cause}; `chronik \
+                                     apply` applies the files anyway"
                                 ))
                             }
                         }
@@ -274,7 +278,8 @@ impl StartupFiles {
         node: &Arc<dyn OwnNode>,
         password_check: PasswordCheck<'a>,
     ) -> Result<Cluster<'a>, Error> {
-        let (mut options, sender) = (ClientOptions::default(), Arc::clone(node));
+        let mut options = ClientOptions::default();
+        let sender = Arc::clone(node);
         options.connection.transport =
             Some(node_transport(move |to, request| sender.send(to, request)));
         Ok(Cluster {
@@ -384,5 +389,7 @@ async fn backup_to_restore(node: &dyn OwnNode, spec: &Spec) -> Result<Option<Str
         .iter()
         .find(|image| spec.overlaps(image))
         .and_then(MetadataImage::cluster_id);
-    Ok(found.map(|id| format!("the store has a backup of the cluster {id} with topics, schemas or users of these files. Restore it with `chronik remote restore --from URL --all`, or pass these files to `chronik apply` to begin without it")))
+    Ok(found.map(|id| format!("the store has a backup of the cluster {id} with topics, schemas or users of these \
+                               files. Restore it with `chronik remote restore --from URL --all`, or pass these files \
+                               to `chronik apply` to begin without it")))
 }

@@ -122,12 +122,26 @@ fn load(workload: Workload) -> Vec<Arg> {
 
 fn fault() -> [Arg; 3] {
     [
-        option("command", "COMMAND", "Shell command that causes the fault [default: kill a node of a local cluster]"),
-        option("fault-after", "DURATION", "Time from the end of the warm-up to the fault [default: a quarter of --duration]")
-            .value_parser(duration),
-        option("data-dir", "DIR", "Directory in which the local cluster keeps its data [default: the temporary directory]")
-            .value_parser(value_parser!(PathBuf))
-            .conflicts_with("command"),
+        option(
+            "command",
+            "COMMAND",
+            "Shell command that causes the fault [default: kill a node of a local cluster]",
+        ),
+        option(
+            "fault-after",
+            "DURATION",
+            "Time from the end of the warm-up to the fault [default: a quarter of \
+                                           --duration]",
+        )
+        .value_parser(duration),
+        option(
+            "data-dir",
+            "DIR",
+            "Directory in which the local cluster keeps its data [default: the temporary \
+                                   directory]",
+        )
+        .value_parser(value_parser!(PathBuf))
+        .conflicts_with("command"),
     ]
 }
 
@@ -136,14 +150,27 @@ fn transaction() -> [Arg; 4] {
         option("transaction-records", "N", "Records in each transaction")
             .default_value("10")
             .value_parser(value_parser!(u32).range(1..=1_000_000)),
-        option("transaction-partitions", "N", "Partitions that share the records of each transaction")
-            .default_value("1")
-            .value_parser(value_parser!(u32).range(1..)),
-        option("abort-percent", "PERCENT", "Share of transactions to abort; the read-back must skip their records")
-            .default_value("0")
-            .value_parser(value_parser!(u8).range(0..=99)),
-        option("protocol", "1|2", "Transaction protocol; 2 is that of KIP-890 [default: the cluster's transaction.version]")
-            .value_parser(value_parser!(i16).range(1..=2)),
+        option(
+            "transaction-partitions",
+            "N",
+            "Partitions that share the records of each transaction",
+        )
+        .default_value("1")
+        .value_parser(value_parser!(u32).range(1..)),
+        option(
+            "abort-percent",
+            "PERCENT",
+            "Share of transactions to abort; the read-back must skip their records",
+        )
+        .default_value("0")
+        .value_parser(value_parser!(u8).range(0..=99)),
+        option(
+            "protocol",
+            "1|2",
+            "Transaction protocol; 2 is that of KIP-890 [default: the cluster's \
+                                   transaction.version]",
+        )
+        .value_parser(value_parser!(i16).range(1..=2)),
     ]
 }
 

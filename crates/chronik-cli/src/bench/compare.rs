@@ -12,7 +12,8 @@ use crate::{failure, usage};
 pub(super) fn command() -> Command {
     Command::new("compare")
         .about("Print the ratios between two results of `chronik bench --json`")
-        .after_help("Exit codes: 0 compared; 1 one of the runs had failed; 2 a file is not a result, or the results share no figure.")
+        .after_help("Exit codes: 0 compared; 1 one of the runs had failed; 2 a file is not a result, or the results \
+                     share no figure.")
         .arg(Arg::new("A").required(true).help("File with the baseline"))
         .arg(Arg::new("B").required(true).help("File with the result to compare with it"))
         .arg(flag("json", "Print the comparison as JSON"))
@@ -30,9 +31,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let mut out = Output::new();
-    match args.get_flag("json") {
-        true => out.json(&comparison)?,
-        false => print(&mut out, &comparison)?,
+    if args.get_flag("json") {
+        out.json(&comparison)?
+    } else {
+        print(&mut out, &comparison)?
     }
     out.flush()?;
     match paths
@@ -73,10 +75,12 @@ fn print(out: &mut Output, comparison: &Comparison) -> Outcome {
         out.line("")?;
     }
     let row = |ratio: &Ratio| {
-        let better = match (ratio.b > ratio.a) == ratio.higher_is_better {
-            _ if number(ratio.a) == number(ratio.b) => "",
-            true => "B",
-            false => "A",
+        let better = if number(ratio.a) == number(ratio.b) {
+            ""
+        } else if (ratio.b > ratio.a) == ratio.higher_is_better {
+            "B"
+        } else {
+            "A"
         };
         let quotient = ratio.ratio.map_or_else(|| "-".to_owned(), number);
         vec![

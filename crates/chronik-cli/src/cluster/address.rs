@@ -15,7 +15,8 @@ use super::super::{Failure, config_sources};
 
 /// Where a node listens by default.
 pub(super) const DEFAULT: &str = "127.0.0.1:9092";
-const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or pass a node's configuration file with --config FILE";
+const UNKNOWN: &str = "no bootstrap server given: pass --bootstrap HOST:PORT, set CHRONIK_BOOTSTRAP, or pass a \
+                       node's configuration file with --config FILE";
 
 /// The `--bootstrap` option, without a default.
 pub(super) fn bootstrap() -> Arg {
@@ -67,11 +68,12 @@ pub(super) fn find(args: &ArgMatches) -> Result<Vec<String>, Failure> {
     let config = config_sources::read_without_secret(file);
     let advertised_addresses =
         advertised_addresses(&config.map_err(|failure| or_else(&failure.message))?);
-    match advertised_addresses.is_empty() {
-        true => Err(or_else(&format!(
+    if advertised_addresses.is_empty() {
+        Err(or_else(&format!(
             "{file} has no client address: set advertised.listeners or listeners in it"
-        ))),
-        false => Ok(advertised_addresses),
+        )))
+    } else {
+        Ok(advertised_addresses)
     }
 }
 
@@ -83,12 +85,15 @@ fn advertised_addresses(config: &NodeConfig) -> Vec<String> {
     let listeners = config.listeners.iter();
     let endpoint = listeners.map(|listener| config.advertised_endpoint(listener).clone());
     let endpoint = endpoint.filter(|endpoint| endpoint.port != 0);
-    let endpoint = endpoint.map(|endpoint| match endpoint.is_wildcard() {
-        true => Endpoint {
-            host: chronik_io::host_name(),
-            ..endpoint
-        },
-        false => endpoint,
+    let endpoint = endpoint.map(|endpoint| {
+        if endpoint.is_wildcard() {
+            Endpoint {
+                host: chronik_io::host_name(),
+                ..endpoint
+            }
+        } else {
+            endpoint
+        }
     });
     endpoint.map(|endpoint| endpoint.address()).collect()
 }

@@ -91,12 +91,13 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         out.line(&format!("node {node} can be restarted"))?;
     }
     out.flush()?;
-    match blockers.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if blockers.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(
             ExitCode::Failure,
             format!("do not stop node {node} now: {}", blockers.join("; ")),
-        )),
+        ))
     }
 }
 

@@ -24,7 +24,8 @@ pub(super) fn command() -> Command {
             Arg::new("unclean")
                 .long("unclean")
                 .action(ArgAction::SetTrue)
-                .help("Unclean election: for offline partitions, elect the running replica with the most records. Records that it lacks are lost"),
+                .help("Unclean election: for offline partitions, elect the running replica with the most records. \
+                       Records that it lacks are lost"),
         )
         .arg(
             Arg::new("topic")

@@ -14,18 +14,35 @@ use crate::{Outcome, usage};
 
 pub(super) fn command() -> Command {
     Command::new("events")
-.about("Show starts, crashes, elections, rebalances, changed settings, findings and warnings")
-.arg(option("since", "TIME", "Show events from this long ago, such as 12h, or from this time, such as 2026-11-21T03:00:00Z").default_value("12h").allow_hyphen_values(true))
-.arg(option("kind", "KIND", "Show only this kind of event, such as group_rebalance; repeatable").action(ArgAction::Append))
-.arg(json_flag())
-.args(address::options())
+        .about(
+            "Show starts, crashes, elections, rebalances, changed settings, findings and warnings",
+        )
+        .arg(
+            option(
+                "since",
+                "TIME",
+                "Show events from this long ago, such as 12h, or from this time, such as \
+                              2026-11-21T03:00:00Z",
+            )
+            .default_value("12h")
+            .allow_hyphen_values(true),
+        )
+        .arg(
+            option(
+                "kind",
+                "KIND",
+                "Show only this kind of event, such as group_rebalance; \
+                             repeatable",
+            )
+            .action(ArgAction::Append),
+        )
+        .arg(json_flag())
+        .args(address::options())
 }
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
-    let (since, now): (String, _) = (
-        value(args, "since"),
-        chronik_io::Clock::real().wall().as_millis(),
-    );
+    let since: String = value(args, "since");
+    let now = chronik_io::Clock::real().wall().as_millis();
     let since_ms = match parse_duration(&since) {
         Ok(ago) => now
             .saturating_sub(ago.as_millis().try_into().unwrap_or(i64::MAX))
@@ -42,13 +59,14 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     if let Some(kinds) = args.get_many::<String>("kind") {
         keep_kinds(&mut list, &kinds.cloned().collect());
     }
-    let text = match list.items.is_empty() {
-        true => format!("no events since {}", rfc3339(since_ms)),
-        false => table(
+    let text = if list.items.is_empty() {
+        format!("no events since {}", rfc3339(since_ms))
+    } else {
+        table(
             &["TIME", "NODE", "LEVEL", "KIND", "EVENT"],
             &[1],
             list.items.iter().map(row),
-        ),
+        )
     };
     output::result(args, &list, &text)?;
     if !list.incomplete.is_empty() {

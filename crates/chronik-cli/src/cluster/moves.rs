@@ -109,9 +109,10 @@ pub(super) async fn moves(args: &ArgMatches, target: &Target) -> Outcome {
         };
         return operate::run(&client, &operation, Mode::Submit, as_json).await;
     }
-    match args.get_flag("wait") {
-        true => wait(&client, args).await,
-        false => list(&client, as_json).await,
+    if args.get_flag("wait") {
+        wait(&client, args).await
+    } else {
+        list(&client, as_json).await
     }
 }
 
@@ -136,9 +137,10 @@ async fn list(client: &Client, as_json: bool) -> Outcome {
     let moves = &mut operations.moves;
     moves.sort_by_key(|progress| (progress.stall.is_none(), !progress.started));
     let mut out = Output::new();
-    match as_json {
-        true => out.json(&to_json(&operations))?,
-        false => out.line(&text(&operations))?,
+    if as_json {
+        out.json(&to_json(&operations))?
+    } else {
+        out.line(&text(&operations))?
     }
     out.flush()
 }
@@ -180,7 +182,8 @@ fn text(operations: &Operations) -> String {
             (None, true) => "running".to_owned(),
             (None, false) => "queued".to_owned(),
         };
-        let (copied, total) = (size(progress.copied_bytes), size(progress.planned.bytes));
+        let copied = size(progress.copied_bytes);
+        let total = size(progress.planned.bytes);
         let mut cells = move_cells(&progress.planned);
         cells.extend([progress.cause.clone(), copied, total, state]);
         cells

@@ -99,9 +99,12 @@ pub(crate) async fn run(
         _ => None,
     };
     let mut out = Output::new();
-    let mut say = |text: &str| match as_json || text.is_empty() {
-        true => Ok(()),
-        false => out.line(text).and_then(|()| out.flush()),
+    let mut say = |text: &str| {
+        if as_json || text.is_empty() {
+            Ok(())
+        } else {
+            out.line(text).and_then(|()| out.flush())
+        }
     };
     say(&text(operation, &plan, mode))?;
     let has_waited = waiter.is_some();
@@ -134,7 +137,8 @@ pub(super) fn explain(error: ClientError) -> Failure {
 pub(super) fn reason(error: &ClientError) -> String {
     match (error.root(), error.code()) {
         (ClientError::Version { addr, .. }, _) => format!(
-            "this command needs a newer Chronik: {addr} is Apache Kafka, or a Chronik version without cluster operations"
+            "this command needs a newer Chronik: {addr} is Apache Kafka, or a Chronik version without cluster \
+             operations"
         ),
         (_, Some(ErrorCode::NotController)) => {
             "there is no active controller; `chronik cluster status` shows the voters".to_owned()

@@ -30,9 +30,10 @@ pub(super) fn text(all: &[PartitionProblem]) -> String {
             first.topic.clone(),
             ranges(&partitions),
             first.state.to_string(),
-            match leaders.is_empty() {
-                true => "-".to_owned(),
-                false => node_ids(leaders),
+            if leaders.is_empty() {
+                "-".to_owned()
+            } else {
+                node_ids(leaders)
             },
             node_ids(first.known.replicas.iter().copied()),
             node_ids(first.known.isr.iter().copied()),
@@ -92,9 +93,12 @@ fn ranges(partitions: &[PartitionId]) -> String {
             _ => ranges.push((partition, partition)),
         }
     }
-    let ranges = ranges.iter().map(|(first, last)| match first == last {
-        true => first.to_string(),
-        false => format!("{first}-{last}"),
+    let ranges = ranges.iter().map(|(first, last)| {
+        if first == last {
+            first.to_string()
+        } else {
+            format!("{first}-{last}")
+        }
     });
     ranges.collect::<Vec<_>>().join(", ")
 }

@@ -45,9 +45,10 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         out.json(&to_json(&response, !is_dry_run))?;
     } else {
         out.line(&to_text(&response))?;
-        out.line(match is_dry_run {
-            true => "dry run: nothing was changed",
-            false => "recovered: the lost nodes must be replaced or removed; `chronik cluster status` names each next step",
+        out.line(if is_dry_run {
+            "dry run: nothing was changed"
+        } else {
+            "recovered: the lost nodes must be replaced or removed; `chronik cluster status` names each next step"
         })?;
     }
     out.flush()

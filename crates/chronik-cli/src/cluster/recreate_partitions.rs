@@ -56,9 +56,10 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         lost,
         topics: topics.cloned().collect(),
     };
-    let mut mode = match args.get_flag("dry-run") {
-        true => Mode::DryRun,
-        false => Mode::Submit,
+    let mut mode = if args.get_flag("dry-run") {
+        Mode::DryRun
+    } else {
+        Mode::Submit
     };
     if mode == Mode::DryRun {
         note("chronik: warning: without --dry-run, each listed partition loses all its records");
@@ -71,7 +72,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
             // since the plan was made.
             mode = Mode::DryRun;
         } else {
-            let (table, count) = (moves_table(&plan.moves), plan.moves.len());
+            let table = moves_table(&plan.moves);
+            let count = plan.moves.len();
             let text = format!(
                 "{table}\nall records of {} will be lost",
                 counted(count, "partition")
@@ -93,7 +95,8 @@ async fn warn_of_old_nodes(client: &Client, lost: &[NodeId]) {
         let level = state.nodes.get(id).and_then(|node| node.feature_level_max);
         if level.is_some_and(|level| level < ChronikVersion::Maintenance as i16) {
             note(&format!(
-                "chronik: warning: node {id} has release 0.1.0 or older; if its process is only cut off, stop it before it reconnects, or it deletes its logs of these partitions"
+                "chronik: warning: node {id} has release 0.1.0 or older; if its process is only cut off, stop it \
+                 before it reconnects, or it deletes its logs of these partitions"
             ));
         }
     }

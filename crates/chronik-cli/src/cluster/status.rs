@@ -86,7 +86,8 @@ pub(super) fn command() -> Command {
                 .value_name("DURATION")
                 .value_parser(parse_duration)
                 .conflicts_with("watch")
-                .help("Wait up to this long, such as 30s, for the cluster to become healthy; use between the steps of a rolling restart"),
+                .help("Wait up to this long, such as 30s, for the cluster to become healthy; use between the steps \
+                       of a rolling restart"),
         )
         .arg(
             Arg::new("nodes")
@@ -114,15 +115,16 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let mut out = Output::new();
     report.print(&mut out, args)?;
     out.flush()?;
-    match report.0.health.is_good() {
-        true => Ok(()),
-        false => Err(Failure::new(
+    if report.0.health.is_good() {
+        Ok(())
+    } else {
+        Err(Failure::new(
             ExitCode::Failure,
             format!(
                 "not healthy: {}",
                 report.0.health.lines(Severity::Problem).join("; ")
             ),
-        )),
+        ))
     }
 }
 
@@ -261,9 +263,10 @@ struct StatusReport(Status);
 
 impl StatusReport {
     fn print(&self, out: &mut Output, args: &ArgMatches) -> Result<(), Failure> {
-        match args.get_flag("json") {
-            true => out.json(&self.0.json()),
-            false => out.line(&self.text()),
+        if args.get_flag("json") {
+            out.json(&self.0.json())
+        } else {
+            out.line(&self.text())
         }
     }
 
@@ -354,9 +357,12 @@ impl StatusReport {
                 or_dash(self.0.overview.behind(*id).map(|behind| behind.to_string())),
                 or_dash(heard.map(|ago| format!("{} ago", span(ago)))),
                 or_dash(clock.map(|(ahead, error)| clock_text(ahead, error))),
-                or_dash(node.disk.map(|disk| match node.is_full() {
-                    true => "full".to_owned(),
-                    false => size(disk.usable),
+                or_dash(node.disk.map(|disk| {
+                    if node.is_full() {
+                        "full".to_owned()
+                    } else {
+                        size(disk.usable)
+                    }
                 })),
             ];
             if has_operations {
@@ -380,9 +386,10 @@ fn mode(state: &NodeState) -> Option<String> {
 
 /// Skew within the measurement error is shown as none.
 fn clock_text(ahead_ms: i64, error_ms: i64) -> String {
-    match ahead_ms.abs() <= error_ms {
-        true => "none".to_owned(),
-        false => format!("{ahead_ms:+} ms"),
+    if ahead_ms.abs() <= error_ms {
+        "none".to_owned()
+    } else {
+        format!("{ahead_ms:+} ms")
     }
 }
 

@@ -43,7 +43,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
     let operations = client.describe_operations(false).await;
     let levels = Levels::of(&operations.map_err(operate::explain)?);
-    let (before, after) = (levels.finalised, levels.possible);
+    let before = levels.finalised;
+    let after = levels.possible;
     let dry_run = args.get_flag("dry-run");
     let mut changes = vec![(FEATURE, before, after)];
     for feature in SUPPORTED.iter().filter(|feature| feature.name != FEATURE) {

@@ -30,7 +30,8 @@ pub(super) fn command() -> Command {
     let command = Command::new("import")
         .about("Convert a Kafka server.properties file to a TOML configuration file")
         .after_help("Prints the TOML to standard output, and every skipped or renamed setting to standard error. \
-             Fails with exit code 2 if the result would not start, or would lose the node's cluster; the flags add what Kafka's file lacks.\n\
+             Fails with exit code 2 if the result would not start, or would lose the node's cluster; the flags add \
+             what Kafka's file lacks.\n\
              Example: chronik config import server.properties > chronik.toml")
         .arg(Arg::new("FILE").required(true).help("A Kafka broker's server.properties"))
         .arg(json_flag());
@@ -96,9 +97,10 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
             remarks.push(format!("{name}: skipped, {}", why_skipped(&name, &value)));
             continue;
         };
-        let value = match setting.kind.is_sensitive() {
-            true => value,
-            false => adapt(&name, value, &mut remarks)?,
+        let value = if setting.kind.is_sensitive() {
+            value
+        } else {
+            adapt(&name, value, &mut remarks)?
         };
         // The validation below reports every invalid value.
         if let Ok(plain) = setting.normalize(&value) {
@@ -152,7 +154,8 @@ fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String,
             return Ok(first.to_owned());
         }
         "min.insync.replicas" => remarks.push(format!(
-            "{name}: only initialises the cluster-wide value if that is unset; change it later with `chronik config set --cluster`"
+            "{name}: only initialises the cluster-wide value if that is unset; change it later with `chronik config \
+             set --cluster`"
         )),
         _ => {}
     }

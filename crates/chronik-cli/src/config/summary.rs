@@ -19,9 +19,10 @@ pub(super) fn of(config: &NodeConfig) -> String {
             SecurityProtocol::Plaintext => String::new(),
             protocol => format!(" ({protocol})"),
         };
-        text += &match advertised == listener {
-            true => format!("Client listener: {listener}{secured}.\n"),
-            false => format!("Client listener: {listener}{secured}, advertised as {advertised}.\n"),
+        text += &if advertised == listener {
+            format!("Client listener: {listener}{secured}.\n")
+        } else {
+            format!("Client listener: {listener}{secured}, advertised as {advertised}.\n")
         };
     }
     text += &cluster(config);
@@ -49,7 +50,8 @@ pub(super) fn of(config: &NodeConfig) -> String {
 }
 
 fn cluster(config: &NodeConfig) -> String {
-    let (node, count) = (config.node_id, config.voters.len());
+    let node = config.node_id;
+    let count = config.voters.len();
     let is_own = |voter: &Voter| voter.node_id == node;
     if config.join.is_empty() && config.voters.iter().all(is_own) {
         return "It runs as a single-node cluster: chronik.voters lists no other node.\n"
@@ -62,16 +64,19 @@ fn cluster(config: &NodeConfig) -> String {
     };
     let mut text = match config.join.as_slice() {
         [] if !forms => format!(
-            "It restarts as a member of an existing cluster, {listening}. With an empty data directory it needs --join, because node {node} is not a voter.\n"
+            "It restarts as a member of an existing cluster, {listening}. With an empty data directory it needs \
+             --join, because node {node} is not a voter.\n"
         ),
         [] => {
             let majority = count / 2 + 1;
-            let needed = match majority == count {
-                true => "all of them".to_owned(),
-                false => format!("{majority} of them"),
+            let needed = if majority == count {
+                "all of them".to_owned()
+            } else {
+                format!("{majority} of them")
             };
             format!(
-                "With an empty data directory it forms a cluster of {count} voters; the metadata quorum needs {needed}:\n"
+                "With an empty data directory it forms a cluster of {count} voters; the metadata quorum needs \
+                 {needed}:\n"
             )
         }
         join => format!(
@@ -80,14 +85,16 @@ fn cluster(config: &NodeConfig) -> String {
         ),
     };
     for voter in config.voters.iter().filter(|_| forms) {
-        text += &match is_own(voter) {
-            true => format!("  {voter}  this node, {listening}\n"),
-            false => format!("  {voter}\n"),
+        text += &if is_own(voter) {
+            format!("  {voter}  this node, {listening}\n")
+        } else {
+            format!("  {voter}\n")
         };
     }
     if forms && config.form_with_majority {
         text += &format!(
-            "The cluster forms once {} voters are up; the others can join later (--form-with-majority, first start only).\n",
+            "The cluster forms once {} voters are up; the others can join later (--form-with-majority, first start \
+             only).\n",
             count / 2 + 1
         );
     }
@@ -96,7 +103,8 @@ fn cluster(config: &NodeConfig) -> String {
             "Nodes authenticate each other with the cluster secret in {} ({length} bytes).\n",
             file.display()
         ),
-        (None, 0) => "Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.\n".to_owned(),
+        (None, 0) => "Nodes do not authenticate each other: no cluster secret is set, and the internal listener is \
+                      on loopback.\n".to_owned(),
         (None, length) => format!("Nodes authenticate each other with a cluster secret of {length} bytes.\n"),
     };
     text

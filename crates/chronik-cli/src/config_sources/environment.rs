@@ -33,7 +33,8 @@ pub(super) fn read(
 ) -> Result<RawSettings, String> {
     let mut variables = image::rewrite(variables.into_iter().collect(), warnings);
     variables.sort();
-    let (mut given, mut unused) = (Vec::new(), Vec::new());
+    let mut given = Vec::new();
+    let mut unused = Vec::new();
     for (variable, value) in variables {
         let Some(variable) = variable.to_str().filter(|name| !is_service_link(name)) else {
             continue;

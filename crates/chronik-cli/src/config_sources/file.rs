@@ -32,9 +32,10 @@ impl ConfigFile {
             Err(error) => {
                 let before = error.span().and_then(|span| text.get(..span.start));
                 let line = before.unwrap_or_default().matches('\n').count() + 1;
-                let advice = match is_properties(&text) {
-                    true => "; if this is a Kafka properties file, name it *.properties",
-                    false => "",
+                let advice = if is_properties(&text) {
+                    "; if this is a Kafka properties file, name it *.properties"
+                } else {
+                    ""
                 };
                 return Err(format!("{shown}, line {line}: {}{advice}", error.message()));
             }

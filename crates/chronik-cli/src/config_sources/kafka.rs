@@ -30,7 +30,8 @@ const TRANSLATED: [&str; 8] = [
     BOOTSTRAP,
     ZOOKEEPER,
 ];
-const NAME_THE_CLUSTER: &str = "pass --voters ID@HOST:PORT,... with the nodes that form the cluster, or --join and --internal-listen to add this node to a running one";
+const NAME_THE_CLUSTER: &str = "pass --voters ID@HOST:PORT,... with the nodes that form the cluster, or --join and \
+                                --internal-listen to add this node to a running one";
 
 /// The purpose of a translation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,7 +62,8 @@ impl Translation<'_> {
         let is_broker_only = lacks_role("controller");
         if lacks_role("broker") {
             return Err(format!(
-                "{ROLES}: a node cannot be only a controller; every voter is also a broker, so name the brokers with --voters"
+                "{ROLES}: a node cannot be only a controller; every voter is also a broker, so name the brokers with \
+                 --voters"
             ));
         }
         self.default_listeners();
@@ -70,7 +72,8 @@ impl Translation<'_> {
         if self.text("chronik.voters").is_empty() && self.text("chronik.join").is_empty() {
             if is_broker_only {
                 return Err(format!(
-                    "{ROLES}: this broker belongs to a cluster with separate controllers, which Chronik does not have; {NAME_THE_CLUSTER}"
+                    "{ROLES}: this broker belongs to a cluster with separate controllers, which Chronik does not \
+                     have; {NAME_THE_CLUSTER}"
                 ));
             }
             self.quorum(controller, &own)?;
@@ -181,9 +184,10 @@ impl Translation<'_> {
                 let skipped = |why: &str| format!("{setting}: {item} skipped, {why}");
                 if is_controller(&name) {
                     let remark = skipped("it is a controller listener");
-                    match named_controllers.is_empty() {
-                        true => self.remarks.push(remark),
-                        false => self.note(remark),
+                    if named_controllers.is_empty() {
+                        self.remarks.push(remark)
+                    } else {
+                        self.note(remark)
                     }
                     if setting == LISTENERS && controller.is_none() {
                         controller = Endpoint::parse(item).ok();
@@ -199,7 +203,8 @@ impl Translation<'_> {
             }
             if kept.is_empty() && setting == LISTENERS && !list.is_empty() {
                 return Err(format!(
-                    "{setting} ({source}): {list}: no listener remains for clients; controller listeners do not serve them"
+                    "{setting} ({source}): {list}: no listener remains for clients; controller listeners do not \
+                     serve them"
                 ));
             }
             if kept.len() < items(&list).count() {

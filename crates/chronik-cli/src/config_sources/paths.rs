@@ -24,9 +24,10 @@ pub(super) fn expand_all(
             continue;
         };
         let is_data_dir = name.as_str() == "log.dirs";
-        let meant = match is_data_dir {
-            true => only_directory(value).and_then(expand),
-            false => expand(value),
+        let meant = if is_data_dir {
+            only_directory(value).and_then(expand)
+        } else {
+            expand(value)
         };
         let literal = Path::new(value.as_str());
         if meant.as_deref().is_ok_and(|meant| meant == literal) {
@@ -34,7 +35,8 @@ pub(super) fn expand_all(
         }
         if is_data_dir && literal.join("meta.properties").exists() {
             warnings.push(format!(
-                "log.dirs: {value:?} is taken literally, because a data directory of that name exists; move the data to a plain path"
+                "log.dirs: {value:?} is taken literally, because a data directory of that name exists; move the data \
+                 to a plain path"
             ));
             continue;
         }

@@ -28,7 +28,8 @@ pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
 
 /// Parses one value as [`parse`] does, except that a line break without a backslash is kept.
 pub(crate) fn parse_value(text: &str) -> String {
-    let (mut joined, mut is_continued) = (String::new(), false);
+    let mut joined = String::new();
+    let mut is_continued = false;
     for line in text.lines() {
         joined += if is_continued {
             line.trim_start()
@@ -55,9 +56,10 @@ pub(crate) fn continues(line: &str) -> bool {
 pub(crate) fn check_pem_values<'a>(
     mut names: impl Iterator<Item = &'a String>,
 ) -> Result<(), String> {
-    match names.any(|name| name.starts_with("-----")) {
-        true => Err("every line of a PEM value but the last must end with a backslash".to_owned()),
-        false => Ok(()),
+    if names.any(|name| name.starts_with("-----")) {
+        Err("every line of a PEM value but the last must end with a backslash".to_owned())
+    } else {
+        Ok(())
     }
 }
 

@@ -41,11 +41,13 @@ pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
         match lifetime(&resolve(path), &mounts) {
             Lifetime::Permanent => {}
             Lifetime::Temporary(directory) => warnings.push(format!(
-                "{name}: {shown} is in {directory}, which the system empties; to keep the data, choose a directory such as /var/lib/chronik"
+                "{name}: {shown} is in {directory}, which the system empties; to keep the data, choose a directory \
+                 such as /var/lib/chronik"
             )),
             Lifetime::UntilStop => {
                 return Err(format!(
-                    "{name}: systemd deletes {shown} whenever this service stops (PrivateTmp); choose a directory such as /var/lib/chronik"
+                    "{name}: systemd deletes {shown} whenever this service stops (PrivateTmp); choose a directory \
+                     such as /var/lib/chronik"
                 ));
             }
         }
@@ -55,7 +57,8 @@ pub(crate) fn check(config: &NodeConfig) -> Result<Vec<String>, String> {
         && let Some(volume) = volumes.find(|at| KAFKA_VOLUMES.contains(at))
     {
         warnings.push(format!(
-            "log.dirs: the data is in {IMAGE_DATA}, and not on the volume at {volume}; set KAFKA_LOG_DIRS, or mount that volume at /var/lib/chronik"
+            "log.dirs: the data is in {IMAGE_DATA}, and not on the volume at {volume}; set KAFKA_LOG_DIRS, or mount \
+             that volume at /var/lib/chronik"
         ));
     }
     Ok(warnings)

@@ -152,20 +152,23 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
 /// cannot grant the permission to a user named after the placeholder.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
     format!(
-        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation {operation} {flag}`"
+        "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add \
+         --principal <PRINCIPAL> --operation {operation} {flag}`"
     )
 }
 
 fn disabled(code: ErrorCode) -> Option<&'static str> {
     match code {
         ErrorCode::SecurityDisabled => Some(
-            "the cluster has no authorizer: set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on every node",
+            "the cluster has no authorizer: set \
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on every node",
         ),
         ErrorCode::DelegationTokenAuthDisabled => Some(
             "delegation tokens are disabled: set the same delegation.token.secret.key on every node",
         ),
         ErrorCode::DelegationTokenRequestNotAllowed => Some(
-            "managing delegation tokens needs a login with a password, an application's OAuth token or a client certificate",
+            "managing delegation tokens needs a login with a password, an application's OAuth token or a client \
+             certificate",
         ),
         _ => None,
     }

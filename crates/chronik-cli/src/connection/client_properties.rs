@@ -139,7 +139,8 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
         settings.set(s::ANY_HOST, "true");
     }
     if get("enable.ssl.certificate.verification") == Some("false") {
-        return Err("enable.ssl.certificate.verification=false is not supported: set ssl.ca.location to the broker's CA".to_owned());
+        return Err("enable.ssl.certificate.verification=false is not supported: set ssl.ca.location to the \
+                    broker's CA".to_owned());
     }
     let token_url = get("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
     if let Some(path) = token_url.strip_prefix("file:") {
@@ -215,7 +216,8 @@ fn apply_registry(given: &BTreeMap<String, String>, settings: &mut Settings) {
 
 /// Parses `LoginModule required name="value" ...;`. An error never quotes the text, which may hold a password.
 fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
-    const SYNTAX: &str = "sasl.jaas.config is not of the form `LoginModule required username=\"...\" password=\"...\";`";
+    const SYNTAX: &str = "sasl.jaas.config is not of the form `LoginModule required username=\"...\" \
+                          password=\"...\";`";
     let tokens = jaas_tokens(jaas).ok_or(SYNTAX)?;
     let [Token::Word(module), Token::Word(_), options @ ..] = tokens.as_slice() else {
         return Err(SYNTAX.to_owned());
@@ -229,7 +231,8 @@ fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
             "password" => settings.set(s::PASSWORD, value),
             "awsProfileName" => settings.set(s::AWS_PROFILE, value),
             "awsRoleArn" => {
-                return Err("awsRoleArn is not supported: use awsProfileName, and a profile with `credential_process = aws configure export-credentials --profile NAME`".to_owned());
+                return Err("awsRoleArn is not supported: use awsProfileName, and a profile with `credential_process \
+                            = aws configure export-credentials --profile NAME`".to_owned());
             }
             "tokenauth" => settings.set(s::DELEGATION, &value.to_lowercase()),
             // As in Kafka, the properties take precedence over these three options.
@@ -318,7 +321,8 @@ mod tests {
         let librdkafka = "metadata.broker.list=SASL_SSL://a:1, b:2\nsecurity.protocol=sasl_ssl\n\
             sasl.mechanisms=SCRAM-SHA-256\nssl.ca.location=ca.pem\nsasl.username=alice\n\
             sasl.password=a;b= \"c'\nssl.endpoint.identification.algorithm=none\n";
-        let (java, librdkafka) = (parse(java).unwrap(), parse(librdkafka).unwrap());
+        let java = parse(java).unwrap();
+        let librdkafka = parse(librdkafka).unwrap();
         assert_eq!(java.displayed(), librdkafka.displayed());
         assert_eq!(java.addresses(), ["a:1", "b:2"]);
         for settings in [java, librdkafka] {

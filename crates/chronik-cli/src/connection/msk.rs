@@ -66,7 +66,11 @@ pub(super) fn signer(settings: &Settings) -> Result<Arc<Signer>, Failure> {
             .insert("AWS_PROFILE".to_owned(), profile.to_owned());
     }
     let identity = AwsIdentity::new(access).map_err(|reason| match reason {
-        SetupError::NoCredentials { .. } => usage("an IAM login has no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; or allow the machine's own identity with chronik.instance.credentials=true in the client.properties"),
+        SetupError::NoCredentials { .. } => usage(
+            "an IAM login has no credentials: set AWS_ACCESS_KEY_ID and \
+            AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; or allow the machine's own identity with \
+            chronik.instance.credentials=true in the client.properties",
+        ),
         SetupError::Invalid(reason) => usage(format!("an IAM login: {reason}")),
     })?;
     let in_name = settings

@@ -29,7 +29,8 @@ pub(super) fn tokens(settings: &Settings) -> Result<Arc<dyn TokenSource>, Failur
         [.., Some(url)] => Ok(Arc::new(ClientCredentials::new(url, settings)?)),
         _ if settings.get(LOGIN_ISSUER).is_some() => Ok(Arc::new(SavedLogin::of(settings)?)),
         [None, None, None] => Err(usage(
-            "OAUTHBEARER needs an access token: run `chronik login`, pass --sasl-token-url URL with --sasl-client-id ID, or --sasl-token-file FILE, or set CHRONIK_SASL_TOKEN",
+            "OAUTHBEARER needs an access token: run `chronik login`, pass --sasl-token-url URL with --sasl-client-id \
+             ID, or --sasl-token-file FILE, or set CHRONIK_SASL_TOKEN",
         )),
     }
 }

@@ -109,21 +109,21 @@ impl RegistrySettings {
             return Ok(None);
         }
         let is_shared = is_requested || found.iter().all(|registry| registry.may_receive_login);
-        let (urls, shared) = (
-            found.iter().map(|registry| registry.url.as_str()),
-            is_shared.then_some(&target.security),
-        );
+        let urls = found.iter().map(|registry| registry.url.as_str());
+        let shared = is_shared.then_some(&target.security);
         let access = self.access(&Vec::from_iter(urls).join(","), shared)?;
         // Checks each registry's cluster id, because a changed port mapping can put another cluster's registry at a
         // discovered address.
-        let (mut own, mut reason) = (Vec::new(), String::new());
+        let mut own = Vec::new();
+        let mut reason = String::new();
         for url in found.iter().map(|registry| registry.url.as_str()) {
             let registry = access.open(url)?;
             match timeout(discovery::TIMEOUT, registry.kafka_cluster_id()).await {
                 Ok(Ok(id)) if id.is_some() && id == cluster_id => own.push(url),
                 Ok(Ok(_)) => {
                     reason = format!(
-                        "the schema registry at {url} belongs to another cluster; name this cluster's with --registry-url URL"
+                        "the schema registry at {url} belongs to another cluster; name this cluster's with \
+                         --registry-url URL"
                     )
                 }
                 Ok(Err(error)) => reason = words(&error, self.prefix),
@@ -135,9 +135,10 @@ impl RegistrySettings {
                 }
             }
         }
-        match own.is_empty() {
-            true => Err(failure(reason)),
-            false => access.open(&own.join(",")).map(Some),
+        if own.is_empty() {
+            Err(failure(reason))
+        } else {
+            access.open(&own.join(",")).map(Some)
         }
     }
 
@@ -166,7 +167,8 @@ impl RegistrySettings {
     }
 
     fn own_login(&self) -> Result<Option<Login>, Failure> {
-        let (settings, prefix) = (&self.settings, self.prefix);
+        let settings = &self.settings;
+        let prefix = self.prefix;
         let user = settings.get(s::REGISTRY_USERNAME);
         let token = [s::REGISTRY_TOKEN_FILE, s::REGISTRY_TOKEN].map(|name| settings.get(name));
         match (user, token) {
@@ -188,7 +190,8 @@ impl RegistrySettings {
     }
 
     fn password(&self, user: &str) -> Result<Secret, Failure> {
-        let (prefix, file) = (self.prefix, s::REGISTRY_PASSWORD_FILE);
+        let prefix = self.prefix;
+        let file = s::REGISTRY_PASSWORD_FILE;
         let password = match secret::from_settings(&self.settings, s::REGISTRY_PASSWORD, file)? {
             Some(password) => Some(password),
             None => secret::prompt(&format!(
@@ -275,7 +278,8 @@ pub(crate) fn explain(error: RegistryError) -> Failure {
 pub(crate) fn words(error: &RegistryError, prefix: &str) -> String {
     let advice = match (error, error.code()) {
         _ if error.status() == Some(401) && prefix == "registry" => {
-            "log in with --registry-username NAME or --registry-token-file FILE, or pass --registry-kafka-login to send the Kafka login".to_owned()
+            "log in with --registry-username NAME or --registry-token-file FILE, or pass --registry-kafka-login to \
+             send the Kafka login".to_owned()
         }
         _ if error.status() == Some(401) => {
             format!("log in with --{prefix}-username NAME or --{prefix}-token-file FILE")

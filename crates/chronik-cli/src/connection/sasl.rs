@@ -15,9 +15,10 @@ const MECHANISMS: &str = "use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER o
 
 pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
     let is_client = settings.get(CLIENT_ID).is_some() && settings.get(USERNAME).is_none();
-    let default = match is_client || settings.has_any(&TOKEN_SOURCES) {
-        true => "OAUTHBEARER",
-        false => ScramMechanism::Sha512.name(),
+    let default = if is_client || settings.has_any(&TOKEN_SOURCES) {
+        "OAUTHBEARER"
+    } else {
+        ScramMechanism::Sha512.name()
     };
     let mechanism = settings.get(MECHANISM).unwrap_or(default).to_uppercase();
     let is_delegation_token = settings.is_on(DELEGATION);
@@ -36,7 +37,8 @@ pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
             "a delegation token needs SCRAM-SHA-256 or SCRAM-SHA-512",
         )),
         "PLAIN" | "OAUTHBEARER" | "AWS_MSK_IAM" if is_exposed => Err(usage(format!(
-            "{mechanism} without TLS sends the secret unencrypted: pass --tls or --tls-ca FILE, or confirm with --security-protocol SASL_PLAINTEXT"
+            "{mechanism} without TLS sends the secret unencrypted: pass --tls or --tls-ca FILE, or confirm with \
+             --security-protocol SASL_PLAINTEXT"
         ))),
         "PLAIN" => credentials(settings).map(|(user, password)| Sasl::Plain { user, password }),
         "AWS_MSK_IAM" => msk::signer(settings).map(|signer| Sasl::AwsMskIam { signer }),
@@ -56,7 +58,12 @@ pub(super) fn login(settings: &Settings) -> Result<Sasl, Failure> {
 /// Returns the user name and the password. Prompts for the password if the settings have none.
 pub(crate) fn credentials(settings: &Settings) -> Result<(String, Secret), Failure> {
     let user = settings.get(USERNAME);
-    let user = user.ok_or_else(|| usage("a SASL login needs --sasl-username NAME, or a username in sasl.jaas.config of --command-config"))?;
+    let user = user.ok_or_else(|| {
+        usage(
+            "a SASL login needs --sasl-username NAME, or a username in sasl.jaas.config \
+                                         of --command-config",
+        )
+    })?;
     let password = match secret::from_settings(settings, PASSWORD, PASSWORD_FILE)? {
         Some(password) => Some(password),
         None => secret::prompt(&format!("Password of {}: ", printable(user)))?,

@@ -108,40 +108,59 @@ enum Kind {
 /// only a client.properties can set.
 #[rustfmt::skip]
 const TABLE: [(&str, &str, Kind, &str); 35] = [
-    (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or librdkafka"),
-    (PROTOCOL, "CHRONIK_SECURITY_PROTOCOL", Kind::Text("PROTOCOL"), "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL [default: as the TLS and SASL options imply]"),
+    (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or \
+        librdkafka"),
+    (PROTOCOL, "CHRONIK_SECURITY_PROTOCOL", Kind::Text("PROTOCOL"), "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL \
+        [default: as the TLS and SASL options imply]"),
     (TLS, "CHRONIK_TLS", Kind::Switch, "Use TLS; without --tls-ca, trust the system's certificate authorities"),
     (CA, "CHRONIK_TLS_CA", Kind::File, "Use TLS and trust these certificate authorities, in PEM, PKCS#12 or JKS"),
     (CA_PASSWORD, "CHRONIK_TLS_CA_PASSWORD", Kind::Secret, ""),
     (CERT, "CHRONIK_TLS_CERT", Kind::File, "Client certificate for mutual TLS: PEM, or a PKCS#12 or JKS key store"),
     (KEY, "CHRONIK_TLS_KEY", Kind::File, "Private key of --tls-cert in PEM, if that file does not contain it"),
     (KEY_PASSWORD, "CHRONIK_TLS_KEY_PASSWORD", Kind::Secret, ""),
-    (KEY_PASSWORD_FILE, "CHRONIK_TLS_KEY_PASSWORD_FILE", Kind::File, "File with the password of the private key or key store"),
-    (ANY_HOST, "CHRONIK_TLS_NO_HOSTNAME_CHECK", Kind::Switch, "Accept a trusted certificate that was issued for another host name"),
-    (MECHANISM, "CHRONIK_SASL_MECHANISM", Kind::Text("MECHANISM"), "SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER or AWS_MSK_IAM [default: SCRAM-SHA-512, or OAUTHBEARER with a token]"),
-    (USERNAME, "CHRONIK_SASL_USERNAME", Kind::Text("NAME"), "Log in as this user; the password comes from --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt"),
+    (KEY_PASSWORD_FILE, "CHRONIK_TLS_KEY_PASSWORD_FILE", Kind::File, "File with the password of the private key or \
+        key store"),
+    (ANY_HOST, "CHRONIK_TLS_NO_HOSTNAME_CHECK", Kind::Switch, "Accept a trusted certificate that was issued for \
+        another host name"),
+    (MECHANISM, "CHRONIK_SASL_MECHANISM", Kind::Text("MECHANISM"), "SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER \
+        or AWS_MSK_IAM [default: SCRAM-SHA-512, or OAUTHBEARER with a token]"),
+    (USERNAME, "CHRONIK_SASL_USERNAME", Kind::Text("NAME"), "Log in as this user; the password comes from \
+        --sasl-password-file, CHRONIK_SASL_PASSWORD or a prompt"),
     (PASSWORD, "CHRONIK_SASL_PASSWORD", Kind::Secret, ""),
     (PASSWORD_FILE, "CHRONIK_SASL_PASSWORD_FILE", Kind::File, "File with the password of --sasl-username"),
     (TOKEN, "CHRONIK_SASL_TOKEN", Kind::Secret, ""),
-    (TOKEN_FILE, "CHRONIK_SASL_TOKEN_FILE", Kind::File, "Log in with the OAuth access token in this file, which is read again for each login"),
-    (TOKEN_URL, "CHRONIK_SASL_TOKEN_URL", Kind::Text("URL"), "Log in with OAuth access tokens from this token endpoint, fetched with client credentials"),
-    (TOKEN_CA, "CHRONIK_SASL_TOKEN_CA", Kind::File, "Trust these certificate authorities for --sasl-token-url [default: the system's]"),
-    (CLIENT_ID, "CHRONIK_SASL_CLIENT_ID", Kind::Text("ID"), "OAuth client id for --sasl-token-url; the secret comes from --sasl-client-secret-file, CHRONIK_SASL_CLIENT_SECRET or a prompt"),
+    (TOKEN_FILE, "CHRONIK_SASL_TOKEN_FILE", Kind::File, "Log in with the OAuth access token in this file, which is \
+        read again for each login"),
+    (TOKEN_URL, "CHRONIK_SASL_TOKEN_URL", Kind::Text("URL"), "Log in with OAuth access tokens from this token \
+        endpoint, fetched with client credentials"),
+    (TOKEN_CA, "CHRONIK_SASL_TOKEN_CA", Kind::File, "Trust these certificate authorities for --sasl-token-url \
+        [default: the system's]"),
+    (CLIENT_ID, "CHRONIK_SASL_CLIENT_ID", Kind::Text("ID"), "OAuth client id for --sasl-token-url; the secret comes \
+        from --sasl-client-secret-file, CHRONIK_SASL_CLIENT_SECRET or a prompt"),
     (CLIENT_SECRET, "CHRONIK_SASL_CLIENT_SECRET", Kind::Secret, ""),
     (CLIENT_SECRET_FILE, "CHRONIK_SASL_CLIENT_SECRET_FILE", Kind::File, "File with the secret of --sasl-client-id"),
     (SCOPE, "CHRONIK_SASL_SCOPE", Kind::Text("SCOPE"), "OAuth scope to request from --sasl-token-url"),
-    (DELEGATION, "CHRONIK_SASL_DELEGATION_TOKEN", Kind::Switch, "The user name and password are the id and HMAC of a delegation token"),
-    (REGISTRY_URL, "CHRONIK_REGISTRY_URL", Kind::Text("URL,..."), "The schema registry; one reachable URL is enough [default: the cluster's own]"),
-    (REGISTRY_USERNAME, "CHRONIK_REGISTRY_USERNAME", Kind::Text("NAME"), "Log in to the registry as this user; the password comes from --registry-password-file, CHRONIK_REGISTRY_PASSWORD or a prompt"),
+    (DELEGATION, "CHRONIK_SASL_DELEGATION_TOKEN", Kind::Switch, "The user name and password are the id and HMAC of a \
+        delegation token"),
+    (REGISTRY_URL, "CHRONIK_REGISTRY_URL", Kind::Text("URL,..."), "The schema registry; one reachable URL is enough \
+        [default: the cluster's own]"),
+    (REGISTRY_USERNAME, "CHRONIK_REGISTRY_USERNAME", Kind::Text("NAME"), "Log in to the registry as this user; the \
+        password comes from --registry-password-file, CHRONIK_REGISTRY_PASSWORD or a prompt"),
     (REGISTRY_PASSWORD, "CHRONIK_REGISTRY_PASSWORD", Kind::Secret, ""),
-    (REGISTRY_PASSWORD_FILE, "CHRONIK_REGISTRY_PASSWORD_FILE", Kind::File, "File with the password of --registry-username"),
+    (REGISTRY_PASSWORD_FILE, "CHRONIK_REGISTRY_PASSWORD_FILE", Kind::File, "File with the password of \
+        --registry-username"),
     (REGISTRY_TOKEN, "CHRONIK_REGISTRY_TOKEN", Kind::Secret, ""),
-    (REGISTRY_TOKEN_FILE, "CHRONIK_REGISTRY_TOKEN_FILE", Kind::File, "Log in to the registry with the Bearer token in this file, which is read again for each request"),
-    (REGISTRY_KAFKA_LOGIN, "CHRONIK_REGISTRY_KAFKA_LOGIN", Kind::Switch, "Use the SASL login and the TLS options of the Kafka connection for the registry too"),
-    (REGISTRY_CA, "CHRONIK_REGISTRY_CA", Kind::File, "Trust these certificate authorities for the registry, in PEM, PKCS#12 or JKS [default: the system's]"),
+    (REGISTRY_TOKEN_FILE, "CHRONIK_REGISTRY_TOKEN_FILE", Kind::File, "Log in to the registry with the Bearer token \
+        in this file, which is read again for each request"),
+    (REGISTRY_KAFKA_LOGIN, "CHRONIK_REGISTRY_KAFKA_LOGIN", Kind::Switch, "Use the SASL login and the TLS options of \
+        the Kafka connection for the registry too"),
+    (REGISTRY_CA, "CHRONIK_REGISTRY_CA", Kind::File, "Trust these certificate authorities for the registry, in PEM, \
+        PKCS#12 or JKS [default: the system's]"),
     (REGISTRY_CA_PASSWORD, "CHRONIK_REGISTRY_CA_PASSWORD", Kind::Secret, ""),
-    (REGISTRY_CERT, "CHRONIK_REGISTRY_CERT", Kind::File, "Client certificate for the registry: PEM, or a PKCS#12 or JKS key store"),
-    (REGISTRY_KEY, "CHRONIK_REGISTRY_KEY", Kind::File, "Private key of --registry-cert in PEM, if that file does not contain it"),
+    (REGISTRY_CERT, "CHRONIK_REGISTRY_CERT", Kind::File, "Client certificate for the registry: PEM, or a PKCS#12 or \
+        JKS key store"),
+    (REGISTRY_KEY, "CHRONIK_REGISTRY_KEY", Kind::File, "Private key of --registry-cert in PEM, if that file does not \
+        contain it"),
     (REGISTRY_KEY_PASSWORD, "CHRONIK_REGISTRY_KEY_PASSWORD", Kind::Secret, ""),
 ];
 
@@ -412,9 +431,12 @@ impl Settings {
 
     /// Returns the names and values for display, with secrets hidden.
     pub(crate) fn displayed(&self) -> BTreeMap<&str, &str> {
-        let shown = self.0.iter().map(|(name, value)| match is_secret(name) {
-            true => (name.as_str(), "[hidden]"),
-            false => (name.as_str(), value.as_str()),
+        let shown = self.0.iter().map(|(name, value)| {
+            if is_secret(name) {
+                (name.as_str(), "[hidden]")
+            } else {
+                (name.as_str(), value.as_str())
+            }
         });
         shown.collect_btree()
     }

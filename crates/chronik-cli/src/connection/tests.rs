@@ -84,9 +84,10 @@ fn no_unrelated_flag_overrides_the_cluster_of_the_default_or_named_profile() {
             if choosing.contains(&flag.get_id().as_str()) || words[0] == "profile" {
                 continue;
             }
-            let default: &[&str] = match is_node_file {
-                true => &[],
-                false => &["main.example:9092"],
+            let default: &[&str] = if is_node_file {
+                &[]
+            } else {
+                &["main.example:9092"]
             };
             for (more, expected) in [
                 (&[][..], default),

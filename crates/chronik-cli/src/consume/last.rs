@@ -49,7 +49,8 @@ async fn tails(
     let mut tails = vec![VecDeque::new(); partitions.len()];
     let mut width = i64::try_from(count).unwrap_or(i64::MAX);
     loop {
-        let (mut ranges, mut indexes) = (Vec::new(), BTreeMap::new());
+        let mut ranges = Vec::new();
+        let mut indexes = BTreeMap::new();
         for (index, (topic, partition, offsets)) in unread.iter_mut().enumerate() {
             if offsets.is_empty() || tails[index].len() >= count {
                 continue;

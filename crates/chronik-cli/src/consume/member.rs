@@ -262,7 +262,8 @@ impl Member {
                 Some(offset) if (log.start..=log.end).contains(offset) => Start::Offset(*offset),
                 Some(offset) => {
                     note(&format!(
-                        "the committed offset {offset} is out of range for {topic}-{partition}; continuing at its start, {}",
+                        "the committed offset {offset} is out of range for {topic}-{partition}; continuing at its \
+                         start, {}",
                         log.start
                     ));
                     Start::Earliest

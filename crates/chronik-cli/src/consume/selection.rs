@@ -34,7 +34,8 @@ pub(super) fn options() -> [Arg; 8] {
         option(
             "filter",
             "FILTER",
-            "Print only records whose fields match, such as 'status = \"PAID\" and total > 100'; --count and --last count the matches, and a group also commits the other records",
+            "Print only records whose fields match, such as 'status = \"PAID\" and total > 100'; --count and --last \
+             count the matches, and a group also commits the other records",
         )
         .value_parser(|text: &str| Filter::parse(text, Clock::real().wall().as_millis())),
         option(
@@ -43,11 +44,14 @@ pub(super) fn options() -> [Arg; 8] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
-        flag("decode", "Print keys and values that have a schema id as JSON; this is the default on a terminal, with --csv, and if --registry-url, its variable or a profile names a registry"),
-        flag("no-decode", "Print, filter and search the bytes, even on a terminal or if a registry is named").conflicts_with("decode"),
+        flag("decode", "Print keys and values that have a schema id as JSON; this is the default on a terminal, with \
+                        --csv, and if --registry-url, its variable or a profile names a registry"),
+        flag("no-decode", "Print, filter and search the bytes, even on a terminal or if a registry is \
+                           named").conflicts_with("decode"),
         encoding(
             "key-format",
-            "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto for filters and --csv, otherwise the bytes]",
+            "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto \
+             for filters and --csv, otherwise the bytes]",
         ),
         encoding("value-format", "Decode values in the same way; auto is text or hex"),
         Arg::new("csv")
@@ -128,7 +132,8 @@ impl Selection {
         &self,
         record: FetchedRecord,
     ) -> impl Future<Output = (FetchedRecord, Decodings)> + Send + use<> {
-        let (decoder, encodings) = (self.decoder.clone(), self.encodings());
+        let decoder = self.decoder.clone();
+        let encodings = self.encodings();
         async move {
             let decodings = match decoder {
                 Some(decoder) => decoder.decode(&view(&record, encodings)).await,
@@ -165,7 +170,8 @@ impl Selection {
                     ..
                 } = record;
                 note(&format!(
-                    "chronik: warning: the {part} at offset {offset} of {topic}-{partition}, and any like it, is not decoded: {}",
+                    "chronik: warning: the {part} at offset {offset} of {topic}-{partition}, and any like it, is not \
+                     decoded: {}",
                     printable(reason)
                 ));
             }
@@ -247,7 +253,8 @@ impl LazyDecoder {
             Some(Err(failure)) if Decoder::has_schema_id(record) => {
                 self.failure_note.call_once(|| {
                     note(&format!(
-                        "note: records that appear to have a schema id are printed as bytes, and filters and searches read those: {}",
+                        "note: records that appear to have a schema id are printed as bytes, and filters and \
+                         searches read those: {}",
                         printable(&failure.message)
                     ));
                 })

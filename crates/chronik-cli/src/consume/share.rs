@@ -103,7 +103,8 @@ fn not_acknowledged(error: &ClientError) -> String {
 pub(super) fn check_options(args: &ArgMatches, group: &str) -> Result<(), String> {
     let group = shell_word(group);
     let start = format!(
-        "the brokers keep its position. Before its first use, run `chronik config set --group {group} share.auto.offset.reset=earliest`; afterwards, `chronik group reset-offsets` moves it"
+        "the brokers keep its position. Before its first use, run `chronik config set --group {group} \
+         share.auto.offset.reset=earliest`; afterwards, `chronik group reset-offsets` moves it"
     );
     let isolation = format!(
         "it is a setting of the group: `chronik config set --group {group} share.isolation.level=read_committed`"

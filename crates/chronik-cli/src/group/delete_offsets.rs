@@ -37,7 +37,8 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let (group, scope): (_, String) = (name(args), value(args, "topic"));
+    let group = name(args);
+    let scope: String = value(args, "topic");
     let (topic, chosen) = parse_scope(&scope)?;
     let client = cluster::connect(args).await?;
     let described = client.describe_group(&group).await;
@@ -61,16 +62,18 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let is_dry_run = args.get_flag("dry-run");
     if !is_dry_run {
         let ids: Vec<_> = offsets.keys().map(|(_, id)| *id).collect();
-        let deleted = match is_shared {
-            true => client.delete_share_group_offsets(&group, &topic).await,
-            false => client.delete_group_offsets(&group, &topic, &ids).await,
+        let deleted = if is_shared {
+            client.delete_share_group_offsets(&group, &topic).await
+        } else {
+            client.delete_group_offsets(&group, &topic, &ids).await
         };
         deleted.map_err(|error| match error.code() {
             Some(ErrorCode::NonEmptyGroup) if is_shared => {
                 failure(format!("group {group} has active members: stop them first"))
             }
             Some(ErrorCode::GroupSubscribedToTopic | ErrorCode::NonEmptyGroup) => failure(format!(
-                "group {group} has active members that may read {topic}: stop them, or remove the topic from their subscription"
+                "group {group} has active members that may read {topic}: stop them, or remove the topic from their \
+                 subscription"
             )),
             _ => cluster::explain(error),
         })?;
@@ -83,9 +86,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let rows = (offsets.iter())
         .map(|((topic, id), offset)| vec![topic.clone(), id.to_string(), offset.to_string()]);
     let table = table(&["TOPIC", "PARTITION", "OFFSET"], &[1, 2], rows);
-    let outcome = match is_dry_run {
-        true => "dry run, nothing was deleted",
-        false => "deleted these offsets",
+    let outcome = if is_dry_run {
+        "dry run, nothing was deleted"
+    } else {
+        "deleted these offsets"
     };
     output::result(args, &json, &format!("{table}\n{outcome}"))
 }

@@ -36,7 +36,8 @@ pub(super) fn command() -> Command {
         .arg(part("members", "Show only the state and the members"))
         .arg(part(
             "events",
-            "Show the state, the members and recent events: joins, leaves, session timeouts and the reason for each rebalance",
+            "Show the state, the members and recent events: joins, leaves, session timeouts and the reason for each \
+             rebalance",
         ))
         .arg(json_flag())
         .arg(cluster::bootstrap())
@@ -73,17 +74,20 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let mut shown = Shown {
         insight: GroupInsight::default(),
         members: (is_whole || with_members || with_events).then_some(&described.members[..]),
-        rows: match is_whole {
-            true => Some(rows(&client, &described, &positions).await),
-            false => None,
+        rows: if is_whole {
+            Some(rows(&client, &described, &positions).await)
+        } else {
+            None
         },
-        events: match with_events {
-            true => Some(events(&described)?),
-            false => None,
+        events: if with_events {
+            Some(events(&described)?)
+        } else {
+            None
         },
-        delivery: match described.is_share_group() {
-            true => client.share_delivery(&group, false).await,
-            false => None,
+        delivery: if described.is_share_group() {
+            client.share_delivery(&group, false).await
+        } else {
+            None
         },
     };
     if let Some(rows) = &shown.rows {
@@ -331,9 +335,10 @@ fn table_of_partitions(rows: &[Progress<'_>], insight: &GroupInsight, is_shared:
         cells.splice(5..5, has_losses.then(|| insight.lost(row).to_string()));
         cells
     });
-    let (offset, members) = match is_shared {
-        true => ("START OFFSET", "MEMBERS"),
-        false => ("CURRENT OFFSET", "MEMBER"),
+    let (offset, members) = if is_shared {
+        ("START OFFSET", "MEMBERS")
+    } else {
+        ("CURRENT OFFSET", "MEMBER")
     };
     let mut header = vec!["TOPIC", "PARTITION", offset, "END OFFSET", "LAG"];
     header.extend(has_losses.then_some("LOST"));
@@ -361,7 +366,8 @@ fn advice(described: &DescribedGroup, rows: &[Progress<'_>]) -> Option<String> {
     let topics = beyond.iter();
     let topics = topics.map(|(topic, ids)| format!("--topic {topic}:{}", ids.join(",")));
     Some(format!(
-        "the committed offset is beyond the end of {partitions} and consumers will apply auto.offset.reset; to consume from the beginning: `chronik group reset-offsets {} {} --to earliest --execute --bootstrap {}`",
+        "the committed offset is beyond the end of {partitions} and consumers will apply auto.offset.reset; to \
+         consume from the beginning: `chronik group reset-offsets {} {} --to earliest --execute --bootstrap {}`",
         shell_word(printable(&described.group)),
         topics.collect::<Vec<_>>().join(" "),
         shell_word(&described.coordinator)
@@ -413,7 +419,8 @@ mod tests {
         rows.extend([row("a", 4, Some(1), Some(0)), row("b", 0, Some(9), Some(8))]);
         let all = advice(&described, &rows).unwrap();
         assert!(all.contains("the end of 3 partitions and "), "{all}");
-        let command = "`chronik group reset-offsets billing --topic a:3,4 --topic b:0 --to earliest --execute --bootstrap h:1`";
+        let command = "`chronik group reset-offsets billing --topic a:3,4 --topic b:0 --to earliest --execute \
+                       --bootstrap h:1`";
         assert!(all.ends_with(command), "{all}");
     }
 }

@@ -39,12 +39,16 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     } else {
         if lags.contains(&None) {
             note(
-                "note: a lag of - is unknown: the coordinator or a partition's leader does not respond, or this user may not describe the group",
+                "note: a lag of - is unknown: the coordinator or a partition's leader does not respond, or this user \
+                 may not describe the group",
             );
         }
-        let or_dash = |text: String| match text.is_empty() {
-            true => "-".to_owned(),
-            false => text,
+        let or_dash = |text: String| {
+            if text.is_empty() {
+                "-".to_owned()
+            } else {
+                text
+            }
         };
         let rows = groups.into_iter().zip(lags).map(|(group, lag)| {
             let lag = lag.map(|lag| lag.to_string()).unwrap_or_default();

@@ -138,9 +138,10 @@ async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
     if plan.offsets.is_empty() {
         // A group without committed offsets may still have members that have not committed yet.
         let described = client.describe_group(group).await.map_err(explain)?;
-        return match described.members.is_empty() {
-            true => Ok(()),
-            false => Err(has_members()),
+        return if described.members.is_empty() {
+            Ok(())
+        } else {
+            Err(has_members())
         };
     }
     let offsets = (plan.offsets.iter())
@@ -196,7 +197,8 @@ fn show(args: &ArgMatches, plan: &ResetPlan) -> Outcome {
 
 /// Returns a line for the user if the requested offset was out of range.
 fn remark((topic, partition): &NamedPartition, planned: &PlannedOffset) -> Option<String> {
-    let (requested, offset) = (planned.requested, planned.offset);
+    let requested = planned.requested;
+    let offset = planned.offset;
     let end = match requested.cmp(&offset.get()) {
         Ordering::Less => "earliest",
         Ordering::Equal => return None,

@@ -34,7 +34,8 @@ impl Api {
         };
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let address = address(&host, variable("KUBERNETES_SERVICE_PORT")?);
-        let (token, namespace) = (file("token")?, file("namespace")?);
+        let token = file("token")?;
+        let namespace = file("namespace")?;
         let tls = TlsSettings {
             truststore: Some(Store::File(format!("{ACCOUNT}/ca.crt").into())),
             ..TlsSettings::default()
@@ -64,7 +65,8 @@ impl Api {
     }
 
     pub(super) async fn patch(&self, path: &str, patch: &Value) -> Result<Value, Failure> {
-        let (url, patch) = (self.url(path)?, patch.to_string());
+        let url = self.url(path)?;
+        let patch = patch.to_string();
         let response = self.client.merge_patch(&url, &self.authorization, patch);
         object(response.await).map_err(|why| failure(format!("cannot change {path}: {why}")))
     }
@@ -77,9 +79,10 @@ impl Api {
 
 /// `HOST:PORT`, with an IPv6 address in brackets.
 pub(super) fn address(host: &str, port: impl std::fmt::Display) -> String {
-    match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

@@ -34,7 +34,8 @@ pub(super) fn command() -> Command {
             option(
                 "service",
                 "NAME",
-                "The pod's own Service, of type LoadBalancer or NodePort; its address is advertised for the listener EXTERNAL",
+                "The pod's own Service, of type LoadBalancer or NodePort; its address is advertised for the listener \
+                 EXTERNAL",
             )
             .requires("advertise"),
             option("advertise", "LISTENERS", "The other advertised listeners").requires("service"),
@@ -66,7 +67,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         let listeners = format!("{others},EXTERNAL://{external}");
         settings.insert("advertised.listeners", listeners);
     }
-    let (from, to): (PathBuf, PathBuf) = (value(args, "from"), value(args, "to"));
+    let from: PathBuf = value(args, "from");
+    let to: PathBuf = value(args, "to");
     let shared = text_file::read(from, decode_config).map_err(usage)?;
     // A JSON string is also a TOML string.
     let lines = settings.iter();
@@ -83,7 +85,8 @@ async fn wait_for_address(
     host: Option<&str>,
     limit: Duration,
 ) -> Result<String, Failure> {
-    let (path, started) = (api.namespaced("services", name), Instant::now());
+    let path = api.namespaced("services", name);
+    let started = Instant::now();
     let mut is_first = true;
     loop {
         if let Some(address) = external_address(&api.get(&path).await?, host) {
@@ -91,7 +94,8 @@ async fn wait_for_address(
         }
         if started.elapsed() >= limit {
             return Err(failure(format!(
-                "the Service {name} has no external address; see `kubectl describe service {name}`, or set the chart's external.host"
+                "the Service {name} has no external address; see `kubectl describe service {name}`, or set the \
+                 chart's external.host"
             )));
         }
         if std::mem::take(&mut is_first) {

@@ -28,7 +28,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let api = Api::of_this_pod()?;
     let size: String = value(args, "size");
     let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
-    let (mut grown, mut failed) = (Vec::new(), Vec::new());
+    let mut grown = Vec::new();
+    let mut failed = Vec::new();
     for claim in args.get_many::<String>("CLAIM").into_iter().flatten() {
         let path = api.namespaced("persistentvolumeclaims", claim);
         match api.patch(&path, &patch).await {
@@ -49,11 +50,12 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         &json!({ "size": size, "grown": grown, "failed": failed }),
         &text,
     )?;
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(failure(format!(
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(failure(format!(
             "cannot grow {}; a claim must be bound, and its StorageClass must have allowVolumeExpansion",
             failed.join(", ")
-        ))),
+        )))
     }
 }

@@ -49,7 +49,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     }
     // Removes one node at a time, because the controller rejects a second removal while replicas are moving.
     for id in leaving.into_iter().rev() {
-        let (removal, as_json) = (Operation::RemoveNode(id), args.get_flag("json"));
+        let removal = Operation::RemoveNode(id);
+        let as_json = args.get_flag("json");
         operate::run(&client, &removal, Mode::Wait(None), as_json).await?;
     }
     Ok(())

@@ -33,7 +33,8 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let (limit, started): (Duration, _) = (value(args, "wait"), Instant::now());
+    let limit: Duration = value(args, "wait");
+    let started = Instant::now();
     let cannot_run = |error| failure(format!("cannot run chronik: {error}"));
     let program = std::env::current_exe().map_err(cannot_run)?;
     let commands = args.get_many::<Vec<String>>("COMMAND");

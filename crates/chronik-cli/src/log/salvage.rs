@@ -11,8 +11,12 @@ use super::{Failure, Outcome, Output, json_flag};
 
 pub(super) fn command() -> Command {
     Command::new("salvage")
-        .about("Rebuild a corrupt journal and offline logs from the segments of a stopped node; the newest records may be lost")
-        .after_help("For logs without another replica. Copy the data directory first: each salvaged log ends before the first bad batch of its last segments, and new records get the offsets from there on. If the node has a backup, its next start first appends the records that the backup has. Intact logs stay as they are.")
+        .about("Rebuild a corrupt journal and offline logs from the segments of a stopped node; the newest records \
+                may be lost")
+        .after_help("For logs without another replica. Copy the data directory first: each salvaged log ends before \
+                     the first bad batch of its last segments, and new records get the offsets from there on. If the \
+                     node has a backup, its next start first appends the records that the backup has. Intact logs \
+                     stay as they are.")
         .arg(Arg::new("DATA_DIR").required(true).help("The node's data directory"))
         .arg(json_flag())
 }
@@ -55,8 +59,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             ))?;
         }
         out.line(&match report.salvaged.len() {
-            0 => "no log needed a salvage. Corrupt batches and missing segments inside a log are not checked here: start the node, and run `chronik topic salvage TOPIC`".to_owned(),
-            count => format!("{count} log(s) salvaged; any later records that they had are lost, unless the next start finds them in the backup"),
+            0 => "no log needed a salvage. Corrupt batches and missing segments inside a log are not checked here: \
+                  start the node, and run `chronik topic salvage TOPIC`".to_owned(),
+            count => format!("{count} log(s) salvaged; any later records that they had are lost, unless the next \
+                              start finds them in the backup"),
         })?;
     }
     out.flush()?;

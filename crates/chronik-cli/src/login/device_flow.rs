@@ -23,7 +23,10 @@ pub(super) async fn run(
         return Err("the provider does not offer the device flow".to_owned());
     }
     let grant = provider.post(ENDPOINT, client, wanted).await.map_err(|error| match error.code {
-        Some(_) => format!("{error}; the provider needs a client {} that may use the device flow, or pass --sasl-client-id ID", client.id),
+        Some(_) => format!(
+            "{error}; the provider needs a client {} that may use the device flow, or pass --sasl-client-id ID",
+            client.id
+        ),
         None => error.to_string(),
     })?;
     let text = |name: &str| {
@@ -50,7 +53,8 @@ pub(super) async fn run(
         printable(text("user_code")?)
     ));
     let deadline = Instant::now() + duration("expires_in").unwrap_or(WAIT_MAX);
-    let (mut interval, mut has_warned) = (duration("interval").unwrap_or(INTERVAL), false);
+    let mut interval = duration("interval").unwrap_or(INTERVAL);
+    let mut has_warned = false;
     while Instant::now() < deadline {
         sleep(interval).await;
         let error = match provider.post("token_endpoint", client, &fields).await {

@@ -12,7 +12,8 @@ pub(super) fn command() -> Command {
     Command::new("back")
         .about("Copy the committed records since the promotion back to the source, with the groups' offsets")
         .after_help(
-            "Stop the target's producers and consumers first; the command waits for that. It refuses if the source has had other writes. \
+            "Stop the target's producers and consumers first; the command waits for that. It refuses if the source \
+             has had other writes. \
              After an interruption, run it again. Example:\n  \
              chronik migrate back --from kafka1:9092 --all\n\
              Exit codes: 0 the source has all records and offsets; 1 an error.",

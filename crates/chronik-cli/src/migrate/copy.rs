@@ -17,17 +17,21 @@ pub(super) fn command() -> Command {
     Command::new("copy")
         .about("Copy topics with their offsets, settings and groups, and keep following them")
         .after_help(
-            "The copies can be read, and refuse writes until they are promoted. After an interruption, run it again. Example:\n  \
+            "The copies can be read, and refuse writes until they are promoted. After an interruption, run it again. \
+             Example:\n  \
              chronik migrate copy --from kafka1:9092 --all --rate 50MB\n\
-             Exit codes: 0 it has caught up, was stopped, or the topics were promoted; 1 a partition has stopped, or another error.",
+             Exit codes: 0 it has caught up, was stopped, or the topics were promoted; 1 a partition has stopped, or \
+             another error.",
         )
         .args([
             flag("once", "End when the copy has what the source had at the start"),
-            flag("service", "Run under a supervisor: log faults instead of progress, skip topics that cannot be copied, and do nothing once all copies are promoted")
+            flag("service", "Run under a supervisor: log faults instead of progress, skip topics that cannot be \
+                             copied, and do nothing once all copies are promoted")
                 .conflicts_with("once"),
             replicas_option(),
             rate_option("The most bytes to fetch in a second, such as 50MB [default: no limit]"),
-            option("interval", "DURATION", "How often to copy the groups' offsets, and to look for new topics and partitions")
+            option("interval", "DURATION", "How often to copy the groups' offsets, and to look for new topics and \
+                                            partitions")
                 .default_value("5s")
                 .value_parser(positive_duration),
             flag("no-groups", "Do not copy the groups' offsets"),
@@ -45,9 +49,10 @@ pub(super) async fn run(
 ) -> Outcome {
     let options = CopyOptions {
         replication_factor: args.get_one("replication-factor").copied(),
-        until: match args.get_flag("once") {
-            true => Until::CaughtUp,
-            false => Until::Promoted,
+        until: if args.get_flag("once") {
+            Until::CaughtUp
+        } else {
+            Until::Promoted
         },
         is_service: args.get_flag("service"),
         rate: args.get_one("rate").copied(),
@@ -100,9 +105,10 @@ pub(super) async fn run(
             some_of(names)
         )));
     }
-    match is_interrupted && options.until == Until::CaughtUp {
-        true => Err(failure("interrupted; run the command again to continue")),
-        false => Ok(()),
+    if is_interrupted && options.until == Until::CaughtUp {
+        Err(failure("interrupted; run the command again to continue"))
+    } else {
+        Ok(())
     }
 }
 

@@ -19,7 +19,8 @@ pub(super) fn command() -> Command {
     Command::new("plan")
         .about("Report what a move would take, and what would stop it or be left behind")
         .after_help(
-            "Changes nothing, and takes all topics unless some are chosen. Without a target it checks the source alone. Example:\n  \
+            "Changes nothing, and takes all topics unless some are chosen. Without a target it checks the source \
+             alone. Example:\n  \
              chronik migrate plan --from kafka1:9092\n\
              Exit codes: 0 nothing stops the move; 1 something does, or an error.",
         )

@@ -19,9 +19,11 @@ pub(super) fn command() -> Command {
     Command::new("promote")
         .about("Finish the copy, bring the groups' offsets, and open the topics for writes")
         .after_help(
-            "Stop the source's producers and consumers first; the command waits for that. The copy cannot go on afterwards. Example:\n  \
+            "Stop the source's producers and consumers first; the command waits for that. The copy cannot go on \
+             afterwards. Example:\n  \
              chronik migrate promote --from kafka1:9092 --all\n\
-             Exit codes: 0 all selected topics take writes; 1 something stays behind, or another error, which says whether they do; 2 --force without a terminal needs --yes.",
+             Exit codes: 0 all selected topics take writes; 1 something stays behind, or another error, which says \
+             whether they do; 2 --force without a terminal needs --yes.",
         )
         .args(quiet_args(
             "How long the source must be without writes and commits",
@@ -109,7 +111,8 @@ pub(super) fn force(args: &ArgMatches) -> Outcome {
         let mut lines = Vec::from_iter(already_promoted(&forced.earlier));
         if !names.is_empty() {
             let names = some_of(names);
-            lines.push(format!("promoted {names}; keep the clients away from the source, and start them against the target"));
+            lines.push(format!("promoted {names}; keep the clients away from the source, and start them against the \
+                                target"));
         }
         output::result(args, &json, &lines.join("\n"))
     })
@@ -138,9 +141,10 @@ pub(super) fn stalest(stalest: Option<Stalest>) -> String {
 
 fn losses(forced: &Forced) -> String {
     let rows = forced.topics.iter().map(|topic| {
-        let open = match topic.open_partitions.is_empty() {
-            true => "-".to_owned(),
-            false => some_of(&topic.open_partitions),
+        let open = if topic.open_partitions.is_empty() {
+            "-".to_owned()
+        } else {
+            some_of(&topic.open_partitions)
         };
         vec![
             topic.name.clone(),

@@ -15,7 +15,8 @@ pub(super) fn command() -> Command {
     Command::new("status")
         .about("Show each topic's state and lag, and how the clusters differ")
         .after_help(
-            "Takes all topics unless some are chosen. Without --from, or while the source is down, it lists the copies without their lag. Example:\n  \
+            "Takes all topics unless some are chosen. Without --from, or while the source is down, it lists the \
+             copies without their lag. Example:\n  \
              chronik migrate status --from kafka1:9092\n\
              Exit codes: 0 the topics are shown; 1 an error.",
         )
@@ -78,9 +79,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 stalest(topic.stalest),
             ]
         });
-        let text = match topics.is_empty() {
-            true => "no topic has been copied from another cluster".to_owned(),
-            false => table(
+        let text = if topics.is_empty() {
+            "no topic has been copied from another cluster".to_owned()
+        } else {
+            table(
                 &[
                     "TOPIC",
                     "STATE",
@@ -91,7 +93,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 ],
                 &[2, 3],
                 rows,
-            ),
+            )
         };
         output::result_with_warnings(args, json, &text, &warnings)
     })

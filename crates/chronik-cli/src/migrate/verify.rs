@@ -12,7 +12,8 @@ pub(super) fn command() -> Command {
     Command::new("verify")
         .about("Compare what the source and the target hold, and name the first difference")
         .after_help(
-            "Reads all records on both sides. Compacted topics are compared by each key's last value. Settings and groups that differ are warnings. Example:\n  \
+            "Reads all records on both sides. Compacted topics are compared by each key's last value. Settings and \
+             groups that differ are warnings. Example:\n  \
              chronik migrate verify --from kafka1:9092 orders\n\
              Exit codes: 0 no difference; 1 a difference, or another error.",
         )

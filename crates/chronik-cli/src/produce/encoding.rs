@@ -75,7 +75,8 @@ impl Encoding {
     ) -> Result<Self, Failure> {
         let text = |name: &str| args.get_one::<String>(name).cloned();
         let usual = args.get_flag("encode").then(|| format!("{topic}-value"));
-        let (key, value) = (text("key-subject"), text("value-subject").or(usual));
+        let key = text("key-subject");
+        let value = text("value-subject").or(usual);
         if key.is_none() && value.is_none() {
             if args.value_source("registry-url") == Some(ValueSource::CommandLine) {
                 note(
@@ -136,12 +137,13 @@ impl Encoding {
             return Ok(key);
         };
         let encoded = as_text(&key).and_then(|text| {
-            encode(&text).or_else(
-                |reason| match text.trim_start().starts_with(['{', '[', '"']) {
-                    true => Err(reason),
-                    false => encode(&serde_json::Value::from(text).to_string()),
-                },
-            )
+            encode(&text).or_else(|reason| {
+                if text.trim_start().starts_with(['{', '[', '"']) {
+                    Err(reason)
+                } else {
+                    encode(&serde_json::Value::from(text).to_string())
+                }
+            })
         });
         encoded
             .map(Bytes::from)

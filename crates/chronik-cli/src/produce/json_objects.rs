@@ -67,7 +67,8 @@ impl JsonObjects {
                 "this is not UTF-8 text; save the input as UTF-8, and put binary data into value_base64",
             ));
         }
-        let (mut start, mut at) = (0, 0);
+        let mut start = 0;
+        let mut at = 0;
         while let Some(&byte) = line.get(at) {
             match (self.depth, byte) {
                 (_, b' ' | b'\t' | b'\r') => {
@@ -92,7 +93,8 @@ impl JsonObjects {
                 (_, b'}' | b']') => self.depth -= 1,
                 _ => {}
             }
-            (self.previous, at) = (byte, at + 1);
+            self.previous = byte;
+            at += 1;
         }
         if self.depth > 0 {
             self.text.extend_from_slice(&line[start..]);
@@ -144,7 +146,8 @@ fn string_end(text: &[u8], start: usize) -> Option<usize> {
 
 /// Removes the white space between the tokens of valid JSON.
 fn compact(json: &[u8]) -> Vec<u8> {
-    let (mut compact, mut at) = (Vec::new(), 0);
+    let mut compact = Vec::new();
+    let mut at = 0;
     while let Some(byte) = json.get(at) {
         let end = match byte {
             b'"' => string_end(json, at).expect("the JSON is valid"),
@@ -164,7 +167,9 @@ mod tests {
 
     /// Returns the objects up to the first error, and that error, each prefixed with its line number.
     fn split(input: &str) -> Vec<String> {
-        let (mut objects, mut found, mut last) = (JsonObjects::default(), Vec::new(), 0);
+        let mut objects = JsonObjects::default();
+        let mut found = Vec::new();
+        let mut last = 0;
         for line in input.lines() {
             last += 1;
             objects.push(last, line.as_bytes(), &mut found);

@@ -89,7 +89,8 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
 fn warning(number: u64, line: &[u8], has_unused_mark: bool) -> Option<&'static str> {
     if has_unused_mark || resembles_utf16(line) {
         return Some(
-            "the input resembles UTF-16, but its first line is not recognised as text; the bytes are produced unchanged. If it is text, save it as UTF-8",
+            "the input resembles UTF-16, but its first line is not recognised as text; the bytes are produced \
+             unchanged. If it is text, save it as UTF-8",
         );
     }
     match str::from_utf8(line).ok().filter(|_| number == 1)?.trim() {
@@ -97,7 +98,8 @@ fn warning(number: u64, line: &[u8], has_unused_mark: bool) -> Option<&'static s
             "the input looks like indented JSON, and each line becomes a record; for one record, pass --file PATH",
         ),
         text if text.contains('\r') && !text.contains('\0') => Some(
-            "a carriage return without a line feed does not end a record; if it should, save the input with LF or CRLF line ends",
+            "a carriage return without a line feed does not end a record; if it should, save the input with LF or \
+             CRLF line ends",
         ),
         _ => None,
     }

@@ -33,7 +33,8 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
     cluster::run(Box::pin(async {
-        let (console, (store, _)) = (Console::new(args), named_store(args, None).await?);
+        let console = Console::new(args);
+        let (store, _) = named_store(args, None).await?;
         let listed = list_backups(
             &store,
             args.get_one("cluster").cloned(),
@@ -59,9 +60,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         });
         let texts: Vec<_> = clusters.iter().map(cluster_text).collect();
         output::result(args, &json, &texts.join("\n\n"))?;
-        match errors.is_empty() {
-            true => Ok(()),
-            false => Err(failure(errors.join("; "))),
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(failure(errors.join("; ")))
         }
     }))
 }
@@ -103,9 +105,10 @@ fn cluster_json(cluster: &ListedCluster) -> Value {
 fn cluster_text(cluster: &ListedCluster) -> String {
     let id = cluster.id;
     let written = with_age(cluster.written.as_millis());
-    let topics = match cluster.topics.is_empty() {
-        true => "no topics".to_owned(),
-        false => topic_table(&cluster.topics),
+    let topics = if cluster.topics.is_empty() {
+        "no topics".to_owned()
+    } else {
+        topic_table(&cluster.topics)
     };
     format!("cluster {id}, last written {written}\n{topics}")
 }

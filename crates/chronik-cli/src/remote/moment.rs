@@ -36,7 +36,8 @@ fn parse(name: &str, text: &str, now: i64) -> Result<Moment, String> {
     let time = parse_time_option(name, text, now)?;
     if time > now {
         return Err(format!(
-            "--{name} is {}. A time without a zone is UTC; add the zone, as in 2026-03-01T12:00:00+01:00, or give an age, as in -15m",
+            "--{name} is {}. A time without a zone is UTC; add the zone, as in 2026-03-01T12:00:00+01:00, or give an \
+             age, as in -15m",
             described(time, now)
         ));
     }

@@ -26,37 +26,46 @@ pub(super) fn command() -> Command {
     let command = Command::new("restore")
         .about("Restore topics with their offsets, settings and groups' offsets into a running cluster")
         .after_help(
-            "It reads the store from this machine, and never overwrites a topic. After an interruption, run it again. Examples:\n  \
+            "It reads the store from this machine, and never overwrites a topic. After an interruption, run it \
+             again. Examples:\n  \
              chronik remote restore --from s3://backups/chronik --all\n  \
              chronik remote restore orders --at -1h --as orders-before\n  \
              chronik remote restore --from s3://backups/chronik --all --skip-damaged\n\
              Exit codes: 0 the topics take writes, with --skip-damaged also after a listed loss; 1 an error.",
         )
         .args([
-            Arg::new("TOPIC").num_args(1..).value_delimiter(',').help("Topic names, also of deleted topics; or topic ids"),
-            flag("all", "All topics that the cluster had and backed up, with its users, ACLs, quotas and dynamic settings"),
+            Arg::new("TOPIC").num_args(1..).value_delimiter(',').help("Topic names, also of deleted topics; or \
+                topic ids"),
+            flag("all", "All topics that the cluster had and backed up, with its users, ACLs, quotas and dynamic \
+                         settings"),
             migrate::exclude_option(),
             url_option("from"),
             instance_flag(),
-            time_option("at", "Restore the last upload before this time within the restore window, such as 2026-03-01T12:00:00Z or -2h; UTC unless it has a zone"),
-            time_option("since", "Restore only the records from this time on, such as -6h; compacted topics stay whole"),
+            time_option("at", "Restore the last upload before this time within the restore window, such as \
+                               2026-03-01T12:00:00Z or -2h; UTC unless it has a zone"),
+            time_option("since", "Restore only the records from this time on, such as -6h; compacted topics stay \
+                                  whole"),
             cluster_option("The cluster whose backup to read, if the store has several"),
             option("as", "NAME", "Restore one topic under this name").conflicts_with("all"),
             flag("dry-run", "List what would be restored, and check that its objects are there"),
             option("config", "NAME=VALUE", "Replace a topic setting of the backup; repeatable")
                 .action(ArgAction::Append)
                 .value_parser(parse_config),
-            option("replication-factor", "N", "Replicas of the topics [default: as before, as far as there are brokers]")
+            option("replication-factor", "N", "Replicas of the topics [default: as before, as far as there are \
+                brokers]")
                 .value_parser(value_parser!(i16).range(1..)),
             option("generation", "N", "Restore partitions that have lost records as they were before their Nth loss")
                 .value_parser(value_parser!(u16).range(1..)),
             flag("no-groups", "Do not set the groups' offsets"),
             flag("no-security", "With --all, do not restore users, ACLs and quotas"),
-            flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier restore").conflicts_with("no-security"),
+            flag("security", "Restore users, ACLs and quotas also with named topics, or after an earlier \
+                              restore").conflicts_with("no-security"),
             flag("no-settings", "With --all, do not restore the dynamic settings of the cluster and the groups"),
-            flag("settings", "Restore those settings also with named topics, or after an earlier restore").conflicts_with("no-settings"),
+            flag("settings", "Restore those settings also with named topics, or after an earlier \
+                              restore").conflicts_with("no-settings"),
             flag("allow-empty", "Restore a partition empty if it was never backed up"),
-            flag("ignore-schema-ids", "Restore although the target's registry has other schemas under the backup's ids"),
+            flag("ignore-schema-ids", "Restore although the target's registry has other schemas under the \
+                                       backup's ids"),
             flag("skip-damaged", "Skip missing or corrupt objects, restore everything else, and list what is lost"),
             flag("quiet", "Do not show progress"),
         ])
@@ -140,24 +149,30 @@ async fn restore(
     let restores = |part: &str, subject: &str| {
         let is_implied = args.get_flag("all") && !args.get_flag(&format!("no-{part}"));
         if is_implied && !is_first && !args.get_flag(part) {
-            console.warning(&format!("topics were restored before, so {subject} stay as they are; add --{part} to restore the missing ones"));
+            console.warning(&format!(
+                "topics were restored before, so {subject} stay as they are; add --{part} to \
+                                      restore the missing ones"
+            ));
         }
         args.get_flag(part) || (is_implied && is_first)
     };
-    let security = match restores("security", "users, ACLs and quotas") {
-        true => restore.plan_security().await.map_err(explain)?,
-        false => SecurityPlan::default(),
+    let security = if restores("security", "users, ACLs and quotas") {
+        restore.plan_security().await.map_err(explain)?
+    } else {
+        SecurityPlan::default()
     };
-    let settings = match restores("settings", "the settings of the cluster and the groups") {
-        true => restore.plan_settings(&plan).await.map_err(explain)?,
-        false => SettingsPlan::default(),
+    let settings = if restores("settings", "the settings of the cluster and the groups") {
+        restore.plan_settings(&plan).await.map_err(explain)?
+    } else {
+        SettingsPlan::default()
     };
-    let restored = match args.get_flag("dry-run") {
-        true => restore.rehearse(&plan, options).await.map(|()| None),
-        false => restore
+    let restored = if args.get_flag("dry-run") {
+        restore.rehearse(&plan, options).await.map(|()| None)
+    } else {
+        restore
             .run(&plan, &security, &settings, options)
             .await
-            .map(Some),
+            .map(Some)
     };
     let warnings = console.finish();
     let restored = restored.map_err(explain)?;
@@ -229,16 +244,18 @@ fn report(
             topic.offsets().to_string(),
             size(topic.bytes()),
             covered(topic).map_or_else(|| "incomplete".to_owned(), rfc3339),
-            match hit.contains(&topic.original.name) {
-                true => format!("{}, with damage", state(topic)),
-                false => state(topic).to_owned(),
+            if hit.contains(&topic.original.name) {
+                format!("{}, with damage", state(topic))
+            } else {
+                state(topic).to_owned()
             },
         ]
     });
     let header = ["TOPIC", "PARTITIONS", "OFFSETS", "SIZE", "AS OF", "STATE"];
     let mut summary = match restored {
         None => format!(
-            "dry run of the backup of cluster {cluster}; nothing was changed, and no record was read: `chronik remote verify` does that"
+            "dry run of the backup of cluster {cluster}; nothing was changed, and no record was read: `chronik \
+             remote verify` does that"
         ),
         Some(restored) => format!(
             "restored {} and the offsets of {} from the backup of cluster {cluster}",
@@ -299,7 +316,8 @@ fn beside_topics(
     if let Some(restored) = restored.filter(|restored| !restored.tables.is_empty()) {
         let tables = some_of(&restored.tables);
         text += &format!(
-            "\nnext step: once no other cluster writes them, `chronik table resume --all` continues these tables: {tables}"
+            "\nnext step: once no other cluster writes them, `chronik table resume --all` continues these tables: \
+             {tables}"
         );
     }
     text

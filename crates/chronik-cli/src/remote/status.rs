@@ -20,7 +20,8 @@ pub(super) fn command() -> Command {
         .about("Show what the backup lacks, and whether all nodes write to one store")
         .after_help("Exit codes: 0 the backup works; 1 it is not set up, has a problem, or --wait has run out.")
         .arg(
-            option("wait", "DURATION", "Start an upload at once, and wait this long until the backup has all that was committed before the command")
+            option("wait", "DURATION", "Start an upload at once, and wait this long until the backup has all that \
+                                        was committed before the command")
                 .value_parser(duration),
         );
     cluster::with_json_and_bootstrap(command)
@@ -37,7 +38,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         output::result(args, &status.report(), &text(&status))?;
         match (status.problems.first(), wait) {
             (None, _) if status.backups.is_empty() => Err(failure(
-                "nothing is backed up: set chronik.remote.url on every node, such as s3://backups/chronik or file:///mnt/backup",
+                "nothing is backed up: set chronik.remote.url on every node, such as s3://backups/chronik or \
+                 file:///mnt/backup",
             )),
             (Some(problem), _) => Err(failure(problem)),
             (None, Some(wait)) if !has_all => Err(failure(format!(

@@ -24,7 +24,8 @@ pub(super) fn command() -> Command {
             "With --from it needs no cluster, and it writes nothing. Examples:\n  \
              chronik remote verify --from s3://backups/chronik\n  \
              chronik remote verify orders --rate 20MB\n\
-             Exit codes: 0 all is intact; 1 an object is missing or corrupt, something could not be checked, or another error.",
+             Exit codes: 0 all is intact; 1 an object is missing or corrupt, something could not be checked, or \
+             another error.",
         )
         .args([
             Arg::new("TOPIC").num_args(1..).help("Topic names, also of deleted topics; or topic ids [default: all]"),
@@ -43,7 +44,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     let at = moment(args, "at")?;
     let names = args.get_many::<String>("TOPIC");
     cluster::run(Box::pin(async {
-        let (console, (store, cluster)) = (Console::new(args), named_store(args, None).await?);
+        let console = Console::new(args);
+        let (store, cluster) = named_store(args, None).await?;
         let options = VerifyOptions {
             cluster,
             at,
@@ -73,9 +75,10 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
     let mut problems = errors.clone();
     if !damaged.is_empty() {
         let count = damage::count(damaged);
-        let advice = match damaged.iter().all(|object| object.has_intact_copy) {
-            true => "a restore loses nothing, and a running cluster writes new ones",
-            false => "`chronik remote restore --skip-damaged` restores everything else",
+        let advice = if damaged.iter().all(|object| object.has_intact_copy) {
+            "a restore loses nothing, and a running cluster writes new ones"
+        } else {
+            "`chronik remote restore --skip-damaged` restores everything else"
         };
         problems.push(format!("the backup has {count}; {advice}"));
     }
@@ -116,9 +119,10 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
         ]
     });
     let header = ["CLUSTER", "TOPIC", "PARTITIONS", "SIZE", "AS OF", "STATE"];
-    let mut text = match topics.is_empty() {
-        true => String::new(),
-        false => table(&header, &[2, 3], rows) + "\n",
+    let mut text = if topics.is_empty() {
+        String::new()
+    } else {
+        table(&header, &[2, 3], rows) + "\n"
     };
     text += &format!(
         "checked {} of {}",
@@ -151,8 +155,9 @@ fn report(args: &ArgMatches, verified: &Verified, warnings: &[String]) -> Outcom
         text += &format!("\n\n{}", damage::text(damaged));
     }
     output::result(args, &json, &text)?;
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(failure(problems.join("; "))),
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(failure(problems.join("; ")))
     }
 }

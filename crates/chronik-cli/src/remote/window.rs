@@ -83,10 +83,8 @@ pub(crate) async fn shorter_window(
 pub(crate) async fn may_have_deleted_topics(client: &Client) -> bool {
     let read = async {
         let store = open_store(&cluster_url(client, "").await.ok()?, false);
-        let (own, all) = (
-            client.cluster().id.clone()?,
-            chronik_remote::clusters(&store).await.ok()?,
-        );
+        let own = client.cluster().id.clone()?;
+        let all = chronik_remote::clusters(&store).await.ok()?;
         if all.iter().all(|id| id.to_string() != own) {
             return Some(Vec::new());
         }

@@ -30,8 +30,10 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
-    let (registry, subject) = (connect(args).await?, value::<String>(args, "SUBJECT"));
-    let (name, is_permanent) = (printable(&subject), args.get_flag("permanent"));
+    let registry = connect(args).await?;
+    let subject = value::<String>(args, "SUBJECT");
+    let name = printable(&subject);
+    let is_permanent = args.get_flag("permanent");
     let all = registry
         .versions(&subject, Deleted::Included)
         .await
@@ -69,11 +71,13 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         return output::result(args, &json, &text);
     }
     if !args.get_flag("yes") {
-        let plan = match is_permanent {
-            true => format!(
-                "This permanently deletes {what}. Records with these schemas can no longer be decoded, unless another subject has them."
-            ),
-            false => format!("This soft-deletes {what}. Existing records can still be decoded."),
+        let plan = if is_permanent {
+            format!(
+                "This permanently deletes {what}. Records with these schemas can no longer be decoded, unless \
+                 another subject has them."
+            )
+        } else {
+            format!("This soft-deletes {what}. Existing records can still be decoded.")
         };
         confirm(&plan, "delete")?;
     }

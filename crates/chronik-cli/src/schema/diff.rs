@@ -38,7 +38,8 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let path = args.get_one::<String>("file");
     let proposed = path.map(|path| file::read(args, path)).transpose()?;
-    let (registry, subject) = (connect(args).await?, value::<String>(args, "SUBJECT"));
+    let registry = connect(args).await?;
+    let subject = value::<String>(args, "SUBJECT");
     let number = |name| args.get_one::<Option<i32>>(name).copied();
     let old = match number("OLD") {
         None if path.is_none() => Some(before_latest(&registry, &subject).await?),
@@ -64,9 +65,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         .map(name)
         .or_else(|| path.cloned())
         .unwrap_or_default();
-    let text = match is_equal {
-        true => format!("{old_name} and {new_name} have the same schema"),
-        false => format!("--- {old_name}\n+++ {new_name}\n{}", hunks(&lines)),
+    let text = if is_equal {
+        format!("{old_name} and {new_name} have the same schema")
+    } else {
+        format!("--- {old_name}\n+++ {new_name}\n{}", hunks(&lines))
     };
     let rows = lines.iter().map(|line| match line {
         Line::Same(_, text) => json!({ "change": "same", "text": text }),
@@ -124,7 +126,8 @@ async fn as_stored(
 fn with_references(definition: &Definition) -> String {
     let mut text = diff::pretty(definition);
     for reference in &definition.references {
-        let (name, subject) = (&reference.name, &reference.subject);
+        let name = &reference.name;
+        let subject = &reference.subject;
         text += &match reference.version {
             -1 => format!("\nreference {name}={subject}:latest"),
             number => format!("\nreference {name}={subject}:{number}"),

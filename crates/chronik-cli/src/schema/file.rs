@@ -9,13 +9,15 @@ use crate::{Failure, text_file, usage};
 
 pub(super) fn options() -> [Arg; 2] {
     [
-        option("type", "TYPE", "Type of the schema [default: by the extension .avsc, .proto or .json, and by the content]")
+        option("type", "TYPE", "Type of the schema [default: by the extension .avsc, .proto or .json, and by the \
+                                content]")
             .ignore_case(true)
             .value_parser(["avro", "protobuf", "json"]),
         option(
             "reference",
             "NAME=SUBJECT[:VERSION]",
-            "A registered schema that the file uses as NAME: an Avro type, a Protobuf import or a $ref; repeatable [default version: latest]",
+            "A registered schema that the file uses as NAME: an Avro type, a Protobuf import or a $ref; repeatable \
+             [default version: latest]",
         )
         .action(ArgAction::Append)
         .value_parser(parse_reference),

@@ -32,8 +32,10 @@ pub(super) fn command() -> Command {
     Command::new("import")
         .about("Copy all schemas and settings of another registry, with their ids and versions")
         .after_help(
-            "Copies all contexts, references, soft-deleted versions, compatibility levels and modes. Meanwhile the target is in \
-             the mode IMPORT and refuses new schemas. Run it again after an interruption, or to copy what the source has gained. Example:\n  \
+            "Copies all contexts, references, soft-deleted versions, compatibility levels and modes. Meanwhile the \
+             target is in \
+             the mode IMPORT and refuses new schemas. Run it again after an interruption, or to copy what the source \
+             has gained. Example:\n  \
              chronik schema import http://old-registry:8081\n\
              Exit codes: 0 the target has everything; 1 a conflict, an interruption or another error.",
         )
@@ -41,9 +43,11 @@ pub(super) fn command() -> Command {
             Arg::new("URL").required(true).help("The registry to copy from"),
             flag("dry-run", "Show what would be copied, and change nothing"),
             flag("quiet", "Do not show progress"),
-            option("source-username", "NAME", "User at the source; the password comes from --source-password-file, CHRONIK_SOURCE_PASSWORD or a prompt"),
+            option("source-username", "NAME", "User at the source; the password comes from --source-password-file, \
+                CHRONIK_SOURCE_PASSWORD or a prompt"),
             file("source-password-file", "File with the password of --source-username"),
-            file("source-token-file", "File with a Bearer token for the source; CHRONIK_SOURCE_TOKEN is the token itself"),
+            file("source-token-file", "File with a Bearer token for the source; CHRONIK_SOURCE_TOKEN is the token \
+                                       itself"),
             file("source-ca", "Trust these certificate authorities for the source [default: the system's]"),
             file("source-cert", "Client certificate for the source"),
             file("source-key", "Private key of --source-cert, if that file does not contain it"),
@@ -130,7 +134,8 @@ async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outc
         .collect();
     let modes = if copied.is_ok() { &plan.modes } else { &former };
     let mut problems = Vec::from_iter(copied.err().map(|failure| failure.message));
-    let (mut stuck, mut is_down) = (Vec::new(), false);
+    let mut stuck = Vec::new();
+    let mut is_down = false;
     // The scopes are visited in reverse order, so that subjects come before their context, whose mode may override
     // theirs.
     for (scope, mode) in modes.iter().rev() {
@@ -154,7 +159,8 @@ async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outc
     problems.push("the import is incomplete: run the command again to continue".to_owned());
     if !stuck.is_empty() {
         problems.push(format!(
-            "the mode IMPORT, which refuses new schemas, may still be set for {}; `chronik schema mode [SUBJECT] --set {READ_WRITE}` ends it",
+            "the mode IMPORT, which refuses new schemas, may still be set for {}; `chronik schema mode [SUBJECT] \
+             --set {READ_WRITE}` ends it",
             stuck.join(", ")
         ));
     }
@@ -189,10 +195,8 @@ async fn copy(
     }
     for placeholder in &plan.placeholders {
         go_on()?;
-        let (subject, action) = (
-            &placeholder.subject,
-            format!("reserve the id {} with", placeholder.id),
-        );
+        let subject = &placeholder.subject;
+        let action = format!("reserve the id {} with", placeholder.id);
         (target.import(placeholder).await).map_err(|error| refused(subject, &action, &error))?;
         remove(target, subject).await?;
     }

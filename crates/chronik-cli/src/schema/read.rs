@@ -50,9 +50,10 @@ fn parse_id(text: &str) -> Result<SchemaId, &'static str> {
 }
 
 fn deleted(args: &ArgMatches) -> Deleted {
-    match args.get_flag("deleted") {
-        true => Deleted::Included,
-        false => Deleted::Hidden,
+    if args.get_flag("deleted") {
+        Deleted::Included
+    } else {
+        Deleted::Hidden
     }
 }
 
@@ -85,9 +86,10 @@ pub(super) async fn list(args: &ArgMatches) -> Outcome {
             format!("{}{state}", version.definition.type_name()),
         ]
     });
-    let text = match rows.is_empty() {
-        true => "no subjects; add one with `chronik schema register SUBJECT FILE`".to_owned(),
-        false => table(&["SUBJECT", "VERSION", "ID", "TYPE"], &[1, 2], cells),
+    let text = if rows.is_empty() {
+        "no subjects; add one with `chronik schema register SUBJECT FILE`".to_owned()
+    } else {
+        table(&["SUBJECT", "VERSION", "ID", "TYPE"], &[1, 2], cells)
     };
     output::result(args, &json.collect::<Vec<_>>(), &text)
 }
@@ -184,7 +186,8 @@ fn print(args: &ArgMatches, name: json::SchemaName<'_>, definition: &Definition)
         .iter()
         .filter(|_| !args.get_flag("json"))
     {
-        let (name, subject) = (printable(&reference.name), printable(&reference.subject));
+        let name = printable(&reference.name);
+        let subject = printable(&reference.subject);
         note(&format!(
             "note: it needs --reference {}:{}",
             shell_word(format_args!("{name}={subject}")),

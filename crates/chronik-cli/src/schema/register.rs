@@ -25,8 +25,14 @@ pub(super) fn command() -> Command {
 pub(super) fn check_command() -> Command {
     with_schema(Command::new("check"))
         .about("Check whether a schema is compatible with a subject, without registering it")
-        .after_help("Exit codes: 0 it is compatible; 1 it is invalid or incompatible, or another error.")
-        .arg(version_option("version", "Compare only with this version [default: as the subject's compatibility level requires]"))
+        .after_help(
+            "Exit codes: 0 it is compatible; 1 it is invalid or incompatible, or another error.",
+        )
+        .arg(version_option(
+            "version",
+            "Compare only with this version [default: as the subject's compatibility \
+                                        level requires]",
+        ))
 }
 
 fn with_schema(command: Command) -> Command {
@@ -54,7 +60,8 @@ struct Proposal {
 impl Proposal {
     async fn new(args: &ArgMatches) -> Result<Self, Failure> {
         let definition = file::read(args, &value::<String>(args, "FILE"))?;
-        let (registry, subject) = (connect(args).await?, value::<String>(args, "SUBJECT"));
+        let registry = connect(args).await?;
+        let subject = value::<String>(args, "SUBJECT");
         let definition = registry
             .number_references(&subject, definition)
             .await
@@ -101,7 +108,12 @@ impl Proposal {
         let at_level = level.as_ref().map(|level| format!(" at the level {level}"));
         let at_level = at_level.unwrap_or_default();
         let problems: Vec<_> = messages.iter().map(|text| Problem::new(text)).collect();
-        let json = json!({ "subject": self.subject, "compatible": messages.is_empty(), "level": level, "problems": problems });
+        let json = json!({
+            "subject": self.subject,
+            "compatible": messages.is_empty(),
+            "level": level,
+            "problems": problems
+        });
         if messages.is_empty() {
             return output::result(
                 args,
@@ -153,9 +165,10 @@ pub(super) async fn register(args: &ArgMatches) -> Outcome {
     let is_new = before.is_none() || before != number;
     let version = number.map_or_else(|| "a version".to_owned(), |n| format!("version {n}"));
     let name = printable(subject);
-    let text = match is_new {
-        true => format!("registered {version} of {name} with id {id}"),
-        false => format!("{version} of {name} already has this schema, with id {id}"),
+    let text = if is_new {
+        format!("registered {version} of {name} with id {id}")
+    } else {
+        format!("{version} of {name} already has this schema, with id {id}")
     };
     let json = json!({ "subject": subject, "version": number, "id": id, "created": is_new });
     output::result(args, &json, &text)

@@ -50,7 +50,8 @@ fn new_value(args: &ArgMatches) -> Option<String> {
 }
 
 pub(super) async fn compatibility(args: &ArgMatches) -> Outcome {
-    let (registry, scope) = (connect_to_scope(args).await?, scope(args));
+    let registry = connect_to_scope(args).await?;
+    let scope = scope(args);
     if let Some(level) = new_value(args) {
         registry.set_level(scope, &level).await.map_err(explain)?;
     }
@@ -70,7 +71,8 @@ pub(super) async fn compatibility(args: &ArgMatches) -> Outcome {
 }
 
 pub(super) async fn mode(args: &ArgMatches) -> Outcome {
-    let (registry, scope) = (connect_to_scope(args).await?, scope(args));
+    let registry = connect_to_scope(args).await?;
+    let scope = scope(args);
     let new = new_value(args);
     if new.is_some() || args.get_flag("unset") {
         registry

@@ -120,7 +120,12 @@ impl Demo {
         self.orders += 1;
         let (item, price) = ITEMS[self.rng.below(ITEMS.len() as u64) as usize];
         let customer = format!("customer-{}{partition}", 1 + self.rng.below(9));
-        let order = json!({"id": self.orders, "customer": customer, "item": item, "cents": price * (1 + self.rng.below(3))});
+        let order = json!({
+            "id": self.orders,
+            "customer": customer,
+            "item": item,
+            "cents": price * (1 + self.rng.below(3))
+        });
         let record = ProducerRecord {
             timestamp: self.client.clock().wall(),
             key: Some(customer.into()),
@@ -202,7 +207,8 @@ pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<
     };
     format!(
         "\nThe topic {TOPIC} gets two records a second. Try these in another terminal:\n  \
-         1. Follow the large orders\n       {program} consume {TOPIC} --decode --filter 'cents > 5000' --last 5 --follow{address}{registry}\n  \
+         1. Follow the large orders\n       {program} consume {TOPIC} --decode --filter 'cents > 5000' --last 5 \
+         --follow{address}{registry}\n  \
          2. See how far a consumer group lags\n       {program} group describe {GROUP}{address}\n  \
          3. Find out which client has a bug\n       {program} cluster status{address}\n  \
          4. {last}"

@@ -45,7 +45,8 @@ impl Summary {
     ) -> LocalBoxFuture<'_, Failure> {
         let kafka: Vec<_> = kafka.iter().copied().map(local).collect();
         let url = |address| format!("{}://{}", self.http_scheme, local(address));
-        let (http, registry) = (http.map(url), registry.map(url));
+        let http = http.map(url);
+        let registry = registry.map(url);
         Box::pin(async move {
             let mut demo = None;
             if self.has_demo {
@@ -71,25 +72,27 @@ impl Summary {
 
     fn print(&self, kafka: &[String], http: Option<&str>, registry: Option<String>) {
         let mut out = Output::with_clean_up();
-        let written = match self.as_json {
-            true => out.json(&json!({
+        let written = if self.as_json {
+            out.json(&json!({
                 "node_id": self.node_id,
                 "kafka": kafka,
                 "http": http,
                 "registry": registry,
                 "data_dir": self.data_dir,
                 "temporary": self.is_temporary,
-            })),
-            false => out.line(&self.text(kafka, http, registry)),
+            }))
+        } else {
+            out.line(&self.text(kafka, http, registry))
         };
         // The node keeps running if standard output is closed.
         let _ = written.and_then(|()| out.flush());
     }
 
     fn text(&self, kafka: &[String], http: Option<&str>, registry: Option<String>) -> String {
-        let temporary_note = match self.is_temporary {
-            true => " (deleted when the node stops)",
-            false => "",
+        let temporary_note = if self.is_temporary {
+            " (deleted when the node stops)"
+        } else {
+            ""
         };
         let suggestions = self
             .has_demo

@@ -23,19 +23,25 @@ use crate::{Failure, Outcome, cluster, failure, usage};
 
 /// How long the writer may keep failing before the command gives up.
 const WRITER_FAILURE_MAX: Duration = Duration::from_secs(60);
-const REMAINING_DATA_WARNING: &str = "the topic and its backup may still have the records, and a bucket with versioning keeps deleted files";
+const REMAINING_DATA_WARNING: &str = "the topic and its backup may still have the records, and a bucket with \
+                                      versioning keeps deleted files";
 
 pub(super) fn command() -> Command {
     let command = Command::new("erase")
         .about("Remove all rows with some keys from a table's files")
-        .after_help("It reads the whole table, so give all keys at once. After an interruption, run it again. It needs Delete on the topic.\nExample: chronik table erase customers --key 4711 --wait 2h")
+        .after_help("It reads the whole table, so give all keys at once. After an interruption, run it again. It \
+                     needs Delete on the topic.\nExample: chronik table erase customers --key 4711 --wait 2h")
         .arg(Arg::new("topic").value_name("TOPIC").required(true).help("The topic of the table"))
         .args([
-            option("key", "KEY", "A key as in the column kafka_key; repeatable").action(ArgAction::Append).allow_negative_numbers(true),
-            option("key-base64", "KEY", "A key as in the column kafka_key_bytes, in base64; repeatable").action(ArgAction::Append),
-            option("other-versions", "ACTION", "What to do with keys that have the same values in more, fewer or renamed fields [default: keep them, and exit with 1]").value_parser(["erase", "keep"]),
+            option("key", "KEY", "A key as in the column kafka_key; \
+                                  repeatable").action(ArgAction::Append).allow_negative_numbers(true),
+            option("key-base64", "KEY", "A key as in the column kafka_key_bytes, in base64; \
+                                         repeatable").action(ArgAction::Append),
+            option("other-versions", "ACTION", "What to do with keys that have the same values in more, fewer or \
+                renamed fields [default: keep them, and exit with 1]").value_parser(["erase", "keep"]),
             flag("dry-run", "Count the rows, and erase nothing"),
-            option("wait", "DURATION", "Then wait this long until the last old file is deleted, which takes chronik.table.history.ms").value_parser(duration).conflicts_with("dry-run"),
+            option("wait", "DURATION", "Then wait this long until the last old file is deleted, which takes \
+                                        chronik.table.history.ms").value_parser(duration).conflicts_with("dry-run"),
             flag("quiet", "Do not show progress"),
             yes_flag(),
         ])
@@ -60,7 +66,9 @@ impl Found {
             format!("damaged files may have more: {}", self.damaged.join("; "))
         } else if self.other_versions > 0 && !accepts_other_versions {
             format!(
-                "{} more may have one of the keys in another version of its schema, with more, fewer or renamed fields. Look at the table's keys, and repeat the command with `--other-versions erase` or `--other-versions keep`",
+                "{} more may have one of the keys in another version of its schema, with more, fewer or renamed \
+                 fields. Look at the table's keys, and repeat the command with `--other-versions erase` or \
+                 `--other-versions keep`",
                 self.other_versions
             )
         } else {
@@ -107,8 +115,10 @@ fn keys(args: &ArgMatches) -> Result<Vec<(Vec<u8>, &String)>, Failure> {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let (topics, keys) = ([value::<String>(args, "topic")], keys(args)?);
-    let (topic, is_dry_run) = (&topics[0], args.get_flag("dry-run"));
+    let topics = [value::<String>(args, "topic")];
+    let keys = keys(args)?;
+    let topic = &topics[0];
+    let is_dry_run = args.get_flag("dry-run");
     let other_versions = args.get_one::<String>("other-versions");
     let request = |validate_only| EraseTableRowsRequest {
         erase_other_versions: other_versions.is_some_and(|action| action == "erase"),
@@ -175,7 +185,14 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             ),
         };
         let rows: i64 = found.rows.iter().sum();
-        let json = json!({"topic": topic, "dry_run": is_dry_run, "rows": rows, "files": found.files, "unmatched_keys": unmatched, "erased_until_ms": until_ms});
+        let json = json!({
+            "topic": topic,
+            "dry_run": is_dry_run,
+            "rows": rows,
+            "files": found.files,
+            "unmatched_keys": unmatched,
+            "erased_until_ms": until_ms
+        });
         output::result_with_warnings(args, json, &text, &warnings)?;
         match wait.filter(|_| until_ms.is_some()) {
             Some(wait) => Err(failure(format!(
@@ -193,7 +210,8 @@ async fn follow(
     client: &Client,
     request: &EraseTableRowsRequest,
 ) -> Result<Found, Failure> {
-    let (line, clock) = (ProgressLine::new(args), client.clock());
+    let line = ProgressLine::new(args);
+    let clock = client.clock();
     let mut found = Found {
         rows: vec![0; request.keys.len()],
         files: 0,

@@ -14,10 +14,13 @@ use crate::{Failure, Outcome, cluster, failure};
 pub(super) fn command() -> Command {
     let command = Command::new("resume")
         .about("Let a restored, migrated or recreated topic continue the table of its name")
-        .after_help("The table keeps its rows, and gains the records that it lacks. To begin a new table instead, set chronik.table=off, remove the table's folder, and set chronik.table=append.")
-        .arg(Arg::new("topic").value_name("TOPIC").required_unless_present("all").help("The topic whose table is stopped"))
+        .after_help("The table keeps its rows, and gains the records that it lacks. To begin a new table instead, \
+                     set chronik.table=off, remove the table's folder, and set chronik.table=append.")
+        .arg(Arg::new("topic").value_name("TOPIC").required_unless_present("all").help("The topic whose table is \
+            stopped"))
         .arg(flag("all", "Resume the stopped tables of all restored or migrated topics").conflicts_with("topic"))
-        .arg(flag("from-beginning", "Add all records, also restored or migrated ones: their source was not the table's topic"));
+        .arg(flag("from-beginning", "Add all records, also restored or migrated ones: their source was not the \
+                                     table's topic"));
     cluster::with_json_and_bootstrap(command.arg(crate::confirm::yes_flag()))
 }
 
@@ -30,7 +33,9 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
             let (report, text) = resume(args, &client, &tables[0]).await?;
             return output::result(args, &report, &text);
         }
-        let (mut reports, mut lines, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let mut reports = Vec::new();
+        let mut lines = Vec::new();
+        let mut others = Vec::new();
         for table in &tables {
             if table.state == TableState::Stopped && table.is_imported {
                 let (report, text) = resume(args, &client, table).await?;
@@ -46,12 +51,13 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 .then(|| "no table of a restored or migrated topic is stopped".to_owned()),
         );
         output::result(args, &json!({"tables": reports}), &lines.join("\n"))?;
-        match others.is_empty() {
-            true => Ok(()),
-            false => Err(failure(format!(
+        if others.is_empty() {
+            Ok(())
+        } else {
+            Err(failure(format!(
                 "not resumed: {}; see `chronik table status`, and resume each by its name",
                 some_of(others)
-            ))),
+            )))
         }
     })
 }
@@ -68,7 +74,8 @@ async fn resume(
             .error
             .as_ref()
             .map(|error| format!(": {}", printable(error)));
-        let (state, cause) = (table.state.name(), cause.unwrap_or_default());
+        let state = table.state.name();
+        let cause = cause.unwrap_or_default();
         return Err(failure(format!(
             "table {topic} is not stopped by a former topic; it is {state}{cause}"
         )));
@@ -81,9 +88,10 @@ async fn resume(
     };
     let change = [ConfigChange::Set(RESUME.to_owned(), resume.encode())];
     (client.alter_topic_configs(topic, &change).await).map_err(cluster::explain)?;
-    let gains = match from_beginning {
-        true => "all records of the topic",
-        false => "the imported records that it lacks, and all later ones",
+    let gains = if from_beginning {
+        "all records of the topic"
+    } else {
+        "the imported records that it lacks, and all later ones"
     };
     let report = json!({"topic": topic, "former_topic_id": former.to_string(), "from_beginning": from_beginning});
     Ok((

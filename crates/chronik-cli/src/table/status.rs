@@ -20,7 +20,8 @@ pub(super) fn command() -> Command {
         .after_help("Exit codes: 0 the tables work; 1 there is no table, one has a problem, or --wait has run out.")
         .arg(Arg::new("topics").value_name("TOPIC").num_args(1..).help("The topics [default: all that are tables]"))
         .arg(
-            option("wait", "DURATION", "Start a commit at once, and wait this long until the tables have all that was committed before the command")
+            option("wait", "DURATION", "Start a commit at once, and wait this long until the tables have all that \
+                                        was committed before the command")
                 .value_parser(duration),
         );
     cluster::with_json_and_bootstrap(command)
@@ -52,9 +53,10 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 && table.state == TableState::Current
                 && pending.contains(&table.topic)
         };
-        let hint = match status.tables.iter().any(is_held) {
-            true => "; a transaction may still be open, which `chronik txn list` shows",
-            false => "",
+        let hint = if status.tables.iter().any(is_held) {
+            "; a transaction may still be open, which `chronik txn list` shows"
+        } else {
+            ""
         };
         let verdict = match (status.problems.first(), wait) {
             _ if status.tables.is_empty() => Err(failure(format!(
@@ -93,7 +95,8 @@ async fn await_records(
     topics: Option<&[String]>,
     wait: Duration,
 ) -> Result<(TablesStatus, Vec<String>), Failure> {
-    let (clock, mut done) = (client.clock(), BTreeSet::new());
+    let clock = client.clock();
+    let mut done = BTreeSet::new();
     let began = clock.now();
     loop {
         let waited = clock.now().since(began);

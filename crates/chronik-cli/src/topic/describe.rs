@@ -183,7 +183,8 @@ impl TopicDescription {
         }
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.topic.partitions.iter().map(|(id, partition)| {
-            let (first, end) = (self.earliest.get(id), self.latest.get(id));
+            let first = self.earliest.get(id);
+            let end = self.latest.get(id);
             let storage = self.storage.get(id);
             let mut row = vec![
                 id.to_string(),
@@ -273,7 +274,8 @@ fn dirty(compaction: &CompactionState) -> String {
 
 fn compacted(compaction: &CompactionState) -> String {
     if let Some(running) = compaction.running {
-        let (read, total) = (size(running.read_bytes), size(running.total_bytes));
+        let read = size(running.read_bytes);
+        let total = size(running.total_bytes);
         return format!("running: {read} of {total} read");
     }
     match (&compaction.uncleanable, compaction.last) {

@@ -24,8 +24,10 @@ const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 pub(super) fn command() -> Command {
     let command = Command::new("salvage")
         .about("Drop the corrupt batches and missing segments that no replica has intact, and keep all other records")
-        .after_help("The nodes keep running, and keep a copy of the dropped bytes. Needs Alter on the cluster. Exits with code 1 if a corrupt range remains, or a replica could not be checked.")
-        .arg(Arg::new("NAME").num_args(0..).help("Topics to verify in full [default: only the partitions with known damage]"))
+        .after_help("The nodes keep running, and keep a copy of the dropped bytes. Needs Alter on the cluster. Exits \
+                     with code 1 if a corrupt range remains, or a replica could not be checked.")
+        .arg(Arg::new("NAME").num_args(0..).help("Topics to verify in full [default: only the partitions with known \
+            damage]"))
         .args([flag("dry-run", "Show what is corrupt, and drop nothing"), yes_flag()]);
     cluster::with_json_and_bootstrap(command)
 }
@@ -162,7 +164,8 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
         (false, true) => format!("{head} are {damage}, and no replica in sync has them"),
         (false, false) => {
             return format!(
-                "{head} are {damage}, but another replica or the backup may have them; start all replicas, and see `segment_not_repaired` in the node's log"
+                "{head} are {damage}, but another replica or the backup may have them; start all replicas, and see \
+                 `segment_not_repaired` in the node's log"
             );
         }
     }];
@@ -193,12 +196,18 @@ fn describe(node: NodeId, range: &DamagedRange, now: &str) -> String {
         ));
     }
     lines.extend(consequence(range).map(str::to_owned));
-    lines.extend(range.doubtful_transactions.iter().map(|transaction| format!("the outcome of the transaction at offsets {} to {} is lost, so dropping the range aborts it", transaction.first_offset, transaction.last_offset)));
+    lines.extend(range.doubtful_transactions.iter().map(|transaction| format!(
+        "the outcome of the transaction at offsets {} to {} is lost, so dropping the range aborts it",
+        transaction.first_offset,
+        transaction.last_offset
+    )));
     lines.push(match range.backed_up_offsets {
-        ..0 => "the backup's store has nothing of this partition, or does not respond; check that chronik.remote.url is the right store and is mounted".to_owned(),
+        ..0 => "the backup's store has nothing of this partition, or does not respond; check that chronik.remote.url \
+                is the right store and is mounted".to_owned(),
         0 => "no backup has them".to_owned(),
         stored => format!(
-            "the backup lists {} of them, but its copy is damaged or does not fit this log; try `chronik remote restore {} --at {now} --as {} --no-groups`",
+            "the backup lists {} of them, but its copy is damaged or does not fit this log; try `chronik remote \
+             restore {} --at {now} --as {} --no-groups`",
             if stored == offsets { "all" } else { "some" },
             shell_word(topic),
             shell_word(format!("{topic}-restored"))
@@ -232,7 +241,8 @@ fn consequence(range: &DamagedRange) -> Option<&'static str> {
             Some("a transaction may be left open; check with `chronik txn find-hanging`")
         }
         "_schemas" => Some(
-            "records that use one of their schemas cannot be decoded until it is imported again under its id; new schemas skip those ids",
+            "records that use one of their schemas cannot be decoded until it is imported again under its id; new \
+             schemas skip those ids",
         ),
         _ => range
             .is_compacted

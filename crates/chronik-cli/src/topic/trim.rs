@@ -113,7 +113,12 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         json!({ "partition": partition, "previous_start_offset": from, "start_offset": to, "end_offset": end })
     });
     let rows: Vec<_> = rows.collect();
-    let json = json!({ "topic": topic, "dry_run": is_dry_run, "partitions": rows, "warnings": guard::warnings(&warnings) });
+    let json = json!({
+        "topic": topic,
+        "dry_run": is_dry_run,
+        "partitions": rows,
+        "warnings": guard::warnings(&warnings)
+    });
     let rows = trims
         .iter()
         .map(|t| cells(t).map(|n| n.to_string()).to_vec());
@@ -141,7 +146,8 @@ async fn plan(
         && let Some(PlannedTrim { partition, end, .. }) = trims.iter().find(|t| offset > t.end)
     {
         return Err(failure(format!(
-            "offset {offset} is beyond the end of {topic}-{partition}, which is {end}; nothing was deleted. Choose partitions with --partition, or pass --all"
+            "offset {offset} is beyond the end of {topic}-{partition}, which is {end}; nothing was deleted. Choose \
+             partitions with --partition, or pass --all"
         )));
     }
     Ok(trims)

@@ -24,8 +24,10 @@ pub(super) fn command() -> Command {
         .about("Abort an open transaction and fence its producer, or abort a hanging transaction")
         .after_help(
             "Examples:\n  \
-             chronik txn abort payments-1                                       through the coordinator, in all its partitions\n  \
-             chronik txn abort --topic orders --partition 3 --start-offset 1200   a hanging transaction of `chronik txn find-hanging`\n\
+             chronik txn abort payments-1                                       through the coordinator, in all its \
+             partitions\n  \
+             chronik txn abort --topic orders --partition 3 --start-offset 1200   a hanging transaction of `chronik \
+             txn find-hanging`\n\
              The second form refuses a transaction that a coordinator still manages.",
         )
         .args([
@@ -55,7 +57,8 @@ async fn through_coordinator(args: &ArgMatches, client: &Client, id: &str) -> Ou
     let open = ongoing(client, id).await?;
     if !args.get_flag("yes") {
         let plan = format!(
-            "{}\npartitions: {}\nThe transaction will be aborted and its producer fenced: the application must create a new producer.",
+            "{}\npartitions: {}\nThe transaction will be aborted and its producer fenced: the application must \
+             create a new producer.",
             summary(&open),
             open.partitions.len()
         );
@@ -90,7 +93,8 @@ async fn ongoing(client: &Client, id: &str) -> Result<DescribedTransaction, Fail
         }
         _ => "has no open transaction",
     };
-    let (id, state) = (printable(id), &described.state);
+    let id = printable(id);
+    let state = &described.state;
     Err(failure(format!(
         "nothing was changed: {id} {reason} (state {state})"
     )))
@@ -160,7 +164,8 @@ fn hanging_at(found: &OpenTransactions, at: &Position) -> Result<OpenTransaction
     match (open.hanging, &open.transactional_id) {
         (Some(_), _) => Ok(open.clone()),
         (None, Some(id)) => Err(format!(
-            "the transaction is not hanging, and could still commit: abort it in all its partitions with `chronik txn abort {}`",
+            "the transaction is not hanging, and could still commit: abort it in all its partitions with `chronik \
+             txn abort {}`",
             shell_word(printable(id))
         )),
         (None, None) => Err("the transaction has only just started".to_owned()),

@@ -68,7 +68,8 @@ fn verdict(found: &OpenTransactions) -> Outcome {
     let hanging = found.open.iter().filter(|open| open.hanging.is_some());
     if let Some(first) = hanging.clone().next() {
         problems.push(format!(
-            "hanging transactions: {}; abort the first with `chronik txn abort --topic {} --partition {} --start-offset {}`",
+            "hanging transactions: {}; abort the first with `chronik txn abort --topic {} --partition {} \
+             --start-offset {}`",
             hanging.count(),
             first.topic,
             first.partition,
@@ -83,9 +84,10 @@ fn verdict(found: &OpenTransactions) -> Outcome {
             found.unchecked.len()
         ));
     }
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(failure(problems.join("; "))),
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(failure(problems.join("; ")))
     }
 }
 

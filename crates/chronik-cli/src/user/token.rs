@@ -28,22 +28,44 @@ pub(super) fn command() -> Command {
     let commands = [
         Command::new("create")
             .about("Create a delegation token, with which a client logs in as the token's owner")
-            .after_help("Log in with: --sasl-delegation-token --sasl-username=ID --sasl-password-file FILE")
+            .after_help(
+                "Log in with: --sasl-delegation-token --sasl-username=ID --sasl-password-file FILE",
+            )
             .args([
-                option("hmac-file", "FILE", "New file for the token's HMAC, which is its password").required(true),
-                option("owner", "PRINCIPAL", "Owner of the token [default: your own principal]")
-                    .value_parser(parse_principal),
-                option("renewer", "PRINCIPAL", "Another principal that may renew the token; repeatable")
-                    .action(ArgAction::Append)
-                    .value_parser(parse_principal),
-                option("max-lifetime", "DURATION", "Time after which it cannot be renewed [default: the broker's delegation.token.max.lifetime.ms]")
-                    .value_parser(parse_duration),
+                option(
+                    "hmac-file",
+                    "FILE",
+                    "New file for the token's HMAC, which is its password",
+                )
+                .required(true),
+                option(
+                    "owner",
+                    "PRINCIPAL",
+                    "Owner of the token [default: your own principal]",
+                )
+                .value_parser(parse_principal),
+                option(
+                    "renewer",
+                    "PRINCIPAL",
+                    "Another principal that may renew the token; repeatable",
+                )
+                .action(ArgAction::Append)
+                .value_parser(parse_principal),
+                option(
+                    "max-lifetime",
+                    "DURATION",
+                    "Time after which it cannot be renewed [default: the broker's \
+                    delegation.token.max.lifetime.ms]",
+                )
+                .value_parser(parse_duration),
             ]),
         Command::new("list").about("List the delegation tokens that you may describe"),
         Command::new("renew")
             .about("Extend a delegation token by the broker's delegation.token.expiry.time.ms")
             .arg(id()),
-        Command::new("expire").about("End a delegation token now").arg(id()),
+        Command::new("expire")
+            .about("End a delegation token now")
+            .arg(id()),
     ];
     Command::new("token")
         .about("Create, list, renew and expire delegation tokens")
@@ -95,7 +117,8 @@ async fn create(args: &ArgMatches, client: &Client) -> Outcome {
             "created token {id}, but cannot write {path}: {error}"
         ))
     })?;
-    let (owner, expires) = (&token.owner, rfc3339(token.expires.as_millis()));
+    let owner = &token.owner;
+    let expires = rfc3339(token.expires.as_millis());
     let text = format!(
         "created token {id} for {owner}; it expires at {expires}, and its HMAC is in {path}"
     );
@@ -114,13 +137,14 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
             token.renewers.join(","),
         ]
     });
-    let text = match tokens.is_empty() {
-        true => "no delegation tokens".to_owned(),
-        false => table(
+    let text = if tokens.is_empty() {
+        "no delegation tokens".to_owned()
+    } else {
+        table(
             &["ID", "OWNER", "EXPIRES", "RENEWABLE UNTIL", "RENEWERS"],
             &[],
             rows,
-        ),
+        )
     };
     output::result(args, &tokens.iter().map(to_json).collect::<Vec<_>>(), &text)
 }

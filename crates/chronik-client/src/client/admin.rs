@@ -71,8 +71,8 @@ impl Client {
         check: impl Fn(R::Response) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let mut retry = self.retry();
-        let patience = self.options().unknown_topic_patience;
-        let mut unknown = Retry::new(self.clock(), self.backoff(), patience);
+        let wait_limit = self.options().unknown_topic_timeout;
+        let mut unknown = Retry::new(self.clock(), self.backoff(), wait_limit);
         let mut first_turn = None;
         loop {
             match self.send_to_any(request).await.and_then(&check) {
@@ -228,13 +228,13 @@ impl Client {
     ) -> BoxFuture<'a, Result<Vec<Election>, ClientError>> {
         Box::pin(async move {
             let api = ApiKey::ElectLeaders;
-            let asked = |(topic, partitions): &(String, Vec<PartitionId>)| TopicPartitions {
+            let requested = |(topic, partitions): &(String, Vec<PartitionId>)| TopicPartitions {
                 topic: topic.into(),
                 partitions: partitions.iter().map(|id| id.get()).collect(),
             };
             let request = ElectLeadersRequest {
                 election_type: i8::from(unclean),
-                topic_partitions: partitions.map(|topics| topics.iter().map(asked).collect()),
+                topic_partitions: partitions.map(|topics| topics.iter().map(requested).collect()),
                 timeout_ms: self.server_timeout_ms(),
             };
             self.try_any(&request, |response| {

@@ -243,8 +243,8 @@ impl Client {
             };
             let mut found = BTreeMap::<&String, (usize, u64)>::new();
             for (node, broker) in &self.cluster().brokers {
-                let asked = async { self.connection(&broker.addr).await?.ask(&request).await };
-                let dirs = asked
+                let requested = async { self.connection(&broker.addr).await?.ask(&request).await };
+                let dirs = requested
                     .await
                     .map(|response| response.results)
                     .unwrap_or_default();

@@ -79,16 +79,18 @@ impl Client {
             api,
             subject: format!("node {node}"),
         };
-        let (mut all, mut failure) = (BTreeMap::new(), incomplete(ApiKey::OffsetFetch));
+        let mut all = BTreeMap::new();
+        let mut failure = incomplete(ApiKey::OffsetFetch);
         for names in names.chunks(GROUPS_PER_REQUEST) {
             let found = async {
                 let addr = self
                     .addr_of(node)
                     .ok_or_else(|| incomplete(ApiKey::Metadata))?;
                 let connection = self.connection(&addr).await?;
-                match are_shares {
-                    true => self.start_offsets(&connection, names, topics).await,
-                    false => committed(&connection, names, topics, require_stable).await,
+                if are_shares {
+                    self.start_offsets(&connection, names, topics).await
+                } else {
+                    committed(&connection, names, topics, require_stable).await
                 }
             };
             match found.await {
@@ -139,7 +141,8 @@ impl Client {
                 .iter()
                 .find(|(_, log_bounds)| log_bounds.end.is_none())
             {
-                let (api, subject) = (ApiKey::ListOffsets, format!("{topic}-{id}"));
+                let api = ApiKey::ListOffsets;
+                let subject = format!("{topic}-{id}");
                 return Err(ClientError::Incomplete { api, subject });
             }
             groups = share_positions(connection, names, topics).await?;
@@ -150,7 +153,8 @@ impl Client {
                     .get(partition_key)
                     .and_then(|log_bounds| log_bounds.end)
                     .filter(|_| is_done(&found, partition_key));
-                let (offset, metadata) = (end.map_or(*start, |end| end.max(*start)), String::new());
+                let offset = end.map_or(*start, |end| end.max(*start));
+                let metadata = String::new();
                 (partition_key.clone(), Commit { offset, metadata })
             });
             commits.collect_btree()

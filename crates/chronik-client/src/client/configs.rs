@@ -293,8 +293,8 @@ impl Client {
         })?;
         let mut retry = self.retry();
         loop {
-            let asked = async { self.connection(&addr).await?.ask(request).await };
-            match asked.await.and_then(&check) {
+            let requested = async { self.connection(&addr).await?.ask(request).await };
+            match requested.await.and_then(&check) {
                 Err(error) => retry.again(error).await?,
                 done => return done,
             }
@@ -308,7 +308,8 @@ pub(super) fn entries(result: DescribeConfigsResult) -> Result<Vec<ConfigEntry>,
 }
 
 fn documented(result: DescribeConfigsResult) -> Result<Vec<DocumentedConfig>, ClientError> {
-    let (name, message) = (&result.resource_name, result.error_message.as_deref());
+    let name = &result.resource_name;
+    let message = result.error_message.as_deref();
     ClientError::check(ApiKey::DescribeConfigs, name, result.error_code, message)?;
     let configs = result.configs.into_iter().map(|config| {
         let entry = |name: &str, value: Option<&str>, source| ConfigEntry {

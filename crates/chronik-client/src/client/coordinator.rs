@@ -98,8 +98,9 @@ pub(crate) fn coordinator_address(
     let api = ApiKey::FindCoordinator;
     let found = first(api, key, response.coordinators)?;
     ClientError::check(api, key, found.error_code, found.error_message.as_deref())?;
-    Ok(match found.host.contains(':') {
-        true => format!("[{}]:{}", found.host, found.port),
-        false => format!("{}:{}", found.host, found.port),
+    Ok(if found.host.contains(':') {
+        format!("[{}]:{}", found.host, found.port)
+    } else {
+        format!("{}:{}", found.host, found.port)
     })
 }

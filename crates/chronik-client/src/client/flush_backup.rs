@@ -73,9 +73,10 @@ impl Client {
                 }));
                 problems.extend((!offline.is_empty()).then(|| format!("no leader: {offline}")));
             }
-            match problems.is_empty() {
-                true => Ok(()),
-                false => Err(problems.join("; ")),
+            if problems.is_empty() {
+                Ok(())
+            } else {
+                Err(problems.join("; "))
             }
         })
     }

@@ -130,7 +130,8 @@ impl Client {
 
     async fn list_groups_once(&self) -> Result<Vec<ListedGroup>, ClientError> {
         self.refresh(Some(&[]), super::IfMissing::Fail).await?;
-        let (cluster, mut groups) = (self.cluster(), Vec::new());
+        let cluster = self.cluster();
+        let mut groups = Vec::new();
         let lists = cluster.brokers.iter().map(|(node, broker)| async move {
             let connection = self.connection(&broker.addr).await?;
             let response = connection.ask(&m::ListGroupsRequest::default()).await?;
@@ -197,7 +198,8 @@ impl Client {
         };
         let described = self.call_coordinator(Group(group), &request, 1, |response| {
             let described = first(api, group, response.groups)?;
-            let (code, message) = (described.error_code, described.error_message.as_deref());
+            let code = described.error_code;
+            let message = described.error_message.as_deref();
             if let Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion) =
                 ErrorCode::from_code(code)
             {

@@ -28,7 +28,8 @@ impl EndedTransaction {
     /// Resets the id to the state of having begun no transaction, so that no commit can be repeated.
     #[must_use]
     pub fn without_outcome(mut self) -> Self {
-        (self.0.transaction_state, self.0.transaction_start_time_ms) = ("Empty".into(), -1);
+        self.0.transaction_state = "Empty".into();
+        self.0.transaction_start_time_ms = -1;
         self
     }
 }

@@ -168,8 +168,8 @@ impl Client {
         let mut by_leader: BTreeMap<String, Vec<ListOffsetsPartition>> = BTreeMap::new();
         for (partition, spec) in partitions {
             let leader = self.leader(topic, *partition).await?;
-            let asked = by_leader.entry(leader.addr).or_default();
-            asked.push(ListOffsetsPartition {
+            let requested = by_leader.entry(leader.addr).or_default();
+            requested.push(ListOffsetsPartition {
                 partition_index: partition.get(),
                 current_leader_epoch: leader.epoch.map_or(-1, LeaderEpoch::get),
                 timestamp: spec.timestamp(),
@@ -209,26 +209,25 @@ impl Client {
         }
     }
 
-    /// Returns the start and end offsets that the partitions' leaders report within `patience`. All leaders are queried
+    /// Returns the start and end offsets that the partitions' leaders report within `wait_limit`. All leaders are queried
     /// concurrently, so a leader that is down does not affect the others. Partitions that do not exist are left out.
     pub fn log_bounds(
         &self,
         partitions: BTreeSet<NamedPartition>,
-        patience: Duration,
+        wait_limit: Duration,
     ) -> BoxFuture<'_, BTreeMap<NamedPartition, LogBounds>> {
         Box::pin(async move {
-            let (mut bounds, mut absent) = (BTreeMap::new(), BTreeSet::new());
+            let mut bounds = BTreeMap::new();
+            let mut absent = BTreeSet::new();
             let mut absent_too = BTreeSet::new();
             let (starts, ends) = tokio::join!(
                 biased;
-                self.positions(partitions.clone(), OffsetSpec::Earliest, patience, &mut absent_too),
-                self.positions(partitions.clone(), OffsetSpec::Latest, patience, &mut absent),
+                self.positions(partitions.clone(), OffsetSpec::Earliest, wait_limit, &mut absent_too),
+                self.positions(partitions.clone(), OffsetSpec::Latest, wait_limit, &mut absent),
             );
             for partition_key in partitions.difference(&absent) {
-                let (start, end) = (
-                    starts.get(partition_key).copied(),
-                    ends.get(partition_key).copied(),
-                );
+                let start = starts.get(partition_key).copied();
+                let end = ends.get(partition_key).copied();
                 bounds.insert(partition_key.clone(), LogBounds { start, end });
             }
             bounds
@@ -240,12 +239,12 @@ impl Client {
         &self,
         mut missing: BTreeSet<NamedPartition>,
         spec: OffsetSpec,
-        patience: Duration,
+        wait_limit: Duration,
         absent: &mut BTreeSet<NamedPartition>,
     ) -> BTreeMap<NamedPartition, Offset> {
         let mut found = BTreeMap::new();
-        let mut retry = Retry::new(self.clock(), self.backoff(), patience);
-        let asked = async {
+        let mut retry = Retry::new(self.clock(), self.backoff(), wait_limit);
+        let requested = async {
             while !missing.is_empty()
                 && let Err(error) = self
                     .positions_once(&mut missing, spec, &mut found, absent)
@@ -254,7 +253,7 @@ impl Client {
             {}
         };
         // On a timeout, the positions found so far are returned, even if some leader has not responded.
-        let _ = tokio::time::timeout(patience, asked).await;
+        let _ = tokio::time::timeout(wait_limit, requested).await;
         found
     }
 
@@ -373,7 +372,8 @@ impl Client {
         offsets: &'a [(PartitionId, Offset)],
     ) -> BoxFuture<'a, BTreeMap<PartitionId, Offset>> {
         Box::pin(async move {
-            let (cluster, mut by_leader) = (self.cluster(), BTreeMap::<String, Vec<_>>::new());
+            let cluster = self.cluster();
+            let mut by_leader = BTreeMap::<String, Vec<_>>::new();
             for (id, offset) in offsets {
                 if let Ok(leader) = cluster.leader(topic, *id) {
                     let offsets = by_leader.entry(leader.addr).or_default();
@@ -382,7 +382,8 @@ impl Client {
             }
             let mut responses = tokio::task::JoinSet::new();
             for (addr, offsets) in by_leader {
-                let (client, topic) = (self.clone(), topic.to_owned());
+                let client = self.clone();
+                let topic = topic.to_owned();
                 responses.spawn(async move {
                     client.send_delete_records(&addr, &topic, &offsets).await
                 });

@@ -89,7 +89,8 @@ impl Client {
                 for id in ids {
                     let partition_key = (topic.clone(), id);
                     let planned = starts.get(&id).zip(ends.get(&id)).and_then(|(start, end)| {
-                        let (committed, found) = (committed.get(&partition_key), found.get(&id));
+                        let committed = committed.get(&partition_key);
+                        let found = found.get(&id);
                         target.apply(committed.copied(), found.copied(), *start..*end)
                     });
                     plan.offsets
@@ -149,11 +150,13 @@ fn existing(
     committed: &GroupOffsets,
     topics: &BTreeMap<String, Topic>,
 ) -> (Partitions, Vec<NamedPartition>) {
-    let (mut existing, mut missing) = (Partitions::new(), Vec::new());
+    let mut existing = Partitions::new();
+    let mut missing = Vec::new();
     for (topic, id) in committed.keys() {
-        match (topics.get(topic)).is_some_and(|found| found.partitions.contains_key(id)) {
-            true => existing.entry(topic.clone()).or_default().push(*id),
-            false => missing.push((topic.clone(), *id)),
+        if (topics.get(topic)).is_some_and(|found| found.partitions.contains_key(id)) {
+            existing.entry(topic.clone()).or_default().push(*id)
+        } else {
+            missing.push((topic.clone(), *id))
         }
     }
     (existing, missing)

@@ -193,9 +193,10 @@ impl Client {
                 transactions.insert(listed.producer_id, described);
             }
         }
-        let incomplete = match transactions.len() < ids.len() {
-            true => self.why_list_is_incomplete(before).await?,
-            false => None,
+        let incomplete = if transactions.len() < ids.len() {
+            self.why_list_is_incomplete(before).await?
+        } else {
+            None
         };
         Ok(Coordinated {
             transactions,

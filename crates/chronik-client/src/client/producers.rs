@@ -39,7 +39,8 @@ pub struct ActiveProducer {
 
 impl ActiveProducer {
     fn new(state: &ProducerState) -> Self {
-        let (time, start) = (state.last_timestamp, state.current_txn_start_offset);
+        let time = state.last_timestamp;
+        let start = state.current_txn_start_offset;
         Self {
             identity: ProducerIdentity {
                 id: ProducerId::new(state.producer_id),
@@ -176,7 +177,8 @@ impl Client {
             };
             let leader = self.leader(topic, partition).await?;
             let response = self.connection(&leader.addr).await?.ask(&request).await?;
-            let (api, subject) = (ApiKey::WriteTxnMarkers, format!("{topic}-{partition}"));
+            let api = ApiKey::WriteTxnMarkers;
+            let subject = format!("{topic}-{partition}");
             let result = first(api, &subject, response.markers)?;
             let result = first(api, &subject, result.topics)?;
             let result = first(api, &subject, result.partitions)?;

@@ -140,7 +140,8 @@ impl Client {
     /// Describe permission on the cluster, and does not retry.
     pub fn stored_topics(&self) -> BoxFuture<'_, Result<BTreeSet<String>, ClientError>> {
         Box::pin(async move {
-            let (api, cluster) = (ApiKey::DescribeLogDirs, self.cluster());
+            let api = ApiKey::DescribeLogDirs;
+            let cluster = self.cluster();
             let request = &m::DescribeLogDirsRequest {
                 topics: None,
                 ..Default::default()

@@ -45,7 +45,8 @@ impl ShareDelivery {
         self.letters_written = self.letters_written.saturating_add(other.letters_written);
         self.letters_dropped = self.letters_dropped.saturating_add(other.letters_dropped);
         if self.fault.is_none() || other.is_dropping {
-            (self.fault, self.is_dropping) = (other.fault.clone(), other.is_dropping);
+            self.fault = other.fault.clone();
+            self.is_dropping = other.is_dropping;
         }
     }
 
@@ -55,7 +56,8 @@ impl ShareDelivery {
         // The texts are escaped, because any user can choose these names and the sentence is printed next to commands
         // in backticks.
         let plain = |text: &str| text.escape_debug().to_string().replace('`', "\\u{60}");
-        let (group, fault) = (plain(&self.group), plain(self.fault.as_ref()?));
+        let group = plain(&self.group);
+        let fault = plain(self.fault.as_ref()?);
         let (code, verb) = if self.is_dropping {
             (code::DEAD_LETTERS_DROPPED, "drops")
         } else {
@@ -94,7 +96,8 @@ impl Client {
         Box::pin(async move {
             let mut calls = JoinSet::new();
             for broker in self.cluster().brokers.values() {
-                let (client, addr) = (self.clone(), broker.addr.clone());
+                let client = self.clone();
+                let addr = broker.addr.clone();
                 let request = Request {
                     group_id: Some(group.into()),
                     await_metadata,
@@ -125,7 +128,8 @@ impl Client {
         addr: &str,
         request: &Request,
     ) -> Result<Vec<ShareDelivery>, ClientError> {
-        let (api, connection) = (ApiKey::DescribeShareDelivery, self.connection(addr).await?);
+        let api = ApiKey::DescribeShareDelivery;
+        let connection = self.connection(addr).await?;
         if connection.pick(api).is_err() {
             return Ok(Vec::new());
         }

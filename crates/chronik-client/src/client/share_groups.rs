@@ -175,7 +175,8 @@ pub(super) fn positions(
     let api = ApiKey::DescribeShareGroupOffsets;
     let message = group.error_message.as_deref();
     ClientError::check(api, &group.group_id, group.error_code, message)?;
-    let (mut offsets, mut lags) = (GroupOffsets::new(), BTreeMap::new());
+    let mut offsets = GroupOffsets::new();
+    let mut lags = BTreeMap::new();
     for topic in &group.topics {
         for part in &topic.partitions {
             let id = PartitionId::new(part.partition_index);

@@ -33,7 +33,9 @@ impl Client {
             };
             let mut calls = JoinSet::new();
             for (&node, broker) in &self.cluster().brokers {
-                let (client, addr, request) = (self.clone(), broker.addr.clone(), request.clone());
+                let client = self.clone();
+                let addr = broker.addr.clone();
+                let request = request.clone();
                 calls.spawn(async move {
                     let call =
                         tokio::time::timeout(RESPONSE_MAX, client.tables_at(&addr, &request));
@@ -76,9 +78,10 @@ impl Client {
         request: &'a EraseTableRowsRequest,
     ) -> BoxFuture<'a, Result<EraseTableRowsResponse, ClientError>> {
         Box::pin(async move {
-            let (topic, mut retry) = (&*request.topic, self.retry());
+            let topic = &*request.topic;
+            let mut retry = self.retry();
             loop {
-                let asked = async {
+                let requested = async {
                     let writer = self.leader(topic, PartitionId::new(0)).await?;
                     let response = self.connection(&writer.addr).await?.ask(request).await?;
                     ClientError::check(
@@ -89,7 +92,7 @@ impl Client {
                     )?;
                     Ok(response)
                 };
-                match asked.await {
+                match requested.await {
                     Err(error) => retry.again(error).await?,
                     done => return done,
                 }

@@ -11,7 +11,7 @@ use crate::lag::LogBounds;
 fn short_timeouts() -> ClientOptions {
     ClientOptions {
         patience: Duration::from_secs(5),
-        unknown_topic_patience: Duration::from_millis(100),
+        unknown_topic_timeout: Duration::from_millis(100),
         backoff_min: Duration::from_millis(5),
         backoff_max: Duration::from_millis(20),
         ..ClientOptions::default()
@@ -77,10 +77,10 @@ async fn the_client_waits_for_a_late_topic_but_soon_gives_up_on_a_missing_one() 
     let error = client.topic("t", IfMissing::Fail).await.unwrap_err();
     assert_eq!(error, ClientError::UnknownTopic("t".into()));
     let late = fake.clone();
-    let asked = tokio::spawn(async move { client.topic("t", IfMissing::Create).await });
+    let requested = tokio::spawn(async move { client.topic("t", IfMissing::Create).await });
     tokio::time::sleep(Duration::from_millis(50)).await;
     late.lock().logs.insert("t".into(), vec![Vec::new()]);
-    assert_eq!(asked.await.unwrap().unwrap().partitions.len(), 1);
+    assert_eq!(requested.await.unwrap().unwrap().partitions.len(), 1);
 }
 
 #[tokio::test]
@@ -132,8 +132,10 @@ async fn log_bounds_are_requested_again_after_a_failure() {
     let moved = Fault::Code(ErrorCode::NotLeaderOrFollower);
     fake.fail(ApiKey::ListOffsets, [moved, Fault::Lost]);
     let partition_key = ("t".to_owned(), PartitionId::new(0));
-    let asked = BTreeSet::from([partition_key.clone()]);
-    let bounds = client.log_bounds(asked, short_timeouts().patience).await;
+    let requested = BTreeSet::from([partition_key.clone()]);
+    let bounds = client
+        .log_bounds(requested, short_timeouts().patience)
+        .await;
     assert_eq!(bounds, BTreeMap::from([(partition_key, EMPTY)]));
 }
 

@@ -138,10 +138,8 @@ impl Client {
             };
             self.try_any(&request, |response| {
                 response.results.iter().try_for_each(|result| {
-                    let (api, message) = (
-                        ApiKey::AlterUserScramCredentials,
-                        result.error_message.as_deref(),
-                    );
+                    let api = ApiKey::AlterUserScramCredentials;
+                    let message = result.error_message.as_deref();
                     ClientError::check(api, &result.user, result.error_code, message)
                 })
             })

@@ -60,7 +60,8 @@ async fn frame(
     // Four printable characters would be a frame size above 500 MB, so they indicate a text protocol.
     let is_printable = |byte: &u8| matches!(byte, b' '..=b'~');
     if is_first && size.to_be_bytes().iter().all(is_printable) {
-        let (addr, is_http) = (shared.addr.clone(), size.to_be_bytes() == *b"HTTP");
+        let addr = shared.addr.clone();
+        let is_http = size.to_be_bytes() == *b"HTTP";
         return Err(ClientError::NotKafka { addr, is_http });
     }
     let body = body(reader, size, shared.options.frame_max).await;

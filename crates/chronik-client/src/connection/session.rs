@@ -131,7 +131,8 @@ impl Session {
             auth_bytes: Bytes::from(message),
         };
         let response = self.call(&request, self.version).await?;
-        let (code, message) = (response.error_code, response.error_message.as_deref());
+        let code = response.error_code;
+        let message = response.error_message.as_deref();
         if code == ErrorCode::SaslAuthenticationFailed.code() {
             return Err(self.rejected(message.unwrap_or("authentication failed")));
         }
@@ -149,9 +150,10 @@ impl Session {
     }
 
     fn no_token(&self, error: TokenError) -> ClientError {
-        match error.is_retriable {
-            true => self.shared.closed(error.message),
-            false => self.shared.insecure(SecurityError::NoToken(error.message)),
+        if error.is_retriable {
+            self.shared.closed(error.message)
+        } else {
+            self.shared.insecure(SecurityError::NoToken(error.message))
         }
     }
 

@@ -50,12 +50,12 @@ fn with_controller(controller: i32) -> MetadataResponse {
 async fn responses_are_matched_to_their_requests_in_any_order() {
     let (connection, mut peer) = pair();
     let request = MetadataRequest::default();
-    let (a, b, c) = (
-        connection.send(&request, 12),
-        connection.send(&request, 9),
-        connection.send(&request, 1),
-    );
-    let (first, second, third) = (peer.read().await, peer.read().await, peer.read().await);
+    let a = connection.send(&request, 12);
+    let b = connection.send(&request, 9);
+    let c = connection.send(&request, 1);
+    let first = peer.read().await;
+    let second = peer.read().await;
+    let third = peer.read().await;
     assert_eq!((first.version, second.version, third.version), (12, 9, 1));
     peer.answer(third.correlation_id, 1, &with_controller(3))
         .await;
@@ -83,7 +83,8 @@ async fn a_request_timeout_closes_the_connection() {
     assert!(connection.is_closed());
     assert!(connection.call(&request, 12).await.is_err());
     // The server sees the close too, after it has read the requests that were sent.
-    let (_, _) = (peer.read().await, peer.read().await);
+    let _ = peer.read().await;
+    let _ = peer.read().await;
     assert_eq!(peer.0.read(&mut [0; 1]).await.unwrap(), 0);
 }
 
@@ -93,7 +94,8 @@ async fn dropping_a_response_future_does_not_affect_other_requests() {
     let request = MetadataRequest::default();
     drop(connection.send(&request, 12));
     let waited_for = connection.send(&request, 12);
-    let (first, second) = (peer.read().await, peer.read().await);
+    let first = peer.read().await;
+    let second = peer.read().await;
     peer.answer(first.correlation_id, 12, &with_controller(1))
         .await;
     peer.answer(second.correlation_id, 12, &with_controller(2))
@@ -105,7 +107,8 @@ async fn dropping_a_response_future_does_not_affect_other_requests() {
 async fn all_pending_requests_fail_when_the_server_disconnects() {
     let (connection, mut peer) = pair();
     let request = MetadataRequest::default();
-    let (a, b) = (connection.send(&request, 12), connection.send(&request, 12));
+    let a = connection.send(&request, 12);
+    let b = connection.send(&request, 12);
     peer.read().await;
     drop(peer);
     for answer in [a.await, b.await] {
@@ -122,10 +125,10 @@ async fn an_oversized_or_unsolicited_response_closes_the_connection() {
         &[0, 0, 0, 4, 0, 0, 0, 99],
     ] {
         let (connection, mut peer) = pair();
-        let answer = connection.send(&MetadataRequest::default(), 12);
+        let response = connection.send(&MetadataRequest::default(), 12);
         peer.read().await;
         peer.0.write_all(bytes).await.unwrap();
-        let error = answer.await.unwrap_err();
+        let error = response.await.unwrap_err();
         assert!(matches!(error, ClientError::Closed { .. }), "{error}");
     }
 }
@@ -133,13 +136,13 @@ async fn an_oversized_or_unsolicited_response_closes_the_connection() {
 #[tokio::test(start_paused = true)]
 async fn the_error_for_a_malformed_response_names_its_api() {
     let (connection, mut peer) = pair();
-    let answer = connection.send(&MetadataRequest::default(), 12);
+    let response = connection.send(&MetadataRequest::default(), 12);
     peer.read().await;
     peer.0
         .write_all(&[0, 0, 0, 6, 0, 0, 0, 0, 0, 9])
         .await
         .unwrap();
-    let error = answer.await.unwrap_err();
+    let error = response.await.unwrap_err();
     let ClientError::Malformed { api, .. } = error else {
         panic!("{error}");
     };
@@ -150,13 +153,13 @@ async fn the_error_for_a_malformed_response_names_its_api() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_closes_when_its_last_handle_is_dropped() {
     let (connection, mut peer) = pair();
-    let answer = connection.send(&MetadataRequest::default(), 12);
+    let response = connection.send(&MetadataRequest::default(), 12);
     drop(connection);
     // The pending response keeps the connection open.
     let request = peer.read().await;
     peer.answer(request.correlation_id, 12, &with_controller(1))
         .await;
-    answer.await.unwrap();
+    response.await.unwrap();
     assert_eq!(peer.0.read(&mut [0; 1]).await.unwrap(), 0);
 }
 

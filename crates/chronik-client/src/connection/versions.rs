@@ -75,7 +75,8 @@ pub(super) async fn ask(
 ) -> Result<Ranges, ClientError> {
     let mut request = request();
     if let Some((cluster, node)) = expected {
-        (request.cluster_id, request.node_id) = (Some(cluster.into()), node.get());
+        request.cluster_id = Some(cluster.into());
+        request.node_id = node.get();
     }
     let mut version = ApiKey::ApiVersions.newest_stable_version();
     loop {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_findings::Finding;
 use chronik_findings::groups::causes::{Described, Row};
-use chronik_types::{Offset, REBALANCE_STARTED};
+use chronik_types::{Offset, group_event::REBALANCE_STARTED};
 
 use crate::each_node::{Position, Unavailable};
 use crate::lag::{NamedPartition, Progress};

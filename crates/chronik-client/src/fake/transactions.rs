@@ -48,7 +48,8 @@ impl Transactions {
     }
 
     pub(super) fn respond(&mut self, addr: &str, frame: &RequestFrame, error_code: i16) -> Rope {
-        let (id, version) = (frame.correlation_id, frame.version);
+        let id = frame.correlation_id;
+        let version = frame.version;
         let rope = match frame.api_key {
             ApiKey::FindCoordinator => {
                 let (host, port) = addr.rsplit_once(':').unwrap();

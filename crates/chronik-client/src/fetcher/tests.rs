@@ -148,8 +148,8 @@ async fn cancelling_a_waiting_read_loses_no_record() {
         .await
         .unwrap();
     for n in 0..20 {
-        let patience = Duration::from_millis(3);
-        let waited = tokio::time::timeout(patience, fetcher.next()).await;
+        let wait_limit = Duration::from_millis(3);
+        let waited = tokio::time::timeout(wait_limit, fetcher.next()).await;
         assert!(waited.is_err(), "there is nothing to read");
         fake.lock().logs.get_mut("t").unwrap()[0].push(batch(n, Codec::None, n..n + 1));
         let record = fetcher.next().await.unwrap().unwrap();
@@ -288,10 +288,8 @@ fn transactional(offset: i64, producer_id: i64, marker: Option<TransactionResult
 
 #[tokio::test]
 async fn read_committed_skips_aborted_batches_and_the_position_moves_over_the_last_marker() {
-    let (commit, abort) = (
-        Some(TransactionResult::Commit),
-        Some(TransactionResult::Abort),
-    );
+    let commit = Some(TransactionResult::Commit);
+    let abort = Some(TransactionResult::Abort);
     let log = [
         (1, None),
         (1, commit),

@@ -28,14 +28,14 @@ fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> 
 }
 
 /// Warns of nodes that have no store yet, for example while the backup is being enabled node by node.
-fn backup_warnings(operations: &Operations) -> Vec<String> {
+pub(super) fn backup_warnings(operations: &Operations) -> Vec<String> {
     let warnings = nodes_without_store(operations).filter(|_| operations.tiered_topics.is_empty());
     warnings.collect()
 }
 
 /// Reports the nodes whose backup lags or fails, that write to different stores, or that lack the store that tiered
 /// topics need.
-fn backup_problems(operations: &Operations) -> Vec<String> {
+pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
     let tiered = &operations.tiered_topics;
     let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());
     let without = without.map(|text| {
@@ -44,10 +44,8 @@ fn backup_problems(operations: &Operations) -> Vec<String> {
             some_of(tiered)
         )
     });
-    let (mut problems, mut stores) = (
-        without.collect::<Vec<_>>(),
-        BTreeMap::<Uuid, Vec<String>>::new(),
-    );
+    let mut problems = without.collect::<Vec<_>>();
+    let mut stores = BTreeMap::<Uuid, Vec<String>>::new();
     for (id, node) in &operations.nodes {
         let Some(backup) = &node.backup else {
             continue;
@@ -72,7 +70,8 @@ fn backup_problems(operations: &Operations) -> Vec<String> {
             .collect();
         groups.sort();
         problems.push(format!(
-            "the nodes back up to different stores ({}): chronik.remote.url must name one bucket, or a directory that all share",
+            "the nodes back up to different stores ({}): chronik.remote.url must name one bucket, or a directory \
+             that all share",
             groups.join("; ")
         ));
     }
@@ -85,7 +84,8 @@ fn backup_problems(operations: &Operations) -> Vec<String> {
         .filter(|shortest| shortest.0 < longest)
     {
         problems.push(format!(
-            "node {id} deletes from the backup after {}, sooner than other nodes: set chronik.remote.restore.window.ms with `chronik config set --cluster`",
+            "node {id} deletes from the backup after {}, sooner than other nodes: set \
+             chronik.remote.restore.window.ms with `chronik config set --cluster`",
             span(window)
         ));
     }

@@ -73,7 +73,8 @@ impl<'a> BackupStatus<'a> {
             silent.map(|(id, _)| format!("node {id} does not respond, so its backup is unknown")),
         );
         let has_backup = |id: NodeId| nodes.get(&id).is_some_and(|node| node.backup.is_some());
-        let (mut offline, mut without_backup) = (Vec::new(), 0);
+        let mut offline = Vec::new();
+        let mut without_backup = 0;
         for (name, topic) in topics {
             if operations.opted_out_topics.contains(name) {
                 continue;
@@ -243,7 +244,8 @@ impl<'a> ShorterWindow<'a> {
             );
         }
         text += &format!(
-            ". The backup deletes for good the topics and records that were deleted before {start}, and no earlier time can be restored"
+            ". The backup deletes for good the topics and records that were deleted before {start}, and no earlier \
+             time can be restored"
         );
         match lost {
             None => text + ". `chronik remote list` shows the deleted topics",

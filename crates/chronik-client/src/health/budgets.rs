@@ -15,7 +15,8 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
         let budgets = overview.image_of(*id).into_iter();
         for budget in budgets.flat_map(|image| &image.budgets) {
             let percent = budget.used.saturating_mul(100).checked_div(budget.limit);
-            let (name, remedy) = (&budget.name, &budget.remedy);
+            let name = &budget.name;
+            let remedy = &budget.remedy;
             let mut add = |severity, cause| {
                 findings.push(
                     Finding::new(code::BUDGET_USED, Subject::node(*id), cause)
@@ -26,11 +27,13 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
                 // A full disk is reported separately.
                 _ if name == "disk_space" && node.is_full() => {}
                 _ if name == "rebuild_space" => {
-                    let (needed, available) = (budget.used.div_ceil(1 << 20), budget.limit >> 20);
+                    let needed = budget.used.div_ceil(1 << 20);
+                    let available = budget.limit >> 20;
                     add(
                         Severity::Problem,
                         format!(
-                            "node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and can use {available} MiB; {remedy}"
+                            "node {id} cannot rebuild a replica beside its old log: it needs {needed} MiB more and \
+                             can use {available} MiB; {remedy}"
                         ),
                     );
                 }

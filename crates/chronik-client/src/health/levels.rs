@@ -44,7 +44,8 @@ impl Levels {
             _ => format!("nodes {nodes}"),
         };
         Some(format!(
-            "{FEATURE} {} is held back by {nodes}: restart every node with the new binary, then run `chronik cluster upgrade`",
+            "{FEATURE} {} is held back by {nodes}: restart every node with the new binary, then run `chronik cluster \
+             upgrade`",
             self.newest
         ))
     }

@@ -53,7 +53,8 @@ pub(super) fn next_step(partitions: &[PartitionProblem], overview: &Overview) ->
     };
     (!names.is_empty()).then(|| {
         cluster_finding(code::NEXT_STEP, format!(
-            "next step: the logs of {} are offline on {}; {first}stop each of these nodes in turn, run `chronik log salvage \
+            "next step: the logs of {} are offline on {}; {first}stop each of these nodes in turn, run `chronik log \
+             salvage \
              DATA_DIR` if it has logged `log_offline`, and start it again",
             some_of(&names),
             nodes(&corrupt)

@@ -233,7 +233,8 @@ async fn query_nodes(
 ) -> BTreeMap<NodeId, Node> {
     let mut requests = JoinSet::new();
     for (id, registered) in nodes {
-        let (client, partitions_to_check) = (client.clone(), partitions_to_check(id, topics));
+        let client = client.clone();
+        let partitions_to_check = partitions_to_check(id, topics);
         requests.spawn(async move {
             (
                 id,
@@ -252,7 +253,8 @@ async fn foreign_addresses(
 ) -> BTreeMap<String, String> {
     let mut requests = JoinSet::new();
     for addr in bootstrap.iter().filter(|addr| !known.contains(*addr)) {
-        let (client, addr) = (client.clone(), addr.clone());
+        let client = client.clone();
+        let addr = addr.clone();
         requests.spawn(async move {
             let other = tokio::time::timeout(RESPONSE_TIMEOUT, other_cluster(&client, &addr)).await;
             // An address that does not respond is not reported, because other bootstrap addresses were given too.

@@ -24,13 +24,13 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
     let mut warnings = Vec::new();
     for rack in racks.iter().flatten().filter(|_| racks.len() > 1) {
         let is_inside = |id: &NodeId| rack_of(id) == Some(rack);
-        let (inside, all) = (
-            voters.iter().filter(|id| is_inside(id)).count(),
-            voters.len(),
-        );
+        let inside = voters.iter().filter(|id| is_inside(id)).count();
+        let all = voters.len();
         // A quorum of fewer than three voters gets a separate warning.
         if all > 2 && 2 * inside >= all {
-            warnings.push(cluster_finding(code::SINGLE_POINT_OF_FAILURE, format!("rack {rack:?} has {inside} of the {all} voters, so its loss leaves the cluster without a controller; spread the voters over three racks")));
+            warnings.push(cluster_finding(code::SINGLE_POINT_OF_FAILURE, format!("rack {rack:?} has {inside} of the \
+                {all} voters, so its loss leaves the cluster without a controller; spread the voters over three \
+                racks")));
         }
         let confined = overview.topics.iter().filter(|(_, topic)| {
             topic.partitions.values().any(|partition| {
@@ -39,7 +39,13 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
         });
         let confined = some_of(confined.map(|(name, _)| name));
         if !confined.is_empty() {
-            warnings.push(cluster_finding(code::SINGLE_POINT_OF_FAILURE, format!("rack {rack:?} has all replicas of a partition of {confined}; `chronik cluster rebalance` spreads them")));
+            warnings.push(cluster_finding(
+                code::SINGLE_POINT_OF_FAILURE,
+                format!(
+                    "rack {rack:?} has all replicas of \
+                a partition of {confined}; `chronik cluster rebalance` spreads them"
+                ),
+            ));
         }
     }
     warnings

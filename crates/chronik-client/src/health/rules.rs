@@ -20,11 +20,11 @@ pub(super) fn pending_upgrade(overview: &Overview) -> Option<Finding> {
 pub(super) fn empty_nodes(overview: &Overview) -> Option<Finding> {
     let nodes = overview.nodes.iter().filter(|(_, node)| node.is_empty());
     let nodes: Vec<_> = nodes.map(|(id, _)| format!("node {id}")).collect();
-    let what_helps = match nodes.len() * 2 > overview.nodes.len() {
-        true => {
-            "restore an original data directory, because a majority of the voters have lost theirs, or run `chronik cluster recover` on a node that has its data"
-        }
-        false => "start the other voters to restore the quorum",
+    let what_helps = if nodes.len() * 2 > overview.nodes.len() {
+        "restore an original data directory, because a majority of the voters have lost theirs, or run `chronik \
+         cluster recover` on a node that has its data"
+    } else {
+        "start the other voters to restore the quorum"
     };
     (!nodes.is_empty()).then(|| {
         let nodes = nodes.join(" and ");
@@ -46,7 +46,8 @@ pub(super) fn next_step(overview: &Overview) -> Option<Finding> {
         }
         Ok(_) => overview.operations.as_ref()?.advice.as_deref()?,
         Err(_) if overview.is_chronik() && overview.nodes.values().any(Node::is_silent) => {
-            "start the voters that are down; if a majority of them is lost for good, run `chronik cluster recover` on a survivor"
+            "start the voters that are down; if a majority of them is lost for good, run `chronik cluster recover` \
+             on a survivor"
         }
         Err(_) => return None,
     };
@@ -113,7 +114,13 @@ pub(super) fn unreplicated_topics(overview: &Overview) -> Option<Finding> {
             Some(_) => "`chronik topic alter TOPIC --replication-factor 3`",
             None => "kafka-reassign-partitions",
         };
-        cluster_finding(code::TOPICS_UNREPLICATED, format!("topics with replication factor 1, unavailable if that broker is down: {names}; add replicas with {tool}"))
+        cluster_finding(
+            code::TOPICS_UNREPLICATED,
+            format!(
+                "topics with replication factor 1, unavailable if that \
+            broker is down: {names}; add replicas with {tool}"
+            ),
+        )
     })
 }
 
@@ -149,7 +156,8 @@ pub(super) fn suspended_deletions(overview: &Overview) -> Vec<Finding> {
         Some(cluster_finding(
             code::CLOCK_SKEW,
             format!(
-                "node {id} has suspended deletion by time, because its clock is {off} {direction} the voters' median: synchronize the clocks"
+                "node {id} has suspended deletion by time, because its clock is {off} {direction} the voters' \
+                 median: synchronize the clocks"
             ),
         ))
     };
@@ -160,9 +168,11 @@ pub(super) fn unapplied_files(overview: &Overview) -> impl Iterator<Item = Findi
     overview.nodes.keys().filter_map(|id| {
 let image = overview.image_of(*id)?;
 if image.has_drifted_files {
-return Some(cluster_finding(code::FILES_NOT_APPLIED, format!("the cluster has drifted from the files of chronik.apply on node {id}: `chronik diff` shows how; update the files, or enforce them with `chronik apply`")));
+return Some(cluster_finding(code::FILES_NOT_APPLIED, format!("the cluster has drifted from the files of \
+    chronik.apply on node {id}: `chronik diff` shows how; update the files, or enforce them with `chronik apply`")));
 }
-image.has_unapplied_files.then(|| cluster_finding(code::FILES_NOT_APPLIED, format!("node {id} has not applied the files of chronik.apply since its start: its log and `chronik diff` say why")))
+image.has_unapplied_files.then(|| cluster_finding(code::FILES_NOT_APPLIED, format!("node {id} has not applied the \
+    files of chronik.apply since its start: its log and `chronik diff` say why")))
 })
 }
 

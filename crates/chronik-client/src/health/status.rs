@@ -38,10 +38,12 @@ impl Status {
     pub fn role(&self, id: NodeId, node: &Node) -> Option<&'static str> {
         let replica = node.replica.as_ref()?;
         let leader = self.overview.quorum.as_ref().ok()?.leader;
-        Some(match replica.voter {
-            _ if id == leader => CONTROLLER,
-            true => "voter",
-            false => "observer",
+        Some(if id == leader {
+            CONTROLLER
+        } else if replica.voter {
+            "voter"
+        } else {
+            "observer"
         })
     }
 
@@ -123,7 +125,8 @@ impl Status {
 
     fn node_json<'a>(&'a self, id: NodeId, node: &'a Node) -> json::Node<'a> {
         let millis = |ago: Duration| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
-        let (registered, replica) = (node.registered.as_ref(), node.replica.as_ref());
+        let registered = node.registered.as_ref();
+        let replica = node.replica.as_ref();
         let image = node.image.as_ref().and_then(|image| image.as_ref().ok());
         let state = self.overview.state_of(id);
         let directory = replica.and_then(|replica| replica.directory);

@@ -114,7 +114,8 @@ pub enum TableState {
 
 impl SecondColumn {
     fn of(column: &chronik_protocol::generated::describe_tables_response::SecondColumn) -> Self {
-        let (name, first_column) = (column.name.to_string(), column.first_column.to_string());
+        let name = column.name.to_string();
+        let first_column = column.first_column.to_string();
         let text = format!(
             "the field of column {first_column} has changed, and some rows have it in column {name}"
         );
@@ -156,7 +157,8 @@ impl TablesStatus {
         let responding: BTreeMap<_, _> = responding.collect_btree();
         // While leadership moves, the nodes disagree on a table's writer. A node that names itself as the writer takes
         // precedence.
-        let (mut described, mut reports) = (BTreeMap::new(), BTreeMap::new());
+        let mut described = BTreeMap::new();
+        let mut reports = BTreeMap::new();
         for (id, response) in &responding {
             reports.extend(
                 response
@@ -307,7 +309,8 @@ impl TableStatus {
         let known = |value: i64| (value >= 0).then_some(value);
         let unread = TableReport::default();
         let report = report.unwrap_or(&unread);
-        let (writer, unavailable) = (table.writer_id, some_of(&report.unavailable_partitions));
+        let writer = table.writer_id;
+        let unavailable = some_of(&report.unavailable_partitions);
         let former_topic = Some(report.other_topic_id).filter(|id| *id != Uuid::ZERO);
         let failing = |error: String| (TableState::Failing, Some(error));
         let (state, error) = match &report.error {
@@ -326,10 +329,20 @@ impl TableStatus {
             None => (TableState::Current, None),
         };
         let gaps = report.gaps.iter().map(|gap| {
-            let (partition, from, to) = (gap.partition, gap.from, gap.to);
-            let text = match from < to {
-                true => format!("the table lacks offsets {from} to {} of partition {partition}, or those of them that the log had deleted", to - 1),
-                false => format!("the table keeps rows for offsets {to} to {} of partition {partition}, which the log has lost", from.saturating_sub(1)),
+            let partition = gap.partition;
+            let from = gap.from;
+            let to = gap.to;
+            let text = if from < to {
+                format!(
+                    "the table lacks offsets {from} to {} of partition {partition}, or those of them that the log \
+                     had deleted",
+                    to - 1
+                )
+            } else {
+                format!(
+                    "the table keeps rows for offsets {to} to {} of partition {partition}, which the log has lost",
+                    from.saturating_sub(1)
+                )
             };
             Gap { partition, from, to, found_ms: gap.found_ms, text }
         });

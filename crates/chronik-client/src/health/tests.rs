@@ -116,7 +116,8 @@ fn check(change: impl FnOnce(&mut Overview), expected: Expect) {
         text += &format!("note: {remark}\n");
     }
     for unhealthy in &health.partitions {
-        let (topic, partition) = (&unhealthy.topic, unhealthy.partition);
+        let topic = &unhealthy.topic;
+        let partition = unhealthy.partition;
         text += &format!(
             "{topic}-{partition}: {}: {}\n",
             unhealthy.state,
@@ -369,7 +370,8 @@ fn a_node_that_was_removed_or_is_joining_is_a_remark() {
             four.registered = None;
             four.image = None;
             let follower = four.replica.as_mut().unwrap();
-            (follower.node, follower.voter) = (id(4), false);
+            follower.node = id(4);
+            follower.voter = false;
             follower.heard_ago = Some(Duration::from_secs(80));
             overview.nodes.insert(id(4), four);
         },

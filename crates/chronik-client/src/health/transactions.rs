@@ -23,7 +23,8 @@ pub(super) fn hanging(overview: &Overview) -> Option<Finding> {
     Some(cluster_finding(
         code::TRANSACTION_HANGING,
         format!(
-            "a hanging transaction of {} blocks read_committed consumers of {}-{} at offset {}{}: see `chronik txn find-hanging`",
+            "a hanging transaction of {} blocks read_committed consumers of {}-{} at offset {}{}: see `chronik txn \
+             find-hanging`",
             producer(first),
             first.topic,
             first.partition,
@@ -59,7 +60,8 @@ pub(super) fn long_running(overview: &Overview) -> Option<Finding> {
         Severity::Note
     };
     Some(cluster_finding(code::TRANSACTION_OPEN, format!(
-        "a transaction of {}, open for {}, holds the last stable offset of {}-{} at {}{}: see `chronik txn find-hanging --all`",
+        "a transaction of {}, open for {}, holds the last stable offset of {}-{} at {}{}: see `chronik txn \
+         find-hanging --all`",
         producer(oldest),
         span(age),
         oldest.topic,

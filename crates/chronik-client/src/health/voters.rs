@@ -64,7 +64,8 @@ pub(super) fn single_point_of_failure(overview: &Overview) -> Option<Finding> {
     Some(cluster_finding(
         code::SINGLE_POINT_OF_FAILURE,
         format!(
-            "single point of failure: the metadata quorum has {}, so the loss of one leaves the cluster without a controller{advice}",
+            "single point of failure: the metadata quorum has {}, so the loss of one leaves the cluster without a \
+             controller{advice}",
             counted(voters, "voter")
         ),
     ))
@@ -94,9 +95,12 @@ fn promotion(overview: &Overview) -> Option<String> {
     if !pending.iter().any(is_running) {
         return None;
     }
-    let text = |id: &NodeId| match is_running(id) {
-        true => format!("node {id} is being promoted to a voter"),
-        false => format!("node {id} becomes a voter once it runs"),
+    let text = |id: &NodeId| {
+        if is_running(id) {
+            format!("node {id} is being promoted to a voter")
+        } else {
+            format!("node {id} becomes a voter once it runs")
+        }
     };
     let texts: Vec<_> = pending.iter().map(text).collect();
     Some(texts.join(", and "))

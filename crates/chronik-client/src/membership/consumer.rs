@@ -120,6 +120,7 @@ impl Client {
 }
 
 fn check(group: &str, response: &m::ConsumerGroupHeartbeatResponse) -> Result<(), ClientError> {
-    let (code, message) = (response.error_code, response.error_message.as_deref());
+    let code = response.error_code;
+    let message = response.error_message.as_deref();
     ClientError::check(ApiKey::ConsumerGroupHeartbeat, group, code, message)
 }

@@ -108,7 +108,8 @@ impl Lane {
             let front = self.window.front_mut();
             tokio::select! {
                 biased;
-                result = async { (&mut front.expect("the branch is disabled while the window is empty").response_future).await },
+                result = async { (&mut front.expect("the branch is disabled while the window is \
+                    empty").response_future).await },
                     if front.is_some() => self.handle_response(result).await,
                 record = next(&mut self.held, &mut self.records), if may_send => match record {
                     Some(first) => self.build_and_send(first).await,

@@ -99,9 +99,10 @@ impl Exchange {
         nonce: String,
     ) -> Self {
         let user = user.replace('=', "=3D").replace(',', "=2C");
-        let extension = match is_delegation_token {
-            true => ",tokenauth=true",
-            false => "",
+        let extension = if is_delegation_token {
+            ",tokenauth=true"
+        } else {
+            ""
         };
         Self {
             mechanism,
@@ -128,7 +129,9 @@ impl Exchange {
             let value = attributes.next().and_then(|text| text.strip_prefix(name));
             value.ok_or(MALFORMED)
         };
-        let (nonce, salt, iterations) = (next("r=")?, next("s=")?, next("i=")?);
+        let nonce = next("r=")?;
+        let salt = next("s=")?;
+        let iterations = next("i=")?;
         if !nonce.starts_with(&self.nonce) || nonce == self.nonce {
             return Err(SecurityError::Sasl("the broker's nonce is not valid"));
         }

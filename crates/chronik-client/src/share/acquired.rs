@@ -111,9 +111,10 @@ impl Acquired {
         let mut accepted = i64::try_from(self.accepted).unwrap_or(i64::MAX);
         for run in &self.runs {
             let Range { start, end } = run.offsets;
-            let (split, rest) = match run.is_gap {
-                true => (start, GAP),
-                false => (start + accepted.min(end - start), RELEASE),
+            let (split, rest) = if run.is_gap {
+                (start, GAP)
+            } else {
+                (start + accepted.min(end - start), RELEASE)
             };
             accepted -= split - start;
             for (offsets, kind) in [(start..split, ACCEPT), (split..end, rest)] {
@@ -168,7 +169,8 @@ mod tests {
             acquired_records: [(1, 1), (3, 7)].map(range).into(),
             ..Default::default()
         };
-        let (mut acquired, mut records) = (Acquired::default(), Vec::new());
+        let mut acquired = Acquired::default();
+        let mut records = Vec::new();
         let added = acquired.add(Uuid::default(), &"t".into(), &data, &mut records);
         assert_eq!(added, Ok(()));
         let offsets = records.iter().map(|record| record.offset.get());

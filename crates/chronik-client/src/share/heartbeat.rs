@@ -87,13 +87,16 @@ async fn run(
     topics: &[String],
     sender: &watch::Sender<Published>,
 ) -> Result<std::convert::Infallible, ClientError> {
-    let (mut epoch, mut interval) = (JOIN_EPOCH, FIRST_INTERVAL);
-    let (mut names, mut retry) = (BTreeMap::new(), client.retry());
+    let mut epoch = JOIN_EPOCH;
+    let mut interval = FIRST_INTERVAL;
+    let mut names = BTreeMap::new();
+    let mut retry = client.retry();
     loop {
         let response = match send(client, identity, epoch, Some(topics)).await {
             Ok(response) => response,
             Err(error) if epoch != JOIN_EPOCH && is_fenced(&error) => {
-                (epoch, interval) = (JOIN_EPOCH, FIRST_INTERVAL);
+                epoch = JOIN_EPOCH;
+                interval = FIRST_INTERVAL;
                 sender.send_modify(|published| *published = Ok(Assignment::default()));
                 continue;
             }
@@ -155,7 +158,8 @@ async fn send(
     epoch: i32,
     topics: Option<&[String]>,
 ) -> Result<ShareGroupHeartbeatResponse, ClientError> {
-    let (api, group) = (ApiKey::ShareGroupHeartbeat, identity.group.as_str());
+    let api = ApiKey::ShareGroupHeartbeat;
+    let group = identity.group.as_str();
     let request = ShareGroupHeartbeatRequest {
         group_id: identity.group.clone(),
         member_id: identity.member.clone(),

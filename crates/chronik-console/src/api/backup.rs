@@ -96,13 +96,15 @@ fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> Str
         .filter(|c| is_plain(*c))
         .take(RENAMED_STEM_MAX)
         .collect();
-    let selector = match is_unique && !is_taken && stem == topic.name {
-        true => topic.name.clone(),
-        false => topic.id.to_string(),
+    let selector = if is_unique && !is_taken && stem == topic.name {
+        topic.name.clone()
+    } else {
+        topic.id.to_string()
     };
-    match is_taken {
-        true => format!("chronik remote restore {selector} --as {stem}-restored"),
-        false => format!("chronik remote restore {selector}"),
+    if is_taken {
+        format!("chronik remote restore {selector} --as {stem}-restored")
+    } else {
+        format!("chronik remote restore {selector}")
     }
 }
 
@@ -116,9 +118,10 @@ pub(super) async fn upload_before_deletion(call: &Call) -> Option<Result<(), Str
 pub(super) async fn upload(call: &Call, names: &[String]) -> Option<Result<(), String>> {
     let client = &call.cluster.client;
     let uploaded = async {
-        match client.begin_backup_of(names).await {
-            true => Some(client.await_backup_of(names, UPLOAD_WAIT).await),
-            false => None,
+        if client.begin_backup_of(names).await {
+            Some(client.await_backup_of(names, UPLOAD_WAIT).await)
+        } else {
+            None
         }
     };
     let uploaded = timeout(UPLOAD_WAIT + NODE_WAIT, uploaded).await;

@@ -17,7 +17,8 @@ use crate::error::ApiError;
 use crate::node::{NodeRequest, Report};
 
 pub(super) async fn list(call: &Call) -> Outcome {
-    let (cluster, mut unavailable) = (&call.cluster, Unavailable::default());
+    let cluster = &call.cluster;
+    let mut unavailable = Unavailable::default();
     let reports = cluster.reports(Report::ClientInstances, &mut unavailable);
     let reports = reports.await?;
     let count = |key: &str| reports.values().filter_map(|r| r[key].as_u64()).max();

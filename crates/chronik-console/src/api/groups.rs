@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chronik_client::ListedGroup;
 use chronik_client::lag::{self, LogBounds, NamedPartition, Progress};
 use chronik_protocol::generated as m;
-use chronik_types::{CollectBTree, Offset, REBALANCE_STARTED};
+use chronik_types::group_event::REBALANCE_STARTED;
+use chronik_types::{CollectBTree, Offset};
 use serde_json::{Value, json};
 
 pub(super) use self::detail::describe;
@@ -87,7 +88,12 @@ async fn listed(call: &Call, unavailable: &mut Unavailable) -> Vec<ListedGroup> 
     let lists = nodes.map(|node| (node, m::ListGroupsRequest::default()));
     let lists = lists.collect();
     let mut groups = BTreeMap::new();
-    for (node, response) in call.cluster.client.ask_each(lists, 5, unavailable).await {
+    for (node, response) in call
+        .cluster
+        .client
+        .request_from_each(lists, 5, unavailable)
+        .await
+    {
         match ListedGroup::all_in(response, node) {
             Ok(own) => groups.extend(own.into_iter().map(|group| (group.group.clone(), group))),
             Err(error) => unavailable.add(node, &error),

@@ -31,7 +31,9 @@ fn sum_traffic(
     reports: BTreeMap<NodeId, Value>,
     unavailable: Unavailable,
 ) -> bodies::TrafficHistory {
-    let (mut sums, mut nodes, mut interval_ms) = (Vec::<Vec<u64>>::new(), Vec::new(), 0);
+    let mut sums = Vec::<Vec<u64>>::new();
+    let mut nodes = Vec::new();
+    let mut interval_ms = 0;
     for (node, report) in reports {
         let Ok(report) = serde_json::from_value::<Intervals>(report) else {
             continue;
@@ -65,7 +67,8 @@ fn sum_traffic(
 
 /// Returns the lag history of a group. All nodes are queried, because a former coordinator holds the earlier samples.
 pub(super) async fn group(call: &Call) -> Outcome {
-    let (report, mut unavailable) = (Report::GroupHistory(call.name()?), Unavailable::default());
+    let report = Report::GroupHistory(call.name()?);
+    let mut unavailable = Unavailable::default();
     let mut items = Vec::new();
     for (_, mut report) in call.cluster.reports(report, &mut unavailable).await? {
         let listed = report.get_mut("items").and_then(Value::as_array_mut);

@@ -42,7 +42,8 @@ impl Request {
             }
             _ => {
                 return Err(ApiError::invalid(
-                    "`operation` must be drain, undrain, maintenance-on or maintenance-off with a `node`, rebalance without arguments, or cancel-moves with an optional `topic` and its `partition`",
+                    "`operation` must be drain, undrain, maintenance-on or maintenance-off with a `node`, rebalance \
+                     without arguments, or cancel-moves with an optional `topic` and its `partition`",
                 ));
             }
         })
@@ -52,10 +53,8 @@ impl Request {
 /// Returns the plan of a dry run. If the controller refuses the operation, the refusal is part of the response rather
 /// than an error, because the plan shows its cause.
 pub(super) async fn preview(call: &Call) -> Outcome {
-    let (operation, client) = (
-        call.body::<Request>()?.into_operation()?,
-        &call.cluster.client,
-    );
+    let operation = call.body::<Request>()?.into_operation()?;
+    let client = &call.cluster.client;
     let mut plan = client.operate(&operation, true).await?;
     let denied = Some(ErrorCode::ClusterAuthorizationFailed);
     if let Some(refusal) = plan.refusal.take_if(|refusal| refusal.code() == denied) {
@@ -102,19 +101,19 @@ fn maintenance_effect(
 ) -> bodies::Maintenance {
     let state = |id: &NodeId| operations.nodes.get(id).filter(|state| !state.fenced);
     let can_lead = |id: &NodeId| *id != node && state(id).is_some_and(|state| !state.maintenance);
-    let (mut moved, mut kept) = (0_usize, 0_usize);
+    let mut moved = 0_usize;
+    let mut kept = 0_usize;
     for partition in topics.values().flat_map(|topic| topic.partitions.values()) {
         let Some(leader) = partition.leader else {
             continue;
         };
-        let (is_affected, moves) = match is_on {
-            true => (leader == node, partition.isr.iter().any(can_lead)),
-            false => {
-                let is_preferred = partition.replicas.first() == Some(&node);
-                let is_ready = partition.isr.contains(&node) && state(&node).is_some();
-                let returns = is_preferred || (is_ready && !can_lead(&leader));
-                (leader != node && returns, is_ready)
-            }
+        let (is_affected, moves) = if is_on {
+            (leader == node, partition.isr.iter().any(can_lead))
+        } else {
+            let is_preferred = partition.replicas.first() == Some(&node);
+            let is_ready = partition.isr.contains(&node) && state(&node).is_some();
+            let returns = is_preferred || (is_ready && !can_lead(&leader));
+            (leader != node && returns, is_ready)
         };
         moved += usize::from(is_affected && moves);
         kept += usize::from(is_affected && !moves);

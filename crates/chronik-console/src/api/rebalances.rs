@@ -3,7 +3,7 @@
 use chronik_client::DescribedGroup;
 
 use super::Call;
-use chronik_types::REBALANCE_STARTED;
+use chronik_types::group_event::REBALANCE_STARTED;
 
 /// The period in which rebalances are counted. It is long enough to reveal a consumer that keeps exceeding the default
 /// `max.poll.interval.ms` of 5 minutes.

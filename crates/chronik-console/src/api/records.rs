@@ -88,7 +88,8 @@ pub(super) async fn scan(call: &Call) -> Outcome {
 
 /// Returns a lane for each requested range, clamped to the partition's bounds, and the topic's partition count.
 async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiError> {
-    let (name, cluster) = (&call.topic, &call.cluster);
+    let name = &call.topic;
+    let cluster = &call.cluster;
     let mut topic = cluster.client.topic(name, IfMissing::Fail).await?;
     let count = topic.partitions.len();
     let mut ranges = BTreeMap::new();
@@ -117,14 +118,13 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
         .client
         .offsets_of_all(&topics, Position::LastStable, unavailable)
         .await;
-    let ends = match request.read_committed {
-        true => stable.clone(),
-        false => {
-            cluster
-                .client
-                .offsets_of_all(&topics, Position::End, unavailable)
-                .await
-        }
+    let ends = if request.read_committed {
+        stable.clone()
+    } else {
+        cluster
+            .client
+            .offsets_of_all(&topics, Position::End, unavailable)
+            .await
     };
     let firsts = match request.time_ms {
         Some(ms) => {

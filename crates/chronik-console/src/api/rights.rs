@@ -12,7 +12,8 @@ use crate::registry::Right;
 pub(super) async fn list(call: &Call) -> Outcome {
     use AclOperation::{Alter, AlterConfigs, Create, Delete, Read, Write};
     let may = |operation, resource: Resource<'_>| call.user.may(operation, resource);
-    let (topic, group) = (call.parameter("topic")?, call.parameter("name")?);
+    let topic = call.parameter("topic")?;
+    let group = call.parameter("name")?;
     let mut rights = json!({});
     let mut set = |action: &str, is_allowed: bool, needs: &str| {
         rights[action] = match call.read_only_reason {
@@ -62,9 +63,10 @@ pub(super) async fn list(call: &Call) -> Outcome {
         set("delete_group", may(Delete, group), needs);
         if may(Read, group) {
             // A reset can be limited to one topic, so one readable topic is enough.
-            let offsets = match may(AclOperation::Describe, group) {
-                true => call.cluster.client.group_offsets(name).await.ok(),
-                false => None,
+            let offsets = if may(AclOperation::Describe, group) {
+                call.cluster.client.group_offsets(name).await.ok()
+            } else {
+                None
             };
             let offsets = offsets.unwrap_or_default();
             let mut topics = offsets.keys().map(|(topic, _)| Resource::topic(topic));

@@ -36,11 +36,13 @@ struct Password {
 
 /// Sets the password for every SCRAM mechanism, so that no old password remains.
 pub(super) async fn set_user(call: &Call) -> Outcome {
-    let (name, body): (_, Password) = (call.name()?, call.body()?);
+    let name = call.name()?;
+    let body: Password = call.body()?;
     if body.password.is_empty() {
         return Err(ApiError::invalid("the password is empty"));
     }
-    let (password, client) = (Secret::new(&body.password), &call.cluster.client);
+    let password = Secret::new(&body.password);
+    let client = &call.cluster.client;
     for mechanism in ScramMechanism::ALL {
         client
             .set_credential(&name, mechanism, &password, ITERATIONS)
@@ -50,12 +52,11 @@ pub(super) async fn set_user(call: &Call) -> Outcome {
 }
 
 pub(super) async fn delete_user(call: &Call) -> Outcome {
-    let (name, client) = (call.name()?, &call.cluster.client);
+    let name = call.name()?;
+    let client = &call.cluster.client;
     let Some(credentials) = client.users().await?.remove(&name) else {
-        let (code, text) = (
-            ErrorCode::ResourceNotFound,
-            format!("user {name} does not exist"),
-        );
+        let code = ErrorCode::ResourceNotFound;
+        let text = format!("user {name} does not exist");
         return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
     };
     for mechanism in credentials.into_keys() {

@@ -108,7 +108,8 @@ pub(super) async fn alter_for_nodes(call: &Call) -> Outcome {
 
 /// Applies the changes. Records that the changes may delete are uploaded to the backup first.
 pub(super) async fn alter(call: &Call, target: &ConfigTarget, changes: &[ConfigChange]) -> Outcome {
-    let (client, mut upload) = (&call.cluster.client, None);
+    let client = &call.cluster.client;
+    let mut upload = None;
     if affects_topics(target, changes) {
         client.validate_configs(target, changes).await?;
         let names = topics_at_risk(
@@ -139,10 +140,8 @@ pub(super) async fn preview_for_nodes(call: &Call) -> Outcome {
 }
 
 async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
-    let (client, changes) = (
-        &call.cluster.client,
-        config_changes(&call.body::<Alteration>()?.configs),
-    );
+    let client = &call.cluster.client;
+    let changes = config_changes(&call.body::<Alteration>()?.configs);
     client.validate_configs(target, &changes).await?;
     let mut preview = Preview::default();
     if affects_topics(target, &changes) {
@@ -156,7 +155,8 @@ async fn preview(call: &Call, target: &ConfigTarget) -> Outcome {
         if !matches!(target, ConfigTarget::Topic(_))
             && !call.user.may_on_all_topics(AclOperation::DescribeConfigs)
         {
-            let text = "the change also applies to topics whose settings you may not see; their records are not counted";
+            let text = "the change also applies to topics whose settings you may not see; their records are not \
+                        counted";
             preview.warnings.push(text.to_owned());
         }
     }

@@ -29,9 +29,10 @@ const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) async fn list(call: &Call) -> Outcome {
     let registry = call.registry()?;
     let prefix = call.parameter("topic")?.map(|topic| topic + "-");
-    let deleted = match call.flag("deleted")? {
-        true => Deleted::Included,
-        false => Deleted::Hidden,
+    let deleted = if call.flag("deleted")? {
+        Deleted::Included
+    } else {
+        Deleted::Hidden
     };
     let search = call.parameter("search")?.unwrap_or_default().to_lowercase();
     let offset: usize = call.number("offset")?.unwrap_or(0);
@@ -78,10 +79,15 @@ async fn read_latest(registry: &Registry, names: &[String], latest: &mut BTreeMa
     for names in names.chunks(LOOKUPS_AT_ONCE) {
         let mut pending = JoinSet::new();
         for name in names {
-            let (registry, name) = (registry.clone(), name.clone());
+            let registry = registry.clone();
+            let name = name.clone();
             pending.spawn(async move {
                 let summary = match registry.version(&name, None, Deleted::Hidden).await {
-                    Ok(found) => json!({ "version": found.version, "id": found.id, "type": found.definition.type_name() }),
+                    Ok(found) => json!({
+                        "version": found.version,
+                        "id": found.id,
+                        "type": found.definition.type_name()
+                    }),
                     Err(error) if error.is_not_found() => Value::Null,
                     Err(_) => return None,
                 };
@@ -93,7 +99,8 @@ async fn read_latest(registry: &Registry, names: &[String], latest: &mut BTreeMa
 }
 
 pub(super) async fn describe(call: &Call) -> Outcome {
-    let (registry, name) = (call.registry()?, name(call)?);
+    let registry = call.registry()?;
+    let name = name(call)?;
     let mut deleted = registry.versions(&name, Deleted::Included).await?;
     let live = registry.live_versions(&name).await?;
     deleted.retain(|version| live.binary_search(version).is_err());
@@ -120,7 +127,8 @@ pub(super) async fn set_compatibility(call: &Call) -> Outcome {
 }
 
 pub(super) async fn delete(call: &Call) -> Outcome {
-    let (registry, name) = (call.registry()?, name(call)?);
+    let registry = call.registry()?;
+    let name = name(call)?;
     let is_permanent = call.flag("permanent")?;
     match call.number("version")? {
         Some(version) => {
@@ -135,10 +143,11 @@ pub(super) async fn delete(call: &Call) -> Outcome {
 
 fn name(call: &Call) -> Result<String, ApiError> {
     let name = call.name()?;
-    match topic_of(&name).is_some() {
-        true => Ok(name),
-        false => Err(ApiError::invalid(format!(
+    if topic_of(&name).is_some() {
+        Ok(name)
+    } else {
+        Err(ApiError::invalid(format!(
             "`{name}` is not the name of a subject"
-        ))),
+        )))
     }
 }

@@ -40,7 +40,8 @@ pub(super) async fn list(call: &Call) -> Outcome {
     let details = replica_details(call, &topics).await;
     let items = topics.iter().map(|(name, topic)| {
         let is_tiered = call.user.is_tiered(name);
-        let (mut records, mut bytes) = (Some(0), Some(0));
+        let mut records = Some(0);
+        let mut bytes = Some(0);
         let mut remote_bytes = is_tiered.then_some(0);
         let mut partition_key = (name.clone(), PartitionId::new(0));
         for (id, partition) in &topic.partitions {
@@ -73,7 +74,8 @@ pub(super) async fn list(call: &Call) -> Outcome {
 }
 
 pub(super) async fn describe(call: &Call) -> Outcome {
-    let (name, cluster) = (&call.topic, &call.cluster);
+    let name = &call.topic;
+    let cluster = &call.cluster;
     let topic = cluster.client.topic(name, IfMissing::Fail).await?;
     let operations = cluster
         .topic_operations(&BTreeSet::from([name.clone()]))
@@ -98,7 +100,8 @@ pub(super) async fn describe(call: &Call) -> Outcome {
         .client
         .offsets_of_all(&topics, Position::End, &mut unavailable)
         .await;
-    let (details, running) = (replica_details(call, &topics).await, cluster.nodes());
+    let details = replica_details(call, &topics).await;
+    let running = cluster.nodes();
     let details = details.get(name);
     let partitions = topic.partitions.iter().map(|(id, partition)| {
         let partition_key = (name.clone(), *id);
@@ -190,7 +193,8 @@ struct Alteration {
 }
 
 pub(super) async fn alter(call: &Call) -> Outcome {
-    let (alteration, client): (Alteration, _) = (call.body()?, &call.cluster.client);
+    let alteration: Alteration = call.body()?;
+    let client = &call.cluster.client;
     let changes = config_changes(&alteration.configs);
     match (alteration.partitions, changes.is_empty()) {
         (Some(count), true) => client.create_partitions(&call.topic, count).await?,
@@ -222,7 +226,8 @@ pub(super) async fn delete(call: &Call) -> Outcome {
         && !call.flag("force")?
     {
         return Err(ApiError::invalid(format!(
-            "topic {0} is an internal topic: deleting it loses {lost}; `chronik topic delete {0} --force` deletes it anyway",
+            "topic {0} is an internal topic: deleting it loses {lost}; `chronik topic delete {0} --force` deletes it \
+             anyway",
             call.topic
         )));
     }

@@ -48,7 +48,8 @@ pub(super) async fn events(call: &Call) -> Outcome {
 }
 
 pub(super) async fn transactions(call: &Call) -> Outcome {
-    let (topic, client) = (call.parameter("topic")?, &call.cluster.client);
+    let topic = call.parameter("topic")?;
+    let client = &call.cluster.client;
     let mut found = Box::pin(client.open_transactions(topic.as_deref())).await?;
     found.open.sort_by_key(|open| open.started);
     let items = found.open.iter().take(TRANSACTIONS_MAX).map(|open| {
@@ -80,7 +81,8 @@ async fn gather(call: &Call, report: Report) -> Outcome {
 
 /// Merges the items of all nodes' reports, and adds the node id to each item.
 pub(super) fn merge(reports: BTreeMap<NodeId, Value>, unavailable: &Unavailable) -> Value {
-    let (mut items, mut left_out) = (Vec::new(), 0_u64);
+    let mut items = Vec::new();
+    let mut left_out = 0_u64;
     for (node, mut report) in reports {
         left_out = left_out.saturating_add(report["left_out"].as_u64().unwrap_or(0));
         let listed = report.get_mut("items").and_then(Value::as_array_mut);

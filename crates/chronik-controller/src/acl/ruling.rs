@@ -90,7 +90,8 @@ pub fn authorize<'a>(config: &AuthorizerConfig, acls: &'a Acls, action: Action<'
     if config.super_users.contains(action.principal) {
         return Ruling::SuperUser;
     }
-    let (mut has_acls, mut allowing) = (false, None);
+    let mut has_acls = false;
+    let mut allowing = None;
     for entries in acls.covering(action.resource) {
         has_acls = true;
         let own = entries.of_client(action.principal, action.address);

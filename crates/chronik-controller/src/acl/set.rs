@@ -90,10 +90,8 @@ impl Acls {
 
     /// Removes an ACL, and returns whether it existed.
     pub fn remove(&mut self, acl: &Acl) -> bool {
-        let (entry, kind) = (
-            Entry::new(acl.clone()),
-            (acl.resource_type, acl.pattern_type),
-        );
+        let entry = Entry::new(acl.clone());
+        let kind = (acl.resource_type, acl.pattern_type);
         let Some(index) = self.by_pattern.get_mut(&kind) else {
             return false;
         };

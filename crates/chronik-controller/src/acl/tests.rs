@@ -64,9 +64,10 @@ pub(crate) fn filter() -> impl Strategy<Value = AclFilter> {
 pub(crate) fn on_topic(permission: Permission, operation: AclOperation, name: &str) -> Acl {
     Acl {
         resource_type: ResourceType::Topic,
-        pattern_type: match name.ends_with('-') {
-            true => PatternType::Prefixed,
-            false => PatternType::Literal,
+        pattern_type: if name.ends_with('-') {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
         },
         name: name.to_owned(),
         principal: "User:a".to_owned(),
@@ -120,7 +121,8 @@ proptest! {
         let operations = ResourceType::Topic.operations().iter();
         let cases = operations.flat_map(|op| clients.iter().map(move |client| (*op, client.clone())));
         for (operation, (topic, from)) in cases {
-            let (principal, resource) = (&Principal::user("a"), Resource::topic(&topic));
+            let principal = &Principal::user("a");
+            let resource = Resource::topic(&topic);
             let action = Action { principal, address: address(from), operation, resource };
             let expected = scan(&acls, from, operation, &topic, allow_everyone_if_no_acl_found);
             prop_assert_eq!(authorize(&config, &set, action).is_allowed(), expected);
@@ -135,7 +137,8 @@ proptest! {
     ) {
         let groups = names.map_or(Groups::Unknown, |names| Groups::named(names.iter().map(String::as_str)));
         let mut acls: Vec<_> = acls.into_iter().map(|(acl, principal)| Acl { principal, ..acl }).collect();
-        let (set, config): (Acls, _) = (acls.iter().cloned().collect(), AuthorizerConfig::default());
+        let set: Acls = acls.iter().cloned().collect();
+        let config = AuthorizerConfig::default();
         for acl in &mut acls {
             let may_be_denied = groups == Groups::Unknown && acl.is_of_group() && acl.permission == Permission::Deny;
             if may_be_denied || groups.principals().contains(&acl.principal) {
@@ -147,7 +150,12 @@ proptest! {
             let action = Action { principal, address: address(from), operation, resource: Resource::topic(&topic) };
             prop_assert_eq!(authorize(&config, &set, action).is_allowed(), scan(&acls, from, operation, &topic, false));
         }
-        let may_write = authorize_any_topic_write(&config, &acls.into_iter().collect(), &Principal::user("a"), address(from));
+        let may_write = authorize_any_topic_write(
+            &config,
+            &acls.into_iter().collect(),
+            &Principal::user("a"),
+            address(from)
+        );
         prop_assert_eq!(authorize_any_topic_write(&config, &set, principal, address(from)), may_write);
     }
 
@@ -214,7 +222,8 @@ fn a_write_permission_counts_for_a_producer_id_unless_a_deny_covers_all_of_it() 
             on_topic(Permission::Allow, AclOperation::Write, allowed),
             on_topic(Permission::Deny, AclOperation::Write, denied),
         ]);
-        let (config, principal) = (AuthorizerConfig::default(), Principal::user("a"));
+        let config = AuthorizerConfig::default();
+        let principal = Principal::user("a");
         authorize_any_topic_write(&config, &acls, &principal, address(0))
     };
     for (allowed, denied) in [("a", "b"), ("a-", "a-b"), ("a-", "a-b-"), ("*", "a-")] {
@@ -229,7 +238,8 @@ fn a_write_permission_counts_for_a_producer_id_unless_a_deny_covers_all_of_it() 
 fn a_lookup_visits_only_the_acls_that_apply() {
     let others = (0..2_500).flat_map(|n| {
         let own = on_topic(Permission::Allow, AclOperation::Write, "orders");
-        let (principal, host) = (format!("User:{n}"), format!("10.1.{}.{}", n / 256, n % 256));
+        let principal = format!("User:{n}");
+        let host = format!("10.1.{}.{}", n / 256, n % 256);
         [
             on_topic(Permission::Allow, AclOperation::Write, &format!("o{n}")),
             on_topic(Permission::Allow, AclOperation::Write, &format!("o{n}-")),

@@ -51,7 +51,9 @@ pub(super) fn delete(
     if filters.len() > MAX_RECORDS_PER_USER_REQUEST {
         return Err(too_many("delete"));
     }
-    let (mut compared, mut matched, mut matched_bytes) = (0, 0, 0);
+    let mut compared = 0;
+    let mut matched = 0;
+    let mut matched_bytes = 0;
     let mut results = Vec::with_capacity(filters.len());
     for filter in filters {
         let candidates = image.acls().candidates(filter).inspect(|_| compared += 1);
@@ -99,12 +101,13 @@ fn validate(acl: &Acl) -> ItemResult<()> {
         ));
     }
     if acl.has_invalid_host() {
-        return Err(invalid(match acl.host.is_empty() {
-            true => "The host must not be empty; * stands for all.".to_owned(),
-            false => format!(
+        return Err(invalid(if acl.host.is_empty() {
+            "The host must not be empty; * stands for all.".to_owned()
+        } else {
+            format!(
                 "Invalid CIDR notation '{:.100}': expected a network such as 10.0.0.0/8 or 2001:db8::/32.",
                 acl.host
-            ),
+            )
         }));
     }
     Ok(())

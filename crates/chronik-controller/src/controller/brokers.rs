@@ -315,7 +315,8 @@ fn update_health(
     };
     let mut broker = before.clone();
     change(&mut broker);
-    let (full, fault) = (broker.disk_full, broker.disk_fault);
+    let full = broker.disk_full;
+    let fault = broker.disk_fault;
     if full != before.disk_full {
         records.push(MetadataRecord::BrokerDiskChanged { node, full });
     }

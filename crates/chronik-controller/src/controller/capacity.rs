@@ -31,7 +31,8 @@ impl<'a> Capacity<'a> {
             *totals.entry(*node).or_insert_with(earlier) += 1;
         }
         for (node, added) in &totals {
-            let (total, limit) = (self.image.replica_count(*node) + added, self.limit);
+            let total = self.image.replica_count(*node) + added;
+            let limit = self.limit;
             if total > limit {
                 return Err(ApiError::new(
                     ErrorCode::PolicyViolation,

@@ -42,11 +42,11 @@ pub(super) fn alter(
     for alteration in &request.resources {
         *counts.entry(&alteration.resource).or_default() += 1;
     }
-    let mut answered = BTreeSet::new();
+    let mut responded = BTreeSet::new();
     let mut results = Vec::with_capacity(request.resources.len());
     for alteration in &request.resources {
         let resource = &alteration.resource;
-        if !answered.insert(resource) {
+        if !responded.insert(resource) {
             continue;
         }
         let result = if counts[resource] > 1 {

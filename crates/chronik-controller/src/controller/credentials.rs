@@ -42,7 +42,8 @@ pub(super) fn alter_scram(
         decided.insert(alteration.user.as_str(), result);
     }
     let stored = image.credentials();
-    let (mut changes, mut deleted) = (Vec::new(), BTreeSet::new());
+    let mut changes = Vec::new();
+    let mut deleted = BTreeSet::new();
     for (mechanism, alteration) in decided.values().flatten() {
         let user = &alteration.user;
         changes.push(CredentialRecord::ScramChanged {
@@ -115,7 +116,8 @@ pub(super) fn create_admin(
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<bool> {
     image.check_level(Capability::Credentials)?;
-    let (stored, user) = (image.credentials(), &request.user);
+    let stored = image.credentials();
+    let user = &request.user;
     if stored.was_admin_created(user) {
         return Ok(false);
     }
@@ -142,7 +144,8 @@ pub(super) fn alter_token(
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<Timestamp> {
     image.check_level(Capability::Credentials)?;
-    let (stored, now) = (image.credentials(), request.now);
+    let stored = image.credentials();
+    let now = request.now;
     let mut write = |record| records.push(MetadataRecord::Credential(record));
     match &request.change {
         TokenChange::Create(token) => {
@@ -186,7 +189,8 @@ pub(super) fn alter_token(
 }
 
 fn check_limits(stored: &Credentials, new: &DelegationToken) -> ItemResult<()> {
-    let (mut all, mut owned) = (0, 0);
+    let mut all = 0;
+    let mut owned = 0;
     for token in stored.tokens() {
         all += 1;
         owned += usize::from(token.owner == new.owner);

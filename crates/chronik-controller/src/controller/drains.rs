@@ -57,9 +57,10 @@ pub(super) fn drain(
         Departure::RemoveAndShrink => Shrink::AllTopics,
     };
     planner.evacuate(&leaving, shrink);
-    let drain = match removes || intent.drain == Drain::Removing {
-        true => Drain::Removing,
-        false => Drain::Draining,
+    let drain = if removes || intent.drain == Drain::Removing {
+        Drain::Removing
+    } else {
+        Drain::Draining
     };
     set_intent(image, node, NodeIntent { drain, ..intent }, records);
     let mut plan = queue_whole(image, planner, MoveCause::Drain, records);
@@ -101,9 +102,10 @@ fn advise(
         down if down.is_empty() => "Add a node".to_owned(),
         down => format!("Start node(s) {down}, add a node"),
     };
-    let at_once = match may_shrink {
-        true => format!(" {shrink} does that for all of them."),
-        false => String::new(),
+    let at_once = if may_shrink {
+        format!(" {shrink} does that for all of them.")
+    } else {
+        String::new()
     };
     *refusal = ApiError::new(
         ErrorCode::InvalidReplicationFactor,

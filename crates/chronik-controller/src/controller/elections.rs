@@ -39,17 +39,17 @@ pub(super) fn elect(
     let Some(topics) = &request.topics else {
         return Ok(elections.everywhere());
     };
-    let asked: usize = topics.iter().map(|(_, partitions)| partitions.len()).sum();
-    if asked > MAX_RECORDS_PER_USER_REQUEST {
+    let requested: usize = topics.iter().map(|(_, partitions)| partitions.len()).sum();
+    if requested > MAX_RECORDS_PER_USER_REQUEST {
         return Err(excessive());
     }
-    let answer = |(name, partitions): &(String, Vec<PartitionId>)| {
+    let response = |(name, partitions): &(String, Vec<PartitionId>)| {
         let results = partitions
             .iter()
             .map(|id| (*id, elections.named(name, *id)));
         (name.clone(), results.collect())
     };
-    Ok(topics.iter().map(answer).collect())
+    Ok(topics.iter().map(response).collect())
 }
 
 struct Elections<'a> {
@@ -125,7 +125,7 @@ impl<'a> Elections<'a> {
                 ..automatic_election(self.image, &topic.name, &is_active, None)
             },
             ElectionType::Unclean => Election {
-                unclean: Unclean::Asked,
+                unclean: Unclean::ByOperator,
                 ..election(self.image, &topic.name, &is_active, None)
             },
         };
@@ -198,7 +198,8 @@ impl<'a> Elections<'a> {
                 "Node {node} did not report where its log ends; try again."
             )),
             None if usable.is_empty() => refuse(format!(
-                "Every running replica has a log that is corrupt and offline. Start the other replicas, or stop node(s) {}, \
+                "Every running replica has a log that is corrupt and offline. Start the other replicas, or stop \
+                 node(s) {}, \
                  run `chronik log salvage DATA_DIR` there, and start them again.",
                 crate::advice::ids(&unclean_candidates)
             )),
@@ -266,7 +267,7 @@ pub(super) fn update_partitions_for_configs(
 /// Moves leaderships back to their preferred replicas.
 pub(super) fn balance(image: &MetadataImage, records: &mut Vec<MetadataRecord>) -> BalancedLeaders {
     let is_active = |node| image.is_active(node);
-    let mut answer = BalancedLeaders::default();
+    let mut response = BalancedLeaders::default();
     for topic in image.topics() {
         let rules = election(image, &topic.name, &is_active, None);
         let led = topic
@@ -277,10 +278,10 @@ pub(super) fn balance(image: &MetadataImage, records: &mut Vec<MetadataRecord>) 
                 continue;
             };
             if records.len() >= MOVED_AT_ONCE {
-                answer.are_more = true;
-                return answer;
+                response.are_more = true;
+                return response;
             }
-            answer.moved += 1;
+            response.moved += 1;
             records.push(MetadataRecord::PartitionChanged {
                 topic: topic.id,
                 partition,
@@ -288,5 +289,5 @@ pub(super) fn balance(image: &MetadataImage, records: &mut Vec<MetadataRecord>) 
             });
         }
     }
-    answer
+    response
 }

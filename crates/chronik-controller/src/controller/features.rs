@@ -67,7 +67,8 @@ fn check(
     update: &FeatureUpdate,
     current: i16,
 ) -> Result<(), String> {
-    let (name, level) = (&update.feature, update.level);
+    let name = &update.feature;
+    let level = update.level;
     let invalid = |why: &str| {
         Err(format!(
             "Invalid update version {level} for feature {name}. {why}"
@@ -124,7 +125,8 @@ fn check(
 
 /// `chronik_level` is the level of `chronik.version` after the request.
 fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), String> {
-    let (name, level) = (&update.feature, update.level);
+    let name = &update.feature;
+    let level = update.level;
     let needed = match name.as_str() {
         TransactionVersion::NAME => ChronikVersion::Transactions as i16,
         name if GroupProtocol::ALL
@@ -149,6 +151,7 @@ fn unsupported(who: &str, features: &[SupportedFeature], name: &str, level: i16)
     let Some(feature) = features.iter().find(|feature| feature.name == name) else {
         return (level != 0).then(|| format!("{who} does not support this feature."));
     };
-    let (min, max) = (feature.min, feature.max);
+    let min = feature.min;
+    let max = feature.max;
     (!(min..=max).contains(&level)).then(|| format!("{who} only supports versions {min}-{max}"))
 }

@@ -48,7 +48,9 @@ pub(super) fn advance(
 ) -> AdvanceMovesResult {
     let mut advanced = AdvanceMovesResult::default();
     let is_active = |node| image.is_active(node);
-    let (mut copying, mut queued, mut has_rebalanced) = (0, Vec::new(), false);
+    let mut copying = 0;
+    let mut queued = Vec::new();
+    let mut has_rebalanced = false;
     for (topic, id, planned) in image.planned_moves() {
         let Some(topic) = image.topic_by_id(topic) else {
             continue;
@@ -121,7 +123,8 @@ pub(super) fn elect_preferred(
     except: &BTreeSet<(TopicId, PartitionId)>,
     records: &mut Vec<MetadataRecord>,
 ) {
-    let (is_active, mut elected) = (|node| image.is_active(node), 0);
+    let is_active = |node| image.is_active(node);
+    let mut elected = 0;
     for topic in image.topics() {
         let rules = election(image, &topic.name, &is_active, None);
         for (partition, state) in topic.partitions() {
@@ -134,7 +137,8 @@ pub(super) fn elect_preferred(
                 push_change(topic, partition, Some(change), records);
                 continue;
             }
-            let (target, cause) = (state.replicas.clone(), MoveCause::Reassign);
+            let target = state.replicas.clone();
+            let cause = MoveCause::Reassign;
             records.push(MetadataRecord::MovePlanned {
                 topic: topic.id,
                 partition,

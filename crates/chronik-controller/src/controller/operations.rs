@@ -261,7 +261,8 @@ pub(super) fn partition_in(
     id: PartitionId,
 ) -> ItemResult<&PartitionRegistration> {
     topic.partition(id).ok_or_else(|| {
-        let (name, count) = (&topic.name, topic.partition_count());
+        let name = &topic.name;
+        let count = topic.partition_count();
         ApiError::new(
             ErrorCode::UnknownTopicOrPartition,
             format!("Topic {name} has no partition {id}; it has {count}, numbered from 0."),

@@ -27,11 +27,11 @@ pub(super) fn create(
     for topic in &request.topics {
         *counts.entry(&topic.name).or_default() += 1;
     }
-    let mut answered = BTreeSet::new();
+    let mut responded = BTreeSet::new();
     let mut capacity = controller.capacity(image);
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
-        if !answered.insert(topic.name.as_str()) {
+        if !responded.insert(topic.name.as_str()) {
             continue;
         }
         let result = if counts[topic.name.as_str()] > 1 {
@@ -83,7 +83,8 @@ fn create_one(
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!(
-                "The internal topic {} must keep its {present} partition(s): with more, its coordinators could not find their records.",
+                "The internal topic {} must keep its {present} partition(s): with more, its coordinators could not \
+                 find their records.",
                 topic.name
             ),
         ));
@@ -155,18 +156,18 @@ pub(super) fn alter(
     check_broker_epoch(image, request.node, request.broker_epoch)?;
     let mut results = BTreeMap::new();
     for (id, items) in &request.topics {
-        let mut asked = BTreeSet::new();
-        let mut answer = |item: &AlterPartitionItem| {
+        let mut requested = BTreeSet::new();
+        let mut response = |item: &AlterPartitionItem| {
             // A second proposal for the same partition is stale, because the first has replaced its partition epoch.
-            let result = if asked.insert(item.partition) {
+            let result = if requested.insert(item.partition) {
                 alter_one(controller, image, request.node, *id, item, records)
             } else {
                 Err(ApiError::bare(ErrorCode::InvalidUpdateVersion))
             };
             (item.partition, result)
         };
-        let answers: Vec<_> = items.iter().map(&mut answer).collect();
-        results.insert(*id, answers);
+        let responses: Vec<_> = items.iter().map(&mut response).collect();
+        results.insert(*id, responses);
     }
     Ok(results)
 }
@@ -275,7 +276,8 @@ fn drop_unneeded_unhealthy_followers(
             Some((broker.node, least))
         })
     };
-    let (former, target) = (before.former_replicas(), before.target_replicas());
+    let former = before.former_replicas();
+    let target = before.target_replicas();
     let is_ending = (target.iter()).all(|node| former.contains(node) || isr.contains(node));
     let counts = |node: &&NodeId| !is_ending || target.contains(node);
     for is_member in [false, true] {

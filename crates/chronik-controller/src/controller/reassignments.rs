@@ -20,19 +20,19 @@ pub(super) fn alter(
     request: &AlterPartitionReassignments,
     records: &mut Vec<MetadataRecord>,
 ) -> ItemResult<PartitionResults> {
-    let asked: usize = request.topics.iter().map(|(_, of)| of.len()).sum();
-    if asked > MAX_RECORDS_PER_USER_REQUEST {
+    let requested: usize = request.topics.iter().map(|(_, of)| of.len()).sum();
+    if requested > MAX_RECORDS_PER_USER_REQUEST {
         return Err(excessive());
     }
     let mut capacity = controller.capacity(image);
     let mut results = Vec::with_capacity(request.topics.len());
     for (name, partitions) in &request.topics {
-        let mut answers = Vec::with_capacity(partitions.len());
-        for asked in partitions {
-            let result = alter_one(image, request, name, asked, &mut capacity);
-            answers.push((asked.partition, result.map(|made| records.extend(made))));
+        let mut responses = Vec::with_capacity(partitions.len());
+        for requested in partitions {
+            let result = alter_one(image, request, name, requested, &mut capacity);
+            responses.push((requested.partition, result.map(|made| records.extend(made))));
         }
-        results.push((name.clone(), answers));
+        results.push((name.clone(), responses));
     }
     Ok(results)
 }
@@ -43,11 +43,11 @@ fn alter_one(
     image: &MetadataImage,
     request: &AlterPartitionReassignments,
     name: &str,
-    asked: &PartitionReassignment,
+    requested: &PartitionReassignment,
     capacity: &mut Capacity<'_>,
 ) -> ItemResult<Vec<MetadataRecord>> {
     let unknown = |what: String| ApiError::new(ErrorCode::UnknownTopicOrPartition, what);
-    let id = asked.partition;
+    let id = requested.partition;
     let topic = image.topic(name).ok_or_else(|| {
         // An oversized name is shortened, because the message is repeated for every partition.
         let name: String = name.chars().take(249).collect();
@@ -58,7 +58,7 @@ fn alter_one(
         .ok_or_else(|| unknown(format!("Unable to find partition {name}:{id}.")))?;
     let is_active = |node| image.is_active(node);
     let rules = election(image, &topic.name, &is_active, None);
-    let after = match &asked.replicas {
+    let after = match &requested.replicas {
         Some(target) => {
             check_replicas(image, target)?;
             check_not_draining(image, target.iter().filter(|n| !state.replicas.contains(n)))?;
@@ -83,7 +83,8 @@ fn check_factor(
     state: &PartitionRegistration,
     target: &[NodeId],
 ) -> ItemResult<()> {
-    let (before, after) = (state.target_replicas().len(), target.len());
+    let before = state.target_replicas().len();
+    let after = target.len();
     if before == after || request.may_change_factor {
         return Ok(());
     }
@@ -117,8 +118,9 @@ pub(super) fn cancel(
             ),
         ));
     }
-    Ok(match state.is_safe_with(&former, rules.min_isr) {
-        true => after,
-        false => rules.settle(state, state.reassigned(&former)),
+    Ok(if state.is_safe_with(&former, rules.min_isr) {
+        after
+    } else {
+        rules.settle(state, state.reassigned(&former))
     })
 }

@@ -576,8 +576,8 @@ fn requests_of_one_batch_see_each_other() {
     });
     let mut batch = DecisionBatch::new(&world.controller, &world.image);
     let mut random = Seeded(3);
-    let answers = [1, 2].map(|_| batch.decide(&create, &mut random).expect("fits"));
-    let ControllerResponse::CreateTopics(second) = &answers[1] else {
+    let responses = [1, 2].map(|_| batch.decide(&create, &mut random).expect("fits"));
+    let ControllerResponse::CreateTopics(second) = &responses[1] else {
         panic!("a response of another kind")
     };
     let error = second[0].1.as_ref().expect_err("exists by then");

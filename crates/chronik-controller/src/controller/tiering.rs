@@ -46,14 +46,16 @@ pub(super) fn complete(
     before: &Configs,
     after: &mut Configs,
 ) -> ItemResult<()> {
-    let (was_enabled, marked) = (is_on(before, ENABLED), after.remove(STORE));
+    let was_enabled = is_on(before, ENABLED);
+    let marked = after.remove(STORE);
     if marked.is_some() && !was_enabled {
         return Err(store_refusal());
     }
     if !is_on(after, ENABLED) {
-        return match was_enabled && !is_on(after, DELETE_ON_DISABLE) {
-            true => invalid(NOT_DELETED),
-            false => Ok(()),
+        return if was_enabled && !is_on(after, DELETE_ON_DISABLE) {
+            invalid(NOT_DELETED)
+        } else {
+            Ok(())
         };
     }
     if !was_enabled {
@@ -108,12 +110,14 @@ fn check_enabled(
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(-2_i64)
         };
-        let (kept, all) = (number(&local), number(total));
+        let kept = number(&local);
+        let all = number(total);
         let why = match kept {
             -2 => continue,
             _ if is_on(configs, COPY_DISABLED) && kept != all => {
                 return invalid(format!(
-                    "When `{COPY_DISABLED}` is set to true, the `{local}` and `{total}` must be set to the identical value because there will be no more logs copied to the remote storage."
+                    "When `{COPY_DISABLED}` is set to true, the `{local}` and `{total}` must be set to the identical \
+                     value because there will be no more logs copied to the remote storage."
                 ));
             }
             -1 if all >= 0 => format!("Value must not be -1 as {total} value is set as {all}."),

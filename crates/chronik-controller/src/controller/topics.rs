@@ -41,10 +41,10 @@ pub(super) fn create(
         .sum();
     let too_many = total > i64::try_from(MAX_RECORDS_PER_USER_REQUEST).unwrap_or(i64::MAX);
     let mut scratch = image.clone();
-    let mut answered = BTreeSet::new();
+    let mut responded = BTreeSet::new();
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
-        if !answered.insert(topic.name.as_str()) {
+        if !responded.insert(topic.name.as_str()) {
             continue;
         }
         let result = if counts[topic.name.as_str()] > 1 {
@@ -258,12 +258,13 @@ fn placed(
 /// Appends to the reason for a failed placement that draining brokers did not count.
 pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
     let draining: Vec<_> = image.draining_nodes().map(|n| n.to_string()).collect();
-    match draining.is_empty() {
-        true => why,
-        false => format!(
+    if draining.is_empty() {
+        why
+    } else {
+        format!(
             "{why} Draining brokers do not count: {}.",
             draining.join(", ")
-        ),
+        )
     }
 }
 
@@ -434,10 +435,10 @@ pub(super) fn delete(
     for topic in &request.topics {
         *counts.entry(topic).or_default() += 1;
     }
-    let mut answered = BTreeSet::new();
+    let mut responded = BTreeSet::new();
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
-        if !answered.insert(topic) {
+        if !responded.insert(topic) {
             continue;
         }
         let Some(found) = deletable(image, topic, &counts) else {

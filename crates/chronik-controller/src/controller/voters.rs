@@ -76,9 +76,10 @@ pub(super) fn check_quorum_without(
         .collect_btree();
     let is_down = !image.is_active(node);
     if remaining.is_empty() || (is_down && !remaining.iter().any(|v| image.is_active(*v))) {
-        let cause = match remaining.is_empty() {
-            true => format!("Node {node} is the last voter of the metadata quorum"),
-            false => "Every running voter of the metadata quorum is giving up its vote".to_owned(),
+        let cause = if remaining.is_empty() {
+            format!("Node {node} is the last voter of the metadata quorum")
+        } else {
+            "Every running voter of the metadata quorum is giving up its vote".to_owned()
         };
         let successor = image.brokers_for_replicas().find(|b| b.node != node);
         let successor =

@@ -186,9 +186,10 @@ impl MetadataImage {
             }
             MetadataRecord::AclChanged { acl, exists } => {
                 let acls = Arc::make_mut(&mut self.acls);
-                delta.cluster |= match exists {
-                    true => acls.insert(acl.clone()),
-                    false => acls.remove(acl),
+                delta.cluster |= if *exists {
+                    acls.insert(acl.clone())
+                } else {
+                    acls.remove(acl)
                 };
             }
             MetadataRecord::ClientQuotaChanged { entity, values } => {
@@ -200,9 +201,10 @@ impl MetadataImage {
                 delta.cluster = true;
             }
             MetadataRecord::NodeIntentChanged { node, intent } => {
-                match *intent == NodeIntent::default() {
-                    true => self.intents.remove(node),
-                    false => self.intents.insert(*node, *intent),
+                if *intent == NodeIntent::default() {
+                    self.intents.remove(node)
+                } else {
+                    self.intents.insert(*node, *intent)
                 };
                 delta.cluster = true;
             }

@@ -101,7 +101,8 @@ impl Planner<'_> {
             let best = pairs
                 .filter(|pair| !exhausted.contains(pair))
                 .filter_map(|(from, to)| {
-                    let (high, low) = (counts(from), counts(to));
+                    let high = counts(from);
+                    let low = counts(to);
                     let gap = (high.0 - low.0, high.1 - low.1);
                     let straddles_mean = high.1 * share >= total && low.1 * share <= total;
                     let evens_totals = level_totals && gap.0 == 1 && gap.1 >= 2 && straddles_mean;
@@ -126,7 +127,8 @@ impl Planner<'_> {
     /// Picks the replica whose size best evens out the two nodes' bytes along with their replica counts. A follower is
     /// preferred, because clients do not notice when a follower moves.
     fn replica_to_move(&self, topic: usize, from: NodeId, to: NodeId, gap: u64) -> Option<Index> {
-        let (giver, taker) = (&self.nodes[&from], &self.nodes[&to]);
+        let giver = &self.nodes[&from];
+        let taker = &self.nodes[&to];
         let held = giver.held.get(&topic)?;
         let wanted = giver.load.bytes.saturating_sub(taker.load.bytes) / gap.max(1);
         let nearest = |may_lead: bool| {
@@ -226,7 +228,8 @@ impl Planner<'_> {
                 let Some(best) = best.filter(|_| self.nodes[&first].is_target) else {
                     continue;
                 };
-                let (high, low) = (counts(&first), counts(&best));
+                let high = counts(&first);
+                let low = counts(&best);
                 let gap = (high.0 - low.0, high.1 - low.1);
                 if gap >= (1, 2) && partition.state.leader.is_some() {
                     let others = partition.replicas.iter().copied().filter(|n| *n != best);

@@ -17,14 +17,13 @@ impl Planner<'_> {
         mut self,
         is_lost: impl Fn(&TopicImage, &PartitionRegistration) -> bool,
     ) -> (Plan, Vec<MetadataRecord>) {
-        let (mut moves, mut records) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut records = Vec::new();
         for index in 0..self.partitions.len() {
             let partition = &self.partitions[index];
-            let (topic, id, state) = (
-                self.topics[partition.topic].0,
-                partition.id,
-                partition.state,
-            );
+            let topic = self.topics[partition.topic].0;
+            let id = partition.id;
+            let state = partition.state;
             if !is_lost(topic, state) {
                 continue;
             }
@@ -60,7 +59,8 @@ impl Planner<'_> {
     }
 
     fn place_anew(&mut self, index: Index) -> Result<(), String> {
-        let (factor, mut replicas) = (self.partitions[index].replicas.len(), Vec::new());
+        let factor = self.partitions[index].replicas.len();
+        let mut replicas = Vec::new();
         self.assign(index, Vec::new());
         while replicas.len() < factor {
             match self.best_target(index, None) {

@@ -44,7 +44,8 @@ impl QuotaAlteration {
     ) -> ItemResult<Self> {
         let entity = parse_entity(entity)?;
         let is_ip = matches!(entity, QuotaEntity::Ip(_));
-        let (mut seen, mut changes) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut changes = Vec::new();
         for (name, value) in ops {
             if !seen.insert(name) {
                 return Err(invalid(format!("Duplicate quota key {name}")));
@@ -68,7 +69,9 @@ impl QuotaAlteration {
 fn parse_entity<'a>(
     parts: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> ItemResult<QuotaEntity> {
-    let (mut user, mut client_id, mut ip) = (None, None, None);
+    let mut user = None;
+    let mut client_id = None;
+    let mut ip = None;
     for (kind, name) in parts {
         let slot = match kind {
             USER => &mut user,

@@ -46,7 +46,8 @@ impl ControllerRequest {
             return Ok((Self::decode(bytes)?, None));
         };
         let mut r = Reader::new(enveloped);
-        let (principal, address) = (Principal::parse(&r.str()?), r.str()?.parse().ok());
+        let principal = Principal::parse(&r.str()?);
+        let address = r.str()?.parse().ok();
         let (principal, address) = principal
             .zip(address)
             .ok_or(DecodeError::Invalid { what: "requester" })?;

@@ -8,7 +8,8 @@ pub(super) fn assign(input: &Input<'_>) -> Vec<Partitions> {
     let members = input.members.iter().map(|member| {
         let mut assigned = Partitions::new();
         for &at in &input.subscriptions[member.subscription] {
-            let (topic, start) = (input.topics[at], next[at]);
+            let topic = input.topics[at];
+            let start = next[at];
             next[at] += (topic.partitions - start).div_ceil(subscribers_left[at]);
             subscribers_left[at] -= 1;
             assigned.extend((start..next[at]).map(|index| topic.partition(index)));

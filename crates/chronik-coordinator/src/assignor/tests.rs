@@ -67,7 +67,8 @@ proptest! {
         let previous = assign_equal(Assignor::Range, &partitions, before, &[]);
         let next = assign_equal(Assignor::Uniform, &partitions, after, &previous);
         let total: usize = partitions.iter().sum();
-        let (quota, extra) = (total / after, total % after);
+        let quota = total / after;
+        let extra = total % after;
         prop_assert!(next.iter().all(|of| (quota..=quota + 1).contains(&of.len())));
         let over = previous.iter().take(after).map(|of| of.len().saturating_sub(quota));
         let may_keep_one_more = over.clone().filter(|over| *over > 0).count().min(extra);
@@ -92,7 +93,10 @@ proptest! {
         let input = Input {
             topics: topics(&partitions),
             subscriptions: masks.map(|mask| (0..4).filter(|at| mask >> at & 1 == 1).collect()).collect(),
-            members: (0..).zip(&previous).map(|(subscription, previous)| Subscriber { subscription, previous }).collect(),
+            members: (0..)
+                .zip(&previous)
+                .map(|(subscription, previous)| Subscriber { subscription, previous })
+                .collect(),
         };
         let subscribes = |member: usize, partition: &Partition| {
             input.subscriptions[member].iter().any(|at| ids[*at].id == partition.topic)

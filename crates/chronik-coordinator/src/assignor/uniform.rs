@@ -66,7 +66,8 @@ fn keep_previous(input: &Input<'_>, is_taken: &mut [Vec<bool>]) -> Vec<Vec<(usiz
         let kept = member.previous.iter().filter_map(|partition| {
             let topics = &input.topics;
             let topic = topics.binary_search_by_key(&partition.topic, |topic| topic.id);
-            let (topic, index) = (topic.ok()?, usize::try_from(partition.index).ok()?);
+            let topic = topic.ok()?;
+            let index = usize::try_from(partition.index).ok()?;
             subscribed.binary_search(&topic).ok()?;
             let was_taken = std::mem::replace(is_taken[topic].get_mut(index)?, true);
             (!was_taken).then_some((topic, index))
@@ -125,7 +126,8 @@ impl<'a> Balancer<'a> {
     fn balance(&mut self) -> bool {
         let fewest = self.counts.iter().copied().min().unwrap_or(0);
         let mut donors: BTreeSet<Load> = self.counts.iter().copied().zip(0..).collect_btree();
-        let (mut has_moved, mut immovable) = (false, Vec::new());
+        let mut has_moved = false;
+        let mut immovable = Vec::new();
         while let Some((count, donor)) = donors.pop_last() {
             if count < fewest + 2 {
                 break;

@@ -238,7 +238,7 @@ impl ClassicGroup {
         self.insert(shared, member);
         let host = truncated(&join.client.host, 64);
         let client = truncated(&join.client.id, 256);
-        self.event(shared, now, group_event::joined(&id, &client, &host));
+        self.event(shared, now, group_event::joined(&id, client, host));
         let reason = format!("new member {id}; client reason: {}", join_reason(join));
         self.rebalance_or_complete(shared, now, &reason);
     }

@@ -140,7 +140,8 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
-            let (waits, assignment) = (member.sync.take(), member.assignment.clone());
+            let waits = member.sync.take();
+            let assignment = member.assignment.clone();
             if waits.is_some() {
                 let reply = self.sync_response(assignment);
                 respond_to_sync(shared, waits, reply, After::Commit);

@@ -55,7 +55,8 @@ impl ConsumerGroup {
         now: Now,
         sync: &SyncGroup,
     ) -> SyncGroupResponse {
-        let (id, instance) = (&sync.member, sync.instance.as_ref());
+        let id = &sync.member;
+        let instance = sync.instance.as_ref();
         let (id, classic) = match self.state.classic_member(id, instance, sync.generation) {
             Ok(found) => found,
             Err(error) => return sync_error(error),
@@ -86,7 +87,8 @@ impl ConsumerGroup {
         now: Now,
         beat: &Heartbeat,
     ) -> ErrorCode {
-        let (id, instance) = (&beat.member, beat.instance.as_ref());
+        let id = &beat.member;
+        let instance = beat.instance.as_ref();
         let id = match self.state.classic_member(id, instance, beat.generation) {
             Ok((id, _)) => id.clone(),
             Err(error) => return error,

@@ -28,15 +28,17 @@ impl Draft<'_> {
             let has_left = self.state.is_stopped(&old);
             if !has_left && !is_classic && !self.state.is_classic(&old) {
                 let message = format!(
-                    "Static member {id} with instance id {instance} cannot join the group because the instance id is owned by {old} member."
+                    "Static member {id} with instance id {instance} cannot join the group because the instance id is \
+                     owned by {old} member."
                 );
                 return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
             }
             self.replace(&old, id);
         } else if !self.state.members.contains_key(id) {
-            self.check_capacity(match self.protocol == GroupProtocol::Share {
-                true => self.shared.settings.share_group_size_max,
-                false => self.shared.settings.consumer_group_size_max,
+            self.check_capacity(if self.protocol == GroupProtocol::Share {
+                self.shared.settings.share_group_size_max
+            } else {
+                self.shared.settings.consumer_group_size_max
             })?;
         } else if self.state.current(id).epoch < 0 {
             let current = self.state.current(id).released(0);

@@ -131,12 +131,13 @@ impl Draft<'_> {
         // A request with the previous epoch may be a late duplicate, whose owned partitions are outdated. It only gets
         // the last response again, so that a member is never more than one epoch behind.
         let mut has_changed = false;
-        let next = match self.protocol == GroupProtocol::Share {
-            _ if missed_response => None,
-            true => self.state.adopt_target(&*self.shared.cluster, id),
-            false => self
-                .state
-                .reconcile(&*self.shared.cluster, id, beat.owned.as_deref()),
+        let next = if missed_response {
+            None
+        } else if self.protocol == GroupProtocol::Share {
+            self.state.adopt_target(&*self.shared.cluster, id)
+        } else {
+            self.state
+                .reconcile(&*self.shared.cluster, id, beat.owned.as_deref())
         };
         if let Some(next) = next {
             has_changed = next.assigned != self.state.current(id).assigned;

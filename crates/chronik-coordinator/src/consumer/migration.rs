@@ -51,10 +51,12 @@ impl Draft<'_> {
         if group.members().len() > self.shared.settings.consumer_group_size_max {
             return Err("the group size exceeds the consumer group maximum size");
         }
-        let (epoch, at) = (group.generation.max(1), Timestamp::from_millis(0));
+        let epoch = group.generation.max(1);
+        let at = Timestamp::from_millis(0);
         self.write(Change::GroupEpoch(Some(GroupEpoch { epoch, inputs: 0 })));
         self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
-        let (mut taken, mut members) = (Partitions::new(), Vec::new());
+        let mut taken = Partitions::new();
+        let mut members = Vec::new();
         for member in group.members() {
             let (imported, owned) = self.import_member(group, member)?;
             self.write(Change::Member(member.id.clone(), Some(Box::new(imported))));

@@ -32,17 +32,20 @@ impl State {
         id: &Str,
         owned: Option<&Owned>,
     ) -> Option<Current> {
-        let (current, epoch) = (self.current(id), self.assignment_epoch());
+        let current = self.current(id);
+        let epoch = self.assignment_epoch();
         let is_done = current.is_reconciled(epoch) && !self.is_target_stale();
         if is_done || owns_any(owned, &current.revoking) {
             return None;
         }
         let target = self.subscribed_target(cluster, id);
-        let (mut assigned, mut revoking) = (Held::new(), Held::new());
+        let mut assigned = Held::new();
+        let mut revoking = Held::new();
         for (partition, since) in &current.assigned {
-            match target.contains(partition) {
-                true => assigned.insert(*partition, *since),
-                false => revoking.insert(*partition, *since),
+            if target.contains(partition) {
+                assigned.insert(*partition, *since)
+            } else {
+                revoking.insert(*partition, *since)
             };
         }
         if owns_any(owned, &revoking) {
@@ -62,7 +65,8 @@ impl State {
 
     /// The next assignment of a member of a share group, if it changes.
     pub(super) fn adopt_target(&self, cluster: &dyn ClusterMetadata, id: &Str) -> Option<Current> {
-        let (current, epoch) = (self.current(id), self.assignment_epoch());
+        let current = self.current(id);
+        let epoch = self.assignment_epoch();
         if current.epoch == epoch && !self.is_target_stale() {
             return None;
         }

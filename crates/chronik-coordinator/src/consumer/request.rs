@@ -75,9 +75,10 @@ impl ConsumerHeartbeat {
         Ok(Self {
             protocol: GroupProtocol::Consumer,
             group: request.group_id,
-            member: match request.member_id.is_empty() {
-                true => new_member.to_string().into(),
-                false => request.member_id,
+            member: if request.member_id.is_empty() {
+                new_member.to_string().into()
+            } else {
+                request.member_id
             },
             epoch: request.member_epoch,
             instance: request.instance_id,
@@ -99,7 +100,8 @@ impl ConsumerHeartbeat {
         client: Client,
     ) -> Result<Self, Refusal> {
         let invalid = |why| Err(Refusal::new(ErrorCode::InvalidRequest, why));
-        let (epoch, topics) = (request.member_epoch, request.subscribed_topic_names);
+        let epoch = request.member_epoch;
+        let topics = request.subscribed_topic_names;
         if epoch == 0 && topics.as_ref().is_none_or(Vec::is_empty) {
             return invalid("SubscribedTopicNames must be set in first request.");
         }
@@ -136,7 +138,8 @@ impl ConsumerHeartbeat {
 fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), &'static str> {
     let is_blank = |text: &Str| text.trim().is_empty();
     let epoch = request.member_epoch;
-    let (instance, rack) = (request.instance_id.as_ref(), request.rack_id.as_ref());
+    let instance = request.instance_id.as_ref();
+    let rack = request.rack_id.as_ref();
     let mut ids = [Some(&request.member_id), instance, rack]
         .into_iter()
         .flatten();

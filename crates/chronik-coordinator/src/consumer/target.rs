@@ -20,9 +20,12 @@ impl Draft<'_> {
             return;
         }
         let assignor = self.state.assignor(&self.shared.settings.assignors);
-        let assign = |input: &Input<'_>| match self.protocol == GroupProtocol::Share {
-            true => simple::assign(input),
-            false => assignor.assign(input),
+        let assign = |input: &Input<'_>| {
+            if self.protocol == GroupProtocol::Share {
+                simple::assign(input)
+            } else {
+                assignor.assign(input)
+            }
         };
         let changed = self.state.assign(&assign, &*self.shared.cluster);
         if self.write_targets(changed) {
@@ -71,7 +74,8 @@ impl State {
             .subscribed_topics()
             .filter_map(|name| cluster.topic(name))
         {
-            let (id, count) = (*id.get().as_bytes(), (partitions as u64).to_be_bytes());
+            let id = *id.get().as_bytes();
+            let count = (partitions as u64).to_be_bytes();
             for byte in id.into_iter().chain(count) {
                 hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
             }

@@ -38,13 +38,13 @@ impl ConsumerGroup {
             group_state: self.state().as_str().into(),
             group_epoch: self.state.epoch(),
             assignment_epoch: self.state.assignment_epoch(),
-            assignor_name: match self.protocol == GroupProtocol::Share {
-                true => "simple".into(),
-                false => self
-                    .state
+            assignor_name: if self.protocol == GroupProtocol::Share {
+                "simple".into()
+            } else {
+                self.state
                     .assignor(&shared.settings.assignors)
                     .name()
-                    .into(),
+                    .into()
             },
             members: members.collect(),
             ..DescribedGroup::default()

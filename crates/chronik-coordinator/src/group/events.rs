@@ -55,9 +55,10 @@ impl GroupEvent {
 
 /// The event of a new group epoch. Members that start together count as one rebalance, as in a classic group.
 pub(crate) fn rebalance(is_under_way: bool, reason: &str) -> String {
-    match is_under_way {
-        true => format!("rebalance continues: {reason}"),
-        false => format!("{REBALANCE_STARTED}{reason}"),
+    if is_under_way {
+        format!("rebalance continues: {reason}")
+    } else {
+        format!("{REBALANCE_STARTED}{reason}")
     }
 }
 

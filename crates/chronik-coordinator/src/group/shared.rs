@@ -151,7 +151,8 @@ impl Shared {
         if fits {
             return Ok(());
         }
-        let message = "The coordinator's memory for groups is used up. Delete unused groups, or raise chronik.memory.budget.bytes.";
+        let message = "The coordinator's memory for groups is used up. Delete unused groups, or raise \
+                       chronik.memory.budget.bytes.";
         // Clients treat GROUP_MAX_SIZE_REACHED as fatal, so existing members get a retriable error that does not stop a
         // running application.
         let code = match admission {

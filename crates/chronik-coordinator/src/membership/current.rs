@@ -115,7 +115,8 @@ impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
         let kind = protocol.name();
         let relation = if sent > known { "greater" } else { "smaller" };
         let message = format!(
-            "The {kind} group member has a {relation} member epoch ({sent}) than the one known by the group coordinator ({known}). The member must abandon all its partitions and rejoin."
+            "The {kind} group member has a {relation} member epoch ({sent}) than the one known by the group \
+             coordinator ({known}). The member must abandon all its partitions and rejoin."
         );
         Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
     }

@@ -41,7 +41,8 @@ impl<T: GroupType> Membership<T> {
         now: Now,
         decide: impl FnOnce(&mut Draft<'_, T>) -> Result<R, Refusal>,
     ) -> (Result<R, Refusal>, Outcome<T::Outcome>) {
-        let (bytes, is_new) = (self.state.bytes, self.state.is_empty());
+        let bytes = self.state.bytes;
+        let is_new = self.state.is_empty();
         let of_group = || Outcome {
             group: self.id.clone(),
             ..Outcome::default()
@@ -137,7 +138,7 @@ impl<T: GroupType> Draft<'_, T> {
 
     pub(crate) fn note_new_member(&mut self, id: &Str, client: &str, host: &str) {
         let client = truncated(client, 256);
-        let event = group_event::joined(&id, &client, &host);
+        let event = group_event::joined(id, client, host);
         self.outcome.events.push(event);
         self.needs_rebalance(|| format!("new member {id}"));
         self.has_new_member = true;
@@ -146,9 +147,10 @@ impl<T: GroupType> Draft<'_, T> {
     /// Stores the next assignment of the outcome's member. Its rebalance timer runs while it revokes.
     pub(crate) fn reconcile_to(&mut self, id: &Str, next: CurrentOf<T>) {
         self.outcome.has_new_assignment = true;
-        self.outcome.rebalance_timer = match next.revoking.is_empty() {
-            true => RebalanceTimer::Stop,
-            false => RebalanceTimer::Restart,
+        self.outcome.rebalance_timer = if next.revoking.is_empty() {
+            RebalanceTimer::Stop
+        } else {
+            RebalanceTimer::Restart
         };
         self.write(Change::Current(id.clone(), Some(next)));
     }
@@ -232,7 +234,8 @@ impl<T: GroupType> Draft<'_, T> {
 
     /// Records that the target assignment is up to date with the group epoch.
     pub(crate) fn write_target_epoch(&mut self) {
-        let (epoch, at) = (self.state.epoch(), self.now.wall);
+        let epoch = self.state.epoch();
+        let at = self.now.wall;
         self.write(Change::TargetEpoch(Some(TargetEpoch { epoch, at })));
     }
 }

@@ -258,9 +258,10 @@ impl GroupShard {
         let mut keeping = group.keep_alive_record(now);
         let mut topics = Vec::new();
         for topic in &delete.topics {
-            let error = match group.is_subscribed_to(&topic.name) {
-                true => ErrorCode::GroupSubscribedToTopic,
-                false => ErrorCode::None,
+            let error = if group.is_subscribed_to(&topic.name) {
+                ErrorCode::GroupSubscribedToTopic
+            } else {
+                ErrorCode::None
             };
             let mut seen = BTreeSet::new();
             let requested = topic.partitions.iter().filter(|p| seen.insert(**p));

@@ -38,9 +38,10 @@ impl GroupShard {
             return group.heartbeat(shared, now, beat, None, ticket).into();
         }
         // This group is temporary. The real one is created when its records are replayed.
-        let mut group = match beat.protocol == GroupProtocol::Share {
-            true => ShareGroup::new(&beat.group, Events::default()).members,
-            false => ConsumerGroup::new(&beat.group, Events::default()),
+        let mut group = if beat.protocol == GroupProtocol::Share {
+            ShareGroup::new(&beat.group, Events::default()).members
+        } else {
+            ConsumerGroup::new(&beat.group, Events::default())
         };
         let replaced = self.groups.get_mut(&beat.group).and_then(Group::classic);
         group
@@ -49,7 +50,8 @@ impl GroupShard {
     }
 
     fn check_heartbeat(&self, beat: &ConsumerHeartbeat) -> Result<(), Refusal> {
-        let (settings, id) = (&self.shared.settings, &beat.group);
+        let settings = &self.shared.settings;
+        let id = &beat.group;
         let names = settings.assignors.iter().map(|assignor| assignor.name());
         if let Some(name) = &beat.assignor
             && !names.clone().any(|known| *name == known)

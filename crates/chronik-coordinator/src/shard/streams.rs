@@ -42,7 +42,8 @@ impl GroupShard {
         now: Now,
         beat: &StreamsHeartbeat,
     ) -> Result<Outcome, Refusal> {
-        let (shared, id) = (&mut self.shared, beat.group());
+        let shared = &mut self.shared;
+        let id = beat.group();
         if let Some(group) = self.groups.get_mut(id).and_then(Group::streams) {
             return group.heartbeat(shared, now, beat);
         }

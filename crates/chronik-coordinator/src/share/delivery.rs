@@ -113,9 +113,10 @@ impl Run {
     }
 
     fn give_up(&mut self, cause: DeadLetterCause, settings: &DeliverySettings) {
-        self.state = match settings.has_dead_letters {
-            true => State::Archiving(cause),
-            false => State::Archived,
+        self.state = if settings.has_dead_letters {
+            State::Archiving(cause)
+        } else {
+            State::Archived
         };
     }
 }
@@ -309,7 +310,8 @@ impl Delivery {
 
     /// Panics unless the runs are contiguous and normalized, and every acquired run has a delivery count.
     pub fn check_invariants(&self) {
-        let (mut end, mut previous) = (self.start, None::<&Run>);
+        let mut end = self.start;
+        let mut previous = None::<&Run>;
         for (&first, run) in &self.runs {
             assert!(
                 first == end && run.end > first,
@@ -327,7 +329,8 @@ impl Delivery {
                 previous.is_some() || !run.is_finished(),
                 "the start has not advanced past {first}"
             );
-            (end, previous) = (run.end, Some(run));
+            end = run.end;
+            previous = Some(run);
         }
     }
 
@@ -355,7 +358,8 @@ impl Delivery {
         let mut has_changed = false;
         for run in self.runs_in(offsets) {
             if run.state == State::Available {
-                (run.state, has_changed) = (State::Archived, true);
+                run.state = State::Archived;
+                has_changed = true;
             }
         }
         self.changes += u64::from(has_changed);
@@ -393,7 +397,8 @@ impl Delivery {
     /// Advances the start, and merges adjacent runs with the same state and delivery count.
     fn normalize(&mut self) {
         self.advance_start();
-        let (mut joined, mut previous) = (Vec::new(), None::<&mut Run>);
+        let mut joined = Vec::new();
+        let mut previous = None::<&mut Run>;
         let mut end = self.start;
         for (&first, run) in &mut self.runs {
             assert!(

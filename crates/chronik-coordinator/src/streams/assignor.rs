@@ -50,7 +50,8 @@ pub(super) fn assign(
         return Vec::new();
     }
     let mut plan = Plan::new(members);
-    let (stateful, stateless) = (tasks(groups, true), tasks(groups, false));
+    let stateful = tasks(groups, true);
+    let stateless = tasks(groups, false);
     plan.assign_active(&stateful, stateful.len());
     plan.assign_active(&stateless, stateful.len() + stateless.len());
     plan.assign_standbys(&stateful, config);
@@ -180,7 +181,8 @@ impl<'a> Plan<'a> {
 
     /// Assigns `tasks` as active. `total` is the number of tasks that all members together have afterwards.
     fn assign_active(&mut self, tasks: &[Task], total: usize) {
-        let (quota, extra) = (total / self.members.len(), total % self.members.len());
+        let quota = total / self.members.len();
+        let extra = total % self.members.len();
         let above = (0..self.members.len())
             .filter(|member| self.load(*member) > quota)
             .count();

@@ -25,7 +25,8 @@ impl StreamsGroup {
         now: Now,
         beat: &StreamsHeartbeat,
     ) -> Result<Outcome, Refusal> {
-        let (id, layout) = (beat.member(), self.layout(shared));
+        let id = beat.member();
+        let layout = self.layout(shared);
         let (result, mut outcome) = self.draft(shared, now, |draft| {
             if !beat.is_join() {
                 draft.check_member(id, beat.request.instance_id.as_ref())?;
@@ -48,9 +49,10 @@ impl Draft<'_> {
     fn update(&mut self, beat: &StreamsHeartbeat, layout: &Layout) -> Result<(), Refusal> {
         let id = beat.member();
         // The member id under which the member's state is currently stored.
-        let old = match beat.is_join() {
-            true => self.admit(beat)?,
-            false => id.clone(),
+        let old = if beat.is_join() {
+            self.admit(beat)?
+        } else {
+            id.clone()
         };
         let topology = self.new_topology(beat, &old)?;
         let new_layout = topology.map(|topology| Layout::of(Some(topology), &*self.shared.cluster));
@@ -113,7 +115,8 @@ impl Draft<'_> {
 
     /// Checks that the member may join. Returns the id of the static member that it replaces, or else its own id.
     fn admit(&self, beat: &StreamsHeartbeat) -> Result<Str, Refusal> {
-        let (id, instance) = (beat.member(), beat.request.instance_id.as_ref());
+        let id = beat.member();
+        let instance = beat.request.instance_id.as_ref();
         let previous = instance.and_then(|instance| self.state.static_member(instance));
         let is_known = self.state.members.contains_key(id);
         match previous.filter(|old| *old != id) {
@@ -140,13 +143,15 @@ impl Draft<'_> {
         old: &Str,
         member: &Member,
     ) -> Result<Option<Current>, Refusal> {
-        let (before, stored) = (self.state.members.get(old), self.state.current(old));
+        let before = self.state.members.get(old);
+        let stored = self.state.current(old);
         let has_moved = before.is_some_and(|previous| previous.process_id != member.process_id);
-        let released = match beat.is_join() && has_moved {
+        let released = if beat.is_join() && has_moved {
             // The member has moved to a process whose other members may hold its tasks. So it starts without tasks and
             // takes only the free ones.
-            true => Some(Current::default()),
-            false => (old != beat.member() || stored.epoch < 0).then(|| stored.released(0)),
+            Some(Current::default())
+        } else {
+            (old != beat.member() || stored.epoch < 0).then(|| stored.released(0))
         };
         let current = released.as_ref().unwrap_or(stored);
         // A request with the previous epoch may be a delayed duplicate, so the tasks that it reports as owned may be
@@ -185,7 +190,8 @@ impl Draft<'_> {
         } else if new.value.epoch < stored.value.epoch {
             Ok(None)
         } else {
-            let message = "Topology updates are not supported while the group has members. Stop all instances first, or use another application.id.";
+            let message = "Topology updates are not supported while the group has members. Stop all instances first, \
+                           or use another application.id.";
             Err(Refusal::new(ErrorCode::InvalidRequest, message))
         }
     }

@@ -95,7 +95,8 @@ impl Reports {
 pub(super) fn read(list: Vec<TaskOffset>) -> Result<TaskOffsets, Refusal> {
     let mut offsets = TaskOffsets::new();
     for entry in list {
-        let (id, partition) = (entry.subtopology_id, entry.partition);
+        let id = entry.subtopology_id;
+        let partition = entry.partition;
         let task = Task {
             subtopology: id.detached(),
             partition,

@@ -22,14 +22,16 @@ pub(super) struct HeartbeatMember<'a> {
 impl State {
     /// Returns the member's next assignment, or `None` if it does not change.
     pub(super) fn reconcile(&self, member: &HeartbeatMember<'_>) -> Option<Current> {
-        let (current, epoch) = (member.current, self.assignment_epoch());
+        let current = member.current;
+        let epoch = self.assignment_epoch();
         if current.is_reconciled(epoch)
             || owns_any(member.owned, &current.revoking, &current.assigned)
         {
             return None;
         }
         let target = self.target(member.id);
-        let (mut assigned, mut revoking) = (Held::new(), Held::new());
+        let mut assigned = Held::new();
+        let mut revoking = Held::new();
         for (task, held) in &current.assigned {
             match (held.0, target.get(task)) {
                 (Role::Active, Some(Role::Standby)) => {

@@ -127,7 +127,8 @@ impl StreamsHeartbeat {
 fn validate(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     let is_blank = |text: &Str| text.trim().is_empty();
     let epoch = request.member_epoch;
-    let (instance, rack) = (request.instance_id.as_ref(), request.rack_id.as_ref());
+    let instance = request.instance_id.as_ref();
+    let rack = request.rack_id.as_ref();
     let ids = [
         Some(&request.member_id),
         instance,

@@ -54,7 +54,8 @@ impl StreamsGroup {
         beat: &StreamsHeartbeat,
         outcome: &Outcome,
     ) -> (Response, Vec<InternalTopic>) {
-        let (id, sent_epoch) = (beat.member(), beat.request.member_epoch);
+        let id = beat.member();
+        let sent_epoch = beat.request.member_epoch;
         let mut response = Response {
             member_id: id.clone(),
             member_epoch: sent_epoch,
@@ -114,9 +115,10 @@ impl StreamsGroup {
             all.push((STALE_TOPOLOGY, text));
         }
         if self.state.is_target_stale() && self.assignment_time(shared, now) > now.instant {
-            let cause = match self.soft.initial_delay_end > now.instant {
-                true => "initial rebalance delay",
-                false => "assignment interval",
+            let cause = if self.soft.initial_delay_end > now.instant {
+                "initial rebalance delay"
+            } else {
+                "assignment interval"
             };
             all.push((
                 ASSIGNMENT_DELAYED,
@@ -125,7 +127,8 @@ impl StreamsGroup {
         }
         if let Some(id) = &self.soft.shutdown_requested_by {
             let text = format!(
-                "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
+                "Streams group member {id} encountered a fatal error and requested a shutdown for the entire \
+                 application."
             );
             all.push((SHUTDOWN_APPLICATION, text));
         }
@@ -136,7 +139,8 @@ impl StreamsGroup {
         if beat.version >= 1 && !tags.is_empty() {
             let tags = tags.iter().map(Str::as_str).collect::<Vec<_>>().join(", ");
             let text = format!(
-                "Missing required client tags for rack-aware standby assignment: {tags}. Configure them via 'client.tag.<tagKey>' in your Streams config."
+                "Missing required client tags for rack-aware standby assignment: {tags}. Configure them via \
+                 'client.tag.<tagKey>' in your Streams config."
             );
             all.push((MISSING_CLIENT_TAGS, text));
         }

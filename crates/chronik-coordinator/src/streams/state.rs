@@ -106,10 +106,8 @@ impl State {
         let (id, before) = match old {
             Change::Member(id, old) => (id, endpoint_hash(id, old.as_deref(), self.current(id))),
             Change::Current(id, old) => {
-                let (old, holders) = (
-                    old.as_ref().unwrap_or(Current::NONE),
-                    &mut self.index.holders,
-                );
+                let old = old.as_ref().unwrap_or(Current::NONE);
+                let holders = &mut self.index.holders;
                 for (task, (role, _)) in old.held() {
                     holders.remove(&(task.clone(), id.clone(), *role));
                 }

@@ -68,7 +68,8 @@ impl Holdings {
             (holding.bytes, owner, holding.idle)
         });
         let mut by_size: BinaryHeap<_> = by_size.collect();
-        let (mut plan, mut largest_kept) = (EvictionPlan::default(), 0_usize);
+        let mut plan = EvictionPlan::default();
+        let mut largest_kept = 0_usize;
         while plan.bytes < wanted
             && let Some((held, owner, mut idle)) = by_size.pop()
             && held >= largest_kept / 2

@@ -69,13 +69,13 @@ pub struct FollowUp {
 
 impl FollowUp {
     fn answering(ticket: Ticket, reply: Reply, after: After) -> Self {
-        let answer = Answer {
+        let response = Answer {
             ticket,
             reply,
             after,
         };
         Self {
-            answer: Some(answer),
+            answer: Some(response),
             ..Self::default()
         }
     }
@@ -162,7 +162,8 @@ impl TransactionShard {
 
     fn list(&self, now: Now, filter: &ListFilter) -> Vec<ListedTransaction> {
         let matches = |metadata: &TransactionMetadata| {
-            let (states, ids) = (filter.states.as_ref(), filter.producer_ids.as_ref());
+            let states = filter.states.as_ref();
+            let ids = filter.producer_ids.as_ref();
             let times = filter.longer_than.zip(metadata.started);
             states.is_none_or(|states| states.contains(&metadata.state))
                 && ids.is_none_or(|ids| ids.contains(&metadata.producer.id))
@@ -256,7 +257,7 @@ impl CoordinatorShard for TransactionShard {
                 self.deadlines.arm(timer, at);
             }
             let fencing = follow_up.fencing.map(|waiter| waiter.ticket);
-            let ticket = follow_up.answer.map(|answer| answer.ticket).or(fencing);
+            let ticket = follow_up.answer.map(|response| response.ticket).or(fencing);
             return Vec::from_iter(
                 ticket.map(|ticket| failure(ticket, failed.coordinator_error())),
             );

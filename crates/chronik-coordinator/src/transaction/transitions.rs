@@ -85,10 +85,13 @@ impl Rules {
                 producer,
                 result,
                 version,
-            } => match current.is_some_and(|metadata| metadata.producer.id.is_imported()) {
-                true => imported::end(known?, *producer, *result, *version),
-                false => self.end(known?, *producer, *result, *version),
-            },
+            } => {
+                if current.is_some_and(|metadata| metadata.producer.id.is_imported()) {
+                    imported::end(known?, *producer, *result, *version)
+                } else {
+                    self.end(known?, *producer, *result, *version)
+                }
+            }
         }
     }
 

@@ -174,16 +174,18 @@ impl Bench {
     }
 
     fn finish(&mut self, decision: Decision<FollowUp>) {
-        let (mut records, kind) = (decision.records.clone(), GroupShard::batch_kind(&decision));
+        let mut records = decision.records.clone();
+        let kind = GroupShard::batch_kind(&decision);
         if let BatchKind::Marker(_) = kind {
-            let (key, value) = (Bytes::new(), None);
+            let key = Bytes::new();
+            let value = None;
             records.push(Record { key, value });
         }
         let outcome = match self.fail {
             Some(failed) if !records.is_empty() => Err(failed),
             _ => Ok(()),
         };
-        let answers = self.shard.finish(self.now(), decision, outcome);
+        let responses = self.shard.finish(self.now(), decision, outcome);
         if outcome.is_ok() && !records.is_empty() {
             let mut batch = BatchBuilder::new(Codec::None);
             for Record { key, value } in &records {
@@ -196,16 +198,16 @@ impl Bench {
             }
             self.log.extend(records);
         }
-        self.take(answers);
+        self.take(responses);
         if !self.skips_invariants {
             self.shard.check_invariants();
         }
     }
 
-    fn take(&mut self, answers: Vec<Answer<Reply>>) {
-        for answer in answers {
-            let ticket = answer.ticket;
-            let earlier = self.answers.insert(ticket, answer);
+    fn take(&mut self, responses: Vec<Answer<Reply>>) {
+        for response in responses {
+            let ticket = response.ticket;
+            let earlier = self.answers.insert(ticket, response);
             assert!(earlier.is_none(), "{ticket:?} is answered twice");
         }
     }
@@ -249,7 +251,8 @@ impl Bench {
     /// Replays these entries of the log.
     pub(crate) fn replay(&self, shard: &mut GroupShard, indexes: impl IntoIterator<Item = usize>) {
         for index in indexes {
-            let (key, value) = (Some(&self.log[index].key), self.log[index].value.as_ref());
+            let key = Some(&self.log[index].key);
+            let value = self.log[index].value.as_ref();
             match self.kind(index) {
                 BatchKind::Plain => shard.replay(key, value).unwrap(),
                 BatchKind::Transactional(id, _) => {
@@ -263,7 +266,9 @@ impl Bench {
     /// The entries that compaction keeps: markers, open transactions, and the last committed record of
     /// each key.
     pub(crate) fn compacted(&self) -> Vec<usize> {
-        let (mut results, mut keys, mut kept) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        let mut results = BTreeMap::new();
+        let mut keys = BTreeSet::new();
+        let mut kept = Vec::new();
         for (index, record) in self.log.iter().enumerate().rev() {
             let is_kept = match self.kind(index) {
                 BatchKind::Plain => keys.insert(&record.key),
@@ -311,7 +316,8 @@ impl Bench {
                 .collect()
         };
         for (key, value) in sample.lines().filter_map(|line| line.split_once(' ')) {
-            let (key, value) = (bytes(key), (value != "-").then(|| bytes(value)));
+            let key = bytes(key);
+            let value = (value != "-").then(|| bytes(value));
             self.log.push(Record { key, value });
         }
         self.restart();
@@ -335,14 +341,14 @@ impl Bench {
         self.restart();
     }
 
-    pub(crate) fn is_answered(&self, ticket: Ticket) -> bool {
+    pub(crate) fn has_response(&self, ticket: Ticket) -> bool {
         self.answers.contains_key(&ticket)
     }
 
     pub(crate) fn reply(&mut self, ticket: Ticket) -> Reply {
         let reply = self.answers.remove(&ticket);
-        let answer = reply.unwrap_or_else(|| panic!("{ticket:?} has no answer"));
-        answer.reply
+        let response = reply.unwrap_or_else(|| panic!("{ticket:?} has no answer"));
+        response.reply
     }
 
     /// Returns when a response that the shard has produced may be sent: at once, or after the commit.

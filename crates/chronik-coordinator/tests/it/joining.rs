@@ -36,7 +36,7 @@ fn a_dynamic_member_is_given_an_id_and_joins_with_it_after_the_initial_delay() {
     let (id, ticket) = bench.join_with_id(consumer("c"));
     assert!(id.starts_with("c-01010101-0101-0101-0101-0101"), "{id}");
     bench.pass(Duration::from_millis(2_999));
-    assert!(!bench.is_answered(ticket));
+    assert!(!bench.has_response(ticket));
     assert_eq!(bench.state(), "PreparingRebalance");
     bench.pass(Duration::from_millis(1));
     let reply = bench.join_reply(ticket);
@@ -87,7 +87,7 @@ fn a_new_member_extends_the_initial_delay_up_to_the_rebalance_timeout() {
     // Members join at 0, 2 and 4 s. The delay is extended at 3 and 6 s, and ends at 7 s because that is the rebalance
     // timeout.
     bench.pass(Duration::from_millis(2_999));
-    assert!(!bench.is_answered(tickets[0]));
+    assert!(!bench.has_response(tickets[0]));
     bench.pass(Duration::from_millis(1));
     let generations = tickets.iter().map(|t| bench.join_reply(*t).generation_id);
     assert_eq!(generations.collect::<Vec<_>>(), [1, 1, 1]);
@@ -99,7 +99,8 @@ fn only_the_leader_receives_the_member_list() {
     let (first, one) = bench.join_with_id(consumer("one"));
     let (second, two) = bench.join_with_id(consumer("two"));
     bench.pass(seconds(6));
-    let (one, two) = (bench.join_reply(one), bench.join_reply(two));
+    let one = bench.join_reply(one);
+    let two = bench.join_reply(two);
     assert_eq!(one.leader, first);
     assert_eq!(two.leader, first);
     let members: Vec<_> = one.members.iter().map(|m| m.member_id.clone()).collect();
@@ -132,7 +133,7 @@ fn a_rebalance_waits_for_a_pending_member() {
         member: Some(ids[0].clone()),
         ..consumer("one")
     });
-    assert!(!bench.is_answered(again));
+    assert!(!bench.has_response(again));
     let second = bench.send_join(JoinGroup {
         member: Some(pending),
         ..consumer("two")
@@ -463,7 +464,7 @@ fn a_cancelled_join_gets_no_response_but_its_member_stays() {
     let (id, ticket) = bench.join_with_id(consumer("c"));
     bench.shard.cancel(ticket);
     bench.pass(seconds(3));
-    assert!(!bench.is_answered(ticket));
+    assert!(!bench.has_response(ticket));
     assert_eq!(bench.heartbeat(&id, 1), ErrorCode::None);
     bench.pass(seconds(10));
     assert_eq!(bench.heartbeat(&id, 1), ErrorCode::UnknownMemberId);

@@ -80,7 +80,7 @@ fn a_pending_member_can_leave() {
         ..consumer("one")
     });
     assert!(
-        !bench.is_answered(again),
+        !bench.has_response(again),
         "the rebalance waits for the pending member"
     );
     let reply = bench.leave(&[(Some(&pending), None)]);

@@ -117,8 +117,8 @@ fn a_missing_offset_is_fetched_as_minus_one_without_an_error() {
     let mut named = commit("orders", 0, 5);
     named.topics[0].topic_id = id(1);
     bench.commit(named);
-    for (asked, expected) in [(None, 5), (id(1), 5), (id(2), -1)] {
-        let reply = fetch(&mut bench, "g", topic(asked));
+    for (requested, expected) in [(None, 5), (id(1), 5), (id(2), -1)] {
+        let reply = fetch(&mut bench, "g", topic(requested));
         assert_eq!(reply.topics[0].partitions[0].committed_offset, expected);
     }
     bench.restart();
@@ -299,9 +299,9 @@ fn a_commit_that_exceeds_a_batch_writes_nothing_and_fails_for_all_partitions() {
     let now = bench.now();
     let decision = bench.shard.handle(now, request, Ticket(9_999));
     assert_eq!(decision.records, [], "nothing is left to append");
-    let answers = bench.shard.finish(now, decision, Ok(()));
-    let Reply::OffsetCommit(reply) = &answers[0].reply else {
-        panic!("{answers:?}");
+    let responses = bench.shard.finish(now, decision, Ok(()));
+    let Reply::OffsetCommit(reply) = &responses[0].reply else {
+        panic!("{responses:?}");
     };
     let codes = reply.topics[0]
         .partitions
@@ -414,10 +414,8 @@ fn groups_loaded_beyond_the_memory_budget_can_still_commit_and_rebalance() {
         memory_budget: memory_budget.clone(),
         ..Settings::default()
     };
-    let (ample, tight) = (
-        Arc::new(CoordinatorMemory::new(100_000)),
-        Arc::new(CoordinatorMemory::new(15_000)),
-    );
+    let ample = Arc::new(CoordinatorMemory::new(100_000));
+    let tight = Arc::new(CoordinatorMemory::new(15_000));
     let mut bench = Bench::with(within(&ample));
     let mut large = commit("orders", 0, 1);
     large.group = "other".into();

@@ -455,7 +455,7 @@ impl World {
 
     fn read_join(&mut self, client: usize) {
         let ticket = self.clients[client].join;
-        let Some(ticket) = ticket.filter(|t| self.bench.is_answered(*t)) else {
+        let Some(ticket) = ticket.filter(|t| self.bench.has_response(*t)) else {
             return;
         };
         let reply = self.bench.join_reply(ticket);
@@ -502,7 +502,7 @@ impl World {
 
     fn read_sync(&mut self, client: usize) {
         let ticket = self.clients[client].sync;
-        let Some(ticket) = ticket.filter(|t| self.bench.is_answered(*t)) else {
+        let Some(ticket) = ticket.filter(|t| self.bench.has_response(*t)) else {
             return;
         };
         let reply = self.bench.sync_reply(ticket);
@@ -540,9 +540,10 @@ impl World {
             let is_unstable = pending.any(|(&(_, of, p), offset)| {
                 (of, p) == (group, partition) && Some(offset) > committed
             });
-            match is_unstable {
-                true => Some(Err(ErrorCode::UnstableOffsetCommit)),
-                false => committed.copied().map(Ok),
+            if is_unstable {
+                Some(Err(ErrorCode::UnstableOffsetCommit))
+            } else {
+                committed.copied().map(Ok)
             }
         });
         let expected: Vec<_> = expected.collect();
@@ -638,6 +639,6 @@ proptest! {
 
 /// The number of cases, which `CHRONIK_COORDINATOR_CASES` overrides.
 fn cases() -> u32 {
-    let asked = std::env::var("CHRONIK_COORDINATOR_CASES").ok();
-    asked.map_or(400, |cases| cases.parse().unwrap())
+    let requested = std::env::var("CHRONIK_COORDINATOR_CASES").ok();
+    requested.map_or(400, |cases| cases.parse().unwrap())
 }

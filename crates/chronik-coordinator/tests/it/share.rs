@@ -64,7 +64,8 @@ fn operate(bench: &mut Bench, topic: usize, operation: ShareOperation) -> ShareR
 }
 
 fn load(bench: &mut Bench, topic: usize, leader_epoch: i32) -> Result<ShareSnapshot, ErrorCode> {
-    let (leader_epoch, start) = (LeaderEpoch::new(leader_epoch), Offset::new(10));
+    let leader_epoch = LeaderEpoch::new(leader_epoch);
+    let start = Offset::new(10);
     operate(
         bench,
         topic,
@@ -192,7 +193,8 @@ fn the_assignor_covers_every_partition_and_member_evenly_and_moves_few() {
             });
             let after: Vec<BTreeSet<i32>> = after.collect();
             let sizes = || after.iter().map(BTreeSet::len);
-            let (least, most) = (sizes().min().unwrap(), sizes().max().unwrap());
+            let least = sizes().min().unwrap();
+            let most = sizes().max().unwrap();
             assert!(least >= 1 && most - least <= 1, "{after:?}");
             for partition in (0..).take(partitions) {
                 let sharing = after
@@ -321,10 +323,10 @@ fn an_expiry_that_cannot_be_appended_waits_for_the_next_check() {
     let mut now = bench.now();
     now.instant = bench.shard.next_deadline().unwrap();
     let decision = bench.shard.due(now).unwrap();
-    let answers = bench
+    let responses = bench
         .shard
         .finish(now, decision, Err(AppendFailed::TooLarge));
-    assert_eq!(answers, []);
+    assert_eq!(responses, []);
     assert_eq!(bench.shard.next_deadline(), Some(now.instant + seconds(10)));
 }
 

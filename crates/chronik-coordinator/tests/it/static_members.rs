@@ -74,7 +74,7 @@ fn a_takeover_that_changes_the_protocol_begins_a_rebalance() {
         protocols: vec![protocol("sticky", &[])],
         ..static_consumer("j")
     });
-    assert!(!bench.is_answered(ticket));
+    assert!(!bench.has_response(ticket));
     let result = bench.heartbeat(&ids[0], generation);
     assert_eq!(result, ErrorCode::RebalanceInProgress);
     bench.send_join(JoinGroup {
@@ -91,7 +91,8 @@ fn a_takeover_while_the_leader_assigns_begins_a_rebalance() {
     let first = bench.send_join(static_consumer("i"));
     let second = bench.send_join(static_consumer("j"));
     bench.pass(seconds(6));
-    let (first, second) = (bench.join_reply(first), bench.join_reply(second));
+    let first = bench.join_reply(first);
+    let second = bench.join_reply(second);
     let waits = bench.send_sync(&second.member_id, 1, &[]);
     let ticket = bench.send_join(static_consumer("j"));
     let result = error(bench.sync_reply(waits).error_code);

@@ -81,7 +81,7 @@ fn after_a_restart_a_member_is_restored_from_the_last_record() {
         ..consumer("two")
     });
     assert!(
-        !bench.is_answered(joins),
+        !bench.has_response(joins),
         "the join waits for the other member"
     );
 }
@@ -99,7 +99,7 @@ fn storing_a_group_keeps_the_other_protocols_that_its_members_support() {
         ..consumer("two")
     });
     assert!(
-        !bench.is_answered(joins),
+        !bench.has_response(joins),
         "the join is accepted and waits for the rebalance"
     );
 }
@@ -355,7 +355,8 @@ fn a_waiting_join_gets_not_coordinator_when_the_shard_unloads() {
 fn unreadable_records_are_reported_and_skipped() {
     let mut shard = GroupShard::new(Settings::default());
     let mut replay = |key: Option<&'static [u8]>, value: Option<&'static [u8]>| {
-        let (key, value) = (key.map(Into::into), value.map(Into::into));
+        let key = key.map(Into::into);
+        let value = value.map(Into::into);
         shard.replay(key.as_ref(), value.as_ref())
     };
     let group: &[u8] = b"\0\x02\0\x01g";

@@ -208,12 +208,13 @@ fn exchange(bench: &mut Bench, beat: Beat) -> String {
     }
     let mut text = response.member_epoch.to_string();
     if let Some(tasks) = assigned(&response) {
-        let names = tasks
-            .iter()
-            .map(|(id, partition, is_active)| match is_active {
-                true => format!("{id}_{partition}"),
-                false => format!("({id}_{partition})"),
-            });
+        let names = tasks.iter().map(|(id, partition, is_active)| {
+            if *is_active {
+                format!("{id}_{partition}")
+            } else {
+                format!("({id}_{partition})")
+            }
+        });
         text += &format!(" [{}]", names.collect::<Vec<_>>().join(" "));
     }
     for status in response.status.unwrap() {
@@ -233,7 +234,8 @@ fn describe(bench: &mut Bench) -> DescribedGroup {
 fn targets(bench: &mut Bench) -> Vec<Tasks> {
     bench.pass(seconds(1));
     let members = describe(bench).members.into_iter().map(|member| {
-        let (target, mut tasks) = (member.target_assignment, Tasks::new());
+        let target = member.target_assignment;
+        let mut tasks = Tasks::new();
         for (lists, is_active) in [(target.active_tasks, true), (target.standby_tasks, false)] {
             for ids in lists {
                 tasks.extend(

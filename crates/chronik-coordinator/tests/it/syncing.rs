@@ -23,7 +23,7 @@ fn a_follower_waits_for_the_leaders_assignment() {
     let mut bench = Bench::new();
     let [leader, follower] = joined(&mut bench);
     let early = bench.send_sync(&follower, 1, &[]);
-    assert!(!bench.is_answered(early));
+    assert!(!bench.has_response(early));
     let assignments = [(&leader, "A"), (&follower, "B")];
     let leads = bench.send_sync(&leader, 1, &assignments);
     assert_eq!(bench.sync_reply(leads).assignment, "A");
@@ -134,7 +134,7 @@ fn a_new_rebalance_fails_the_sync_requests_that_wait_for_an_assignment() {
     let late = bench.send_sync(&leader, 1, &[(&leader, "A")]);
     let result = error(bench.sync_reply(late).error_code);
     assert_eq!(result, ErrorCode::RebalanceInProgress);
-    assert!(!bench.is_answered(third));
+    assert!(!bench.has_response(third));
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn a_member_that_waits_in_a_long_rebalance_does_not_time_out() {
         bench.pass(seconds(9));
         bench.heartbeat(&ids[1], generation);
     }
-    assert!(!bench.is_answered(ticket));
+    assert!(!bench.has_response(ticket));
     assert_eq!(bench.group().members.len(), 2);
     bench.pass(seconds(9));
     assert_eq!(bench.join_reply(ticket).generation_id, generation + 1);

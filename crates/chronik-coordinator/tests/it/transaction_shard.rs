@@ -134,26 +134,26 @@ impl Coordinator {
             self.log.extend(decision.records.iter().cloned());
         }
         let appended = failure.map_or(Ok(()), Err);
-        let answers = self.shard.finish(self.now, decision, appended);
+        let responses = self.shard.finish(self.now, decision, appended);
         self.shard.check_invariants();
         if has_records && self.fails_over_after_every_record {
             self.fail_over();
         }
-        self.receive(answers);
+        self.receive(responses);
     }
 
-    fn receive(&mut self, answers: Vec<Answer<Reply>>) {
-        for answer in answers {
-            let index = self.pending.iter().position(|(t, _)| *t == answer.ticket);
+    fn receive(&mut self, responses: Vec<Answer<Reply>>) {
+        for response in responses {
+            let index = self.pending.iter().position(|(t, _)| *t == response.ticket);
             match index.map(|index| self.pending.remove(index)) {
-                Some((_, mut request)) if answer.reply == Reply::NeedsProducerId => {
+                Some((_, mut request)) if response.reply == Reply::NeedsProducerId => {
                     assert_eq!(request.unused_id, None);
                     self.last_producer_id += 1;
                     request.unused_id = Some(ProducerId::new(self.last_producer_id));
                     self.submit(Request::Producer(request));
                 }
-                Some(_) => self.answers.push(answer),
-                None => self.others.push(answer),
+                Some(_) => self.answers.push(response),
+                None => self.others.push(response),
             }
         }
     }
@@ -177,8 +177,8 @@ impl Coordinator {
         shard.loaded(self.now);
         assert_eq!(shard.get(ID), self.metadata(), "the log has the state");
         self.last_sequence = 0;
-        let answers = std::mem::replace(&mut self.shard, shard).unload();
-        self.receive(answers);
+        let responses = std::mem::replace(&mut self.shard, shard).unload();
+        self.receive(responses);
     }
 
     /// Writes the markers of the test's only transactional id, if its transaction is prepared.

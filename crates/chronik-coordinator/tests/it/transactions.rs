@@ -75,7 +75,8 @@ fn a_transactional_commit_with_a_stale_member_or_generation_is_fenced() {
         ErrorCode::IllegalGeneration
     );
     let (ids, generation) = bench.stable(vec![consumer("one"), static_consumer("i")]);
-    let (member, current) = (Some(ids[0].as_str()), Some(generation));
+    let member = Some(ids[0].as_str());
+    let current = Some(generation);
     for (request, expected) in [
         (
             of(Some(generation - 1), member, None),

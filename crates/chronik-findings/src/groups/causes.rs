@@ -112,12 +112,33 @@ impl Described<'_> {
             .map(|why| format!(" The latest rebalance began because: {}.", plain(why)))
             .unwrap_or_default();
         Some(match self.state {
-            "PreparingRebalance" | "CompletingRebalance" => (code::REBALANCING, format!("The group is rebalancing, which can pause its members.{reason}")),
-            "Assigning" | "Reconciling" => (code::REBALANCING, format!("The group is rebalancing, which pauses the partitions that move.{reason}")),
-            "NotReady" => (code::NOT_READY, "The Streams group is not ready: a source topic or an internal topic is missing or has the wrong number of partitions.".to_owned()),
-            _ if !self.has_members && self.rows.iter().any(|row| row.has_lag) => {
-                (code::NO_MEMBERS, format!("The group has no members: its consumers are stopped, or assign partitions themselves.{reason}"))
-            }
+            "PreparingRebalance" | "CompletingRebalance" => (
+                code::REBALANCING,
+                format!(
+                    "The group is rebalancing, \
+                which can pause its members.{reason}"
+                ),
+            ),
+            "Assigning" | "Reconciling" => (
+                code::REBALANCING,
+                format!(
+                    "The group is rebalancing, which pauses the \
+                partitions that move.{reason}"
+                ),
+            ),
+            "NotReady" => (
+                code::NOT_READY,
+                "The Streams group is not ready: a source topic or an internal topic is \
+                missing or has the wrong number of partitions."
+                    .to_owned(),
+            ),
+            _ if !self.has_members && self.rows.iter().any(|row| row.has_lag) => (
+                code::NO_MEMBERS,
+                format!(
+                    "The group has no members: its consumers are stopped, or assign \
+                                            partitions themselves.{reason}"
+                ),
+            ),
             _ => return None,
         })
     }

@@ -1,6 +1,7 @@
 //! Distinguishes a rebalance loop from a deployment, using the coordinator's events.
 //!
-//! In a deployment each member is replaced once. In a loop, a member that has just joined leaves, and so does its successor.
+//! In a deployment each member is replaced once. In a loop, a member that has just joined leaves, and so does its
+//! successor.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +52,8 @@ fn without_client_reason(event: &str) -> String {
 
 /// The longest chain of memberships in which each one began after the previous one had ended.
 fn successions(events: &[(i64, String)]) -> Vec<Membership<'_>> {
-    let (mut present, mut memberships) = (Vec::new(), Vec::new());
+    let mut present = Vec::new();
+    let mut memberships = Vec::new();
     for (at_ms, event) in events {
         present.extend(parse_joined(event).map(|(member, client)| (member, client, *at_ms)));
         let ended = present.iter().find_map(|&(member, client, joined_ms)| {

@@ -118,7 +118,8 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<
                 .any(|own| own.code == old.code && own.severity <= old.severity)
     });
     found.extend(inherited.iter().cloned());
-    (track.inherited, track.is_abandoned) = (inherited, is_abandoned);
+    track.inherited = inherited;
+    track.is_abandoned = is_abandoned;
     for finding in &mut found {
         let earlier = track
             .findings
@@ -159,7 +160,8 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
             .collect();
         let first = known.partitions[0];
         finding = finding.in_topic(topic).with_remedy(format!(
-            "set each offset before they start, as in `chronik group reset-offsets {} --topic {topic}:{} --to {} --execute`; by partition, those of {topic} began with {}",
+            "set each offset before they start, as in `chronik group reset-offsets {} --topic {topic}:{} --to {} \
+             --execute`; by partition, those of {topic} began with {}",
             argument(group), first.partition, first.offset, offsets.join(", ")
         ));
     }
@@ -291,10 +293,8 @@ impl<'a> Case<'a> {
                 0
             }
         };
-        let (first, count) = (
-            rows[0],
-            records(rows.iter().map(|row| row.track.lost.max(ahead(row))).sum()),
-        );
+        let first = rows[0];
+        let count = records(rows.iter().map(|row| row.track.lost.max(ahead(row))).sum());
         let [from, upto] = first.track.lost_range;
         let from = if ahead(first) > 0 {
             from.min(first.track.offset)
@@ -307,14 +307,16 @@ impl<'a> Case<'a> {
             ""
         };
         let predicate = format!(
-            "has so far lost up to {count} of {} (within offsets {from} to {}){}, because retention overtook it{earlier}",
+            "has so far lost up to {count} of {} (within offsets {from} to {}){}, because retention overtook \
+             it{earlier}",
             first.name(),
             upto - 1,
             and_others(rows.len() - 1)
         );
         let topic = &first.topic.name;
         let mut remedy = format!(
-            "send them again from their source, and keep records for longer (`chronik topic describe {topic}` shows the retention) or consume faster"
+            "send them again from their source, and keep records for longer (`chronik topic describe {topic}` shows \
+             the retention) or consume faster"
         );
         let overtaken: Vec<_> = rows
             .iter()
@@ -323,7 +325,8 @@ impl<'a> Case<'a> {
             .collect();
         if !overtaken.is_empty() && self.group.members.is_empty() {
             remedy += &format!(
-                "; so that it reads what is left, run `chronik group reset-offsets {} --topic {topic}:{} --to earliest --execute` and start its consumers",
+                "; so that it reads what is left, run `chronik group reset-offsets {} --topic {topic}:{} --to \
+                 earliest --execute` and start its consumers",
                 self.id,
                 overtaken.join(",")
             );
@@ -360,7 +363,8 @@ impl<'a> Case<'a> {
             (expiry.percent >= AT_RISK_PERCENT || is_soon)
                 .then(|| expiry.percent.try_into().unwrap_or(i64::MAX))
         })?;
-        let (first, expiry) = (rows[0], rows[0].log.expiry?);
+        let first = rows[0];
+        let expiry = rows[0].log.expiry?;
         let (setting, when) = match expiry.left_ms {
             Some(0) => ("retention.ms", "at its next check".to_owned()),
             Some(left) => ("retention.ms", format!("in {}", span(left))),
@@ -413,7 +417,8 @@ impl<'a> Case<'a> {
     }
 
     fn stopped(&self) -> Option<Finding> {
-        let (empty_since, run) = (self.track.empty_since_ms?, &self.track.run);
+        let empty_since = self.track.empty_since_ms?;
+        let run = &self.track.run;
         // A group that never had a member may use manual partition assignment, which commits without membership, so it
         // gets the longer commit timeout.
         let timeout = if run.member.is_some() {
@@ -453,7 +458,8 @@ impl<'a> Case<'a> {
     }
 
     fn stuck(&self, is_loop_at_fault: bool) -> Option<Finding> {
-        let (track, timeout) = (self.track, self.track.timeout_ms(self.now));
+        let track = self.track;
+        let timeout = self.track.timeout_ms(self.now);
         // A group that works through a backlog may read one partition after the other, so it does not count as stuck.
         let is_catching_up = track.is_catching_up();
         if track.empty_since_ms.is_some() || (is_catching_up && !self.was_found(code::GROUP_STUCK))
@@ -480,8 +486,10 @@ impl<'a> Case<'a> {
                     .since(since),
             );
         };
-        let (first, offset) = (rows[0], rows[0].next_offset());
-        let (topic, partition) = (&first.topic.name, first.sample.partition);
+        let first = rows[0];
+        let offset = rows[0].next_offset();
+        let topic = &first.topic.name;
+        let partition = first.sample.partition;
         let member = first
             .sample
             .member
@@ -496,13 +504,16 @@ impl<'a> Case<'a> {
             records(first.lag())
         );
         let mut remedy = format!(
-            "read the consumer's log and the next record, `chronik consume {topic} --partition {partition} --offset {offset} --count 1`; to skip it, stop the consumers and run `chronik group reset-offsets {} --topic {topic}:{partition} --to {} --execute`",
+            "read the consumer's log and the next record, `chronik consume {topic} --partition {partition} --offset \
+             {offset} --count 1`; to skip it, stop the consumers and run `chronik group reset-offsets {} --topic \
+             {topic}:{partition} --to {} --execute`",
             self.id,
             offset + 1
         );
         if is_loop_at_fault || rebalances::has_departure(self.group, since) {
             remedy = format!(
-                "its members also leave the group, so raise max.poll.interval.ms if a batch takes longer than that; otherwise {remedy}"
+                "its members also leave the group, so raise max.poll.interval.ms if a batch takes longer than that; \
+                 otherwise {remedy}"
             );
         }
         Some(Finding {
@@ -557,7 +568,8 @@ impl<'a> Case<'a> {
             topics.find(|(_, since)| !self.now.is_within(UNASSIGNED_ROUNDS, *since))?;
         let members: BTreeSet<_> = self.group.members.iter().map(Member::describe).collect();
         let predicate = format!(
-            "has assigned topic {topic} to no member although one subscribes to it, as when applications with different topics share a group id; its members are {}",
+            "has assigned topic {topic} to no member although one subscribes to it, as when applications with \
+             different topics share a group id; its members are {}",
             chronik_types::words::some_of(members)
         );
         Some(
@@ -574,10 +586,22 @@ impl<'a> Case<'a> {
             .min(EXPIRY_NOTICE_MS_MAX)
             .max(self.now.rounds(2).min(retention / 4 * 3));
         (left <= notice).then(|| {
-            let when = if left > 0 { format!("in {}", span(left)) } else { "at the next check".to_owned() };
-            let predicate = format!("has no members, and its offsets expire {when}; its consumers would then start where auto.offset.reset says");
-            let remedy = format!("start its consumers, or raise offsets.retention.minutes; {}", self.if_unused());
-            self.finding(code::OFFSETS_EXPIRING, &[], predicate).with_remedy(remedy).as_note_if(self.track.lag == 0)
+            let when = if left > 0 {
+                format!("in {}", span(left))
+            } else {
+                "at the next check".to_owned()
+            };
+            let predicate = format!(
+                "has no members, and its offsets expire {when}; its consumers would then start \
+                                     where auto.offset.reset says"
+            );
+            let remedy = format!(
+                "start its consumers, or raise offsets.retention.minutes; {}",
+                self.if_unused()
+            );
+            self.finding(code::OFFSETS_EXPIRING, &[], predicate)
+                .with_remedy(remedy)
+                .as_note_if(self.track.lag == 0)
         })
     }
 }

@@ -119,13 +119,11 @@ impl World {
     }
 
     fn observe(&mut self) {
-        let (now, has_members) = (
-            Now {
-                ms: self.now_ms,
-                interval_ms: ROUND_MS,
-            },
-            !self.members.is_empty(),
-        );
+        let now = Now {
+            ms: self.now_ms,
+            interval_ms: ROUND_MS,
+        };
+        let has_members = !self.members.is_empty();
         let mut partition = PartitionSample {
             partition: 0,
             committed: Some(self.committed),
@@ -272,7 +270,8 @@ fn a_backfill_a_reset_a_trim_and_rare_commits_are_no_alarm() {
         .run(HOUR, 100, 1000)
         .leave()
         .run(3, 100, 0);
-    (world.log.start, world.log.trimmed) = (world.log.end, world.log.end);
+    world.log.start = world.log.end;
+    world.log.trimmed = world.log.end;
     world
         .run(3, 100, 0)
         .join()

@@ -164,7 +164,8 @@ impl Track {
     }
 
     pub(super) fn update(&mut self, now: Now, sample: &GroupSample) {
-        (self.sampled_ms, self.expires_ms) = (now.ms, sample.expires_ms);
+        self.sampled_ms = now.ms;
+        self.expires_ms = sample.expires_ms;
         self.follow_members(now, sample);
         let step = self.follow_topics(now, sample);
         if let Some(wait) = step.longest_wait_ms {
@@ -257,7 +258,8 @@ impl Track {
             .map(|topic| latest(&topic.partitions))
             .max()
             .unwrap_or(0);
-        let (mut before, mut step) = (std::mem::take(&mut self.topics), Step::default());
+        let mut before = std::mem::take(&mut self.topics);
+        let mut step = Step::default();
         for topic in &sample.topics {
             let known = before
                 .remove(&topic.name)
@@ -321,7 +323,8 @@ impl Track {
         growth.consumed += step.consumed;
         growth.rounds_with_commits += u32::from(step.consumed > 0);
         if step.lag > growth.peak {
-            (growth.peak, growth.peak_ms) = (step.lag, now.ms);
+            growth.peak = step.lag;
+            growth.peak_ms = now.ms;
         }
         let is_idle =
             self.empty_since_ms.is_some() && !now.is_within(PEAK_ROUNDS, self.committed_ms);
@@ -443,7 +446,9 @@ impl PartitionTrack {
                     },
                     upto,
                 ];
-                (self.lost, self.lost_ms, self.read_upto) = (self.lost + lost, now.ms, upto);
+                self.lost += lost;
+                self.lost_ms = now.ms;
+                self.read_upto = upto;
             }
         }
         if self.lost > 0 && offset < log.start && now.is_within(super::LINGER_ROUNDS, self.lost_ms)

@@ -68,7 +68,8 @@ fn a_rolling_restart_sends_nothing_and_a_dead_node_one_message() {
 #[test]
 fn another_node_takes_over_and_a_stale_ledger_reopens_no_alert() {
     for absence in [10, 1000] {
-        let (mut first, mut second) = (Ledger::default(), Ledger::default());
+        let mut first = Ledger::default();
+        let mut second = Ledger::default();
         assert_eq!(run(&mut first, 2, &[stuck("g")]), ["+group_stuck"]);
         second.merge(0, first.clone());
         assert_eq!(
@@ -169,9 +170,10 @@ fn a_stored_file_of_version_1_is_read() {
 #[test]
 fn the_stored_messages_between_nodes_are_read() {
     use crate::report::{Logs, Query, Watch};
-    assert!(
-        matches!(decode(br#"{"logs":[["orders",[[0,7]]]]}"#), Ok(Query::Logs(topics)) if topics == [("orders".to_owned(), vec![(0, 7)])])
-    );
+    assert!(matches!(
+        decode(br#"{"logs":[["orders",[[0,7]]]]}"#),
+        Ok(Query::Logs(topics)) if topics == [("orders".to_owned(), vec![(0, 7)])]
+    ));
     let logs = br#"[null,{"start":1,"end":9,"stable":8,"trimmed":1,"has_markers":true,"expiry":{"percent":5,"left_ms":95,"limit":100},"misses":[{"offset":0,"start":1,"end":4}]}]"#;
     assert_eq!(crate::report::encode(&decode::<Logs>(logs).unwrap()), logs);
     let watch = br#"{"rank":{"lacks_url":false,"cannot_deliver":true,"lacks_heartbeat_url":true,"is_not_serving":false,"node":2},"ledger":{"round":4,"entries":[],"mutes":[],"paused_until_ms":0}}"#;

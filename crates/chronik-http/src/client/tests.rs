@@ -80,7 +80,9 @@ async fn up_to_five_redirects_are_followed_and_only_on_request() {
         let last = "HTTP/1.1 200 OK\r\n\r\nkeys".to_owned();
         serve(moved.chain([last]).collect())
     };
-    let (one, five, six) = (redirects(1).await, redirects(5).await, redirects(6).await);
+    let one = redirects(1).await;
+    let five = redirects(5).await;
+    let six = redirects(6).await;
     assert_eq!(CLIENT.get(&one).await.unwrap().status, 301);
     let followed = CLIENT.get_following_redirects(&five).await;
     assert_eq!(followed.unwrap().body, b"keys");

@@ -178,13 +178,15 @@ impl Column {
             Values::Int(values) => values.iter().copied().map(Value::Int).collect(),
             Values::Boolean(_) | Values::Double(_) | Values::Decimal(_) => Vec::new(),
         };
-        let (has_nulls, mut values) = (values.len() < self.len(), values.into_iter());
-        self.definitions
-            .iter()
-            .map(move |level| match has_nulls && *level == 0 {
-                true => Value::Null,
-                false => values.next().unwrap_or(Value::Null),
-            })
+        let has_nulls = values.len() < self.len();
+        let mut values = values.into_iter();
+        self.definitions.iter().map(move |level| {
+            if has_nulls && *level == 0 {
+                Value::Null
+            } else {
+                values.next().unwrap_or(Value::Null)
+            }
+        })
     }
 
     pub(super) fn encode(self, to: &mut ColumnWriter<'_>) -> Result<(), Invalid> {
@@ -218,15 +220,17 @@ fn read<T: DataType>(
     rows: usize,
     (definitions, repetitions): (&mut Vec<i16>, &mut Vec<i16>),
 ) -> Result<Vec<T::T>, Invalid> {
-    let (mut values, before) = (Vec::new(), definitions.len());
+    let mut values = Vec::new();
+    let before = definitions.len();
     let (read_rows, _, levels) =
         from.read_records(rows, Some(definitions), Some(repetitions), &mut values)?;
     // Parquet omits levels that can only be 0, so they are filled in here.
     definitions.resize(before + levels, 0);
     repetitions.resize(before + levels, 0);
-    match read_rows == rows {
-        true => Ok(values),
-        false => Err(Invalid::new("a stored column lacks rows")),
+    if read_rows == rows {
+        Ok(values)
+    } else {
+        Err(Invalid::new("a stored column lacks rows"))
     }
 }
 
@@ -236,7 +240,8 @@ fn write<T: DataType>(
     (definitions, repetitions): (&[i16], &[i16]),
 ) -> Result<(), Invalid> {
     let present = to.get_descriptor().max_def_level();
-    let (mut start, mut batch) = (0, Vec::new());
+    let mut start = 0;
+    let mut batch = Vec::new();
     while start < definitions.len() {
         // Each write must begin at a row boundary.
         let mut ends = start + LEVELS_PER_WRITE..repetitions.len();

@@ -50,7 +50,8 @@ impl Layout {
 
     /// The structs, lists and maps that enclose a column, outermost first.
     pub(super) fn ancestors(&self, leaf: usize) -> Vec<&Node> {
-        let (mut ancestors, mut level) = (Vec::new(), &self.fields);
+        let mut ancestors = Vec::new();
+        let mut level = &self.fields;
         while let Some(node) = level.iter().find(|node| node.leaves.contains(&leaf))
             && let Shape::Struct(below) | Shape::Repeated(below) = &node.shape
         {
@@ -82,10 +83,12 @@ fn node(
     repetition: i16,
     leaves: &mut Vec<Leaf>,
 ) -> Result<(Node, TypePtr), Invalid> {
-    let (first, definition) = (leaves.len(), definition + i16::from(!member.required));
-    let occurrence = match member.required {
-        true => Repetition::REQUIRED,
-        false => Repetition::OPTIONAL,
+    let first = leaves.len();
+    let definition = definition + i16::from(!member.required);
+    let occurrence = if member.required {
+        Repetition::REQUIRED
+    } else {
+        Repetition::OPTIONAL
     };
     let group = ParquetType::group_type_builder(member.name)
         .with_repetition(occurrence)
@@ -143,7 +146,8 @@ fn primitive(
         Primitive::Long => of(Physical::INT64, None),
         Primitive::Double => of(Physical::DOUBLE, None),
         Primitive::Decimal { scale } => {
-            let (scale, precision) = (scale.into(), DECIMAL_PRECISION.into());
+            let scale = scale.into();
+            let precision = DECIMAL_PRECISION.into();
             let logical = LogicalType::decimal(scale, precision);
             of(Physical::FIXED_LEN_BYTE_ARRAY, Some(logical))
                 .with_length(DECIMAL_BYTES)

@@ -68,14 +68,14 @@ impl FileWriter {
         sources: &[Source],
         is_kept: &[bool],
     ) -> Result<(), Invalid> {
-        let (group, count) = (from.metadata(), |count| {
-            usize::try_from(count).map_err(Invalid::new)
-        });
+        let group = from.metadata();
+        let count = |count| usize::try_from(count).map_err(Invalid::new);
         let entries = group.columns().iter().map(|column| column.num_values());
         let added = (sources.len() - group.num_columns()) * size_of::<Levels>();
         let added = added.saturating_mul(count(entries.max().unwrap_or(0))?);
         let step = is_kept.len().div_ceil(1 + added / ROW_GROUP_BYTES).max(1);
-        let (mut steps, mut readers) = (is_kept.chunks(step), BTreeMap::new());
+        let mut steps = is_kept.chunks(step);
+        let mut readers = BTreeMap::new();
         while let Some(rows) = steps.next() {
             let before: Vec<_> = self.group.columns.iter().map(Column::len).collect();
             for (column, source) in self.group.columns.iter_mut().zip(sources) {
@@ -86,9 +86,10 @@ impl FileWriter {
                 let mut reader = reader.map_or_else(|| from.get_column_reader(position), Ok)?;
                 let runs = rows.chunk_by(|kept, next| kept == next);
                 for run in runs.flat_map(|run| run.chunks(ROWS_PER_READ)) {
-                    match run[0] {
-                        true => self.group.bytes += column.read(&mut reader, run.len())?,
-                        false => column.skip(&mut reader, run.len())?,
+                    if run[0] {
+                        self.group.bytes += column.read(&mut reader, run.len())?;
+                    } else {
+                        column.skip(&mut reader, run.len())?
                     }
                 }
                 readers.extend((steps.len() > 0).then_some((position, reader)));

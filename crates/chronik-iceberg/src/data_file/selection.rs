@@ -24,7 +24,8 @@ impl Selection {
         columns: &[(i32, Primitive)],
         mut is_wanted: impl FnMut(&Value<'_>) -> bool,
     ) -> Result<Self, Invalid> {
-        let (file, mut selection) = (SerializedFileReader::new(stored)?, Self::default());
+        let file = SerializedFileReader::new(stored)?;
+        let mut selection = Self::default();
         for (id, kind) in columns {
             let position = file
                 .metadata()
@@ -59,7 +60,8 @@ impl Selection {
 
     /// Returns the values of the selected rows in an integer column. A null is returned as -1.
     pub fn integers(&self, stored: Bytes, column: (i32, Primitive)) -> Result<Vec<i64>, Invalid> {
-        let (mut values, mut row) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut row = 0;
         Self::of(stored, &[column], |value| {
             values.extend(self.contains(row).then(|| match value {
                 Value::Int(value) => i64::from(*value),

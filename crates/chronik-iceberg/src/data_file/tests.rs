@@ -101,7 +101,8 @@ fn nulls_and_empty_collections_keep_their_depth() {
 
 #[test]
 fn a_merge_equals_a_file_of_the_same_rows_in_the_later_schema() {
-    let (early, later) = (schema(false), schema(true));
+    let early = schema(false);
+    let later = schema(true);
     let item = Value::Struct(vec![Null, Value::Decimal(-1999)]);
     let more = Value::Struct(vec![Value::List(vec![text("x"), text("")])]);
     let late_rows = [vec![
@@ -173,7 +174,8 @@ fn many_added_columns_divide_a_copied_row_group() {
 fn a_copy_leaves_out_the_rows_below_a_bound_and_keeps_null_ones() {
     let mut later = schema(true);
     let mut early = schema(false);
-    (early.fields[0].required, later.fields[0].required) = (false, false);
+    early.fields[0].required = false;
+    later.fields[0].required = false;
     let rows = [early_rows(), vec![vec![Null], vec![Long(4)]]].concat();
     let rows: Vec<_> = rows.into_iter().cycle().take(3_000).collect();
     let mut copy = FileWriter::new(&later).unwrap();

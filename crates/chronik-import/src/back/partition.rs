@@ -115,9 +115,10 @@ impl PartitionCopyBack {
                 None => their_next.is_some(),
             });
             let Some(our) = our else {
-                let cause = match this.is_trimmed || partition.topic.tombstone_retention.is_some() {
-                    true => ", or the target has deleted records that an earlier run copied back",
-                    false => "",
+                let cause = if this.is_trimmed || partition.topic.tombstone_retention.is_some() {
+                    ", or the target has deleted records that an earlier run copied back"
+                } else {
+                    ""
                 };
                 return Err(format!(
                     "the source has had other writes since the promotion, at offset {offset} or later{cause}"

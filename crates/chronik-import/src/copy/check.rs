@@ -66,15 +66,23 @@ pub(crate) async fn can_continue(
         ))
     });
     let found = tails(source, requested.collect()).await.into_iter();
-    let results = found.zip(expected).zip(partitions).map(|((found, expected), partition)| {
-        let is_compacted = partition.topic.tombstone_retention.is_some();
-        match (found?, expected) {
-            (found, Some(tail)) if found.map_or(!is_compacted, |found| found.contradicts(&tail)) => Err(Fault::Permanent(format!(
-                "the source was truncated: it has other records than the copy before offset {}",
-                tail.next
-            ))),
-            _ => Ok(()),
-        }
-    });
+    let results = found
+        .zip(expected)
+        .zip(partitions)
+        .map(|((found, expected), partition)| {
+            let is_compacted = partition.topic.tombstone_retention.is_some();
+            match (found?, expected) {
+                (found, Some(tail))
+                    if found.map_or(!is_compacted, |found| found.contradicts(&tail)) =>
+                {
+                    Err(Fault::Permanent(format!(
+                        "the source was truncated: \
+                     it has other records than the copy before offset {}",
+                        tail.next
+                    )))
+                }
+                _ => Ok(()),
+            }
+        });
     results.collect()
 }

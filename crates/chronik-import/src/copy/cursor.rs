@@ -106,15 +106,18 @@ impl Cursor {
     /// Resets the cursor to the offsets that both clusters report. Imports in flight are forgotten.
     pub(super) fn locate(&mut self, position: Position) -> Result<(), String> {
         let Position { target, tail, .. } = position;
-        (self.committed_start, self.committed_end) = (target.start, target.end);
+        self.committed_start = target.start;
+        self.committed_end = target.end;
         if position.source_end < target.end {
             return Err(format!(
                 "the source was truncated: it ends at offset {}, and the copy at {}",
                 position.source_end, target.end
             ));
         }
-        (self.source_start, self.source_end) = (position.source_start, position.source_end);
-        (self.sent_start, self.sent_end) = (target.start, target.end);
+        self.source_start = position.source_start;
+        self.source_end = position.source_end;
+        self.sent_start = target.start;
+        self.sent_end = target.end;
         self.tail = tail;
         self.is_checked = tail.is_none() || self.source_start >= target.end;
         self.has_begun |= target.end > 0 || self.source_start == 0;
@@ -164,7 +167,8 @@ impl Cursor {
             self.is_checked = true;
             if fetched.high_watermark > self.sent_end {
                 batches = empty_batch(fetched.high_watermark - 1);
-                (self.sent_end, self.tail) = (fetched.high_watermark, None);
+                self.sent_end = fetched.high_watermark;
+                self.tail = None;
             }
         }
         assert!(
@@ -276,7 +280,8 @@ impl Cursor {
 fn unreadable(offset: i64, error: &BatchError) -> String {
     match error {
         BatchError::OldMagic(version) => format!(
-            "the records after offset {offset} have message format {version}, from before Kafka 0.11, which cannot be copied"
+            "the records after offset {offset} have message format {version}, from before Kafka 0.11, which cannot \
+             be copied"
         ),
         _ => format!("the source's batch after offset {offset} is unreadable: {error}"),
     }

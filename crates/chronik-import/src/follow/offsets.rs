@@ -244,9 +244,10 @@ impl Offsets {
             let client = &target.client;
             let name = &group.group;
             let write = async {
-                match group.is_share_group() {
-                    true => set_start_offsets(client, name, commits).await,
-                    false => client.commit_offsets(name, commits).await,
+                if group.is_share_group() {
+                    set_start_offsets(client, name, commits).await
+                } else {
+                    client.commit_offsets(name, commits).await
                 }
             };
             let is_fresh = source.clock.now() < deadline;

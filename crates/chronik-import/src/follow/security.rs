@@ -81,7 +81,8 @@ async fn copy_acls(
         return Ok(acls);
     }
     let existing = acls_of(target).await.map_err(Error::Target)?.ok_or_else(|| {
-        failed("the target has no authorizer, so it cannot take ACLs, and every client could read the records: secure it first")
+        failed("the target has no authorizer, so it cannot take ACLs, and every client could read the records: \
+                secure it first")
     })?;
     let revoked = known.difference(&acls).filter(|acl| existing.contains(acl));
     let revoked = some_of(revoked.map(describe));

@@ -67,10 +67,8 @@ impl Migration<'_> {
             .settings_of(std::slice::from_ref(name), None)
             .await?
             .concat();
-        let (keeps_less, keeps_more) = (
-            settings::keeps_less(&ours, &entries),
-            settings::keeps_less(&entries, &ours),
-        );
+        let keeps_less = settings::keeps_less(&ours, &entries);
+        let keeps_more = settings::keeps_less(&entries, &ours);
         let unknown = Overrides::default();
         entries.retain(|entry| {
             let is_retention = settings::RETENTION.contains(&entry.name.as_str());

@@ -64,9 +64,11 @@ impl Planner {
                 .map(|group| group.group.clone())
                 .collect()
         };
-        let text = "only the start offsets of share groups move, without their settings and delivery counts, so a group with a lag gets some records again";
+        let text = "only the start offsets of share groups move, without their settings and delivery counts, so a \
+                    group with a lag gets some records again";
         self.note("features", text, named(ListedGroup::is_share_group));
-        let text = "Kafka Connect keeps its state in its configuration, offset and status topics; move them together with its data";
+        let text = "Kafka Connect keeps its state in its configuration, offset and status topics; move them together \
+                    with its data";
         self.note(
             "features",
             text,
@@ -76,7 +78,8 @@ impl Planner {
             .list_transactions(&TransactionFilter::default())
             .await;
         let ids = self.readable("transactional ids", ids).unwrap_or_default();
-        let text = "transactional ids move with their last outcome, so their producers must end their transactions before the promotion";
+        let text = "transactional ids move with their last outcome, so their producers must end their transactions \
+                    before the promotion";
         self.note(
             "features",
             text,
@@ -95,7 +98,8 @@ impl Planner {
             self.add("features", false, text, Vec::new());
         }
         let schemas = topics.iter().filter(|name| *name == registry_topic::TOPIC);
-        let text = "schemas keep their ids; after the promotion, `chronik config set --topic _schemas chronik.registry.owned=true` gives the built-in registry the topic";
+        let text = "schemas keep their ids; after the promotion, `chronik config set --topic _schemas \
+                    chronik.registry.owned=true` gives the built-in registry the topic";
         self.note("features", text, schemas.cloned().collect());
         self.check_broker().await;
     }

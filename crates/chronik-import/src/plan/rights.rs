@@ -32,7 +32,8 @@ impl Planner {
             .await
             .map_err(Error::Source)?
         {
-            let text = "the source's user lacks Describe on all groups, and the offsets of hidden groups are not copied";
+            let text = "the source's user lacks Describe on all groups, and the offsets of hidden groups are not \
+                        copied";
             self.add("rights", groups.is_empty(), text, Vec::new());
         }
         if let Some(target) = self.target.clone() {

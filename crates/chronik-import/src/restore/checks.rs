@@ -65,7 +65,8 @@ impl Restore<'_> {
         if self.backup.absent_nodes().next().is_some() {
             let nodes = some_of(self.backup.absent_nodes());
             warn(format!(
-                "the store has nothing of node {nodes}; if that node had a directory of its own, copy its files into this one"
+                "the store has nothing of node {nodes}; if that node had a directory of its own, copy its files into \
+                 this one"
             ));
         }
         let skips_damage = self.backup.on_damage == OnDamage::Skip;
@@ -76,14 +77,16 @@ impl Restore<'_> {
         );
         if skips_damage && !begun.is_empty() {
             warn(format!(
-                "resuming {begun}: chunks that an earlier run has skipped are not listed again, but `chronik remote verify` lists them"
+                "resuming {begun}: chunks that an earlier run has skipped are not listed again, but `chronik remote \
+                 verify` lists them"
             ));
         }
         if let Some(names) = partitions_where(|point| !point.is_known)
             .filter(|_| !options.allows_empty && !skips_damage)
         {
             return Err(Error::Failed(format!(
-                "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions empty with --allow-empty. --skip-damaged also looks for their chunks"
+                "the store has no backup of {names}. Leave the topic out with --exclude, or restore these partitions \
+                 empty with --allow-empty. --skip-damaged also looks for their chunks"
             )));
         }
         if let Some(names) =
@@ -94,7 +97,8 @@ impl Restore<'_> {
         if let Some(names) = partitions_where(|point| !point.is_known && point.manifest.bytes() > 0)
         {
             warn(format!(
-                "the store has no manifest of these partitions, so their chunks are found by name, and may not be all: {names}"
+                "the store has no manifest of these partitions, so their chunks are found by name, and may not be \
+                 all: {names}"
             ));
         }
         if let Some(names) = partitions_where(|point| {
@@ -115,7 +119,8 @@ impl Restore<'_> {
                 .max();
             let (ended, generation) = last.unwrap_or_default();
             warn(format!(
-                "{names} lost records before {} and went on without them; --generation {generation} restores the records from before that",
+                "{names} lost records before {} and went on without them; --generation {generation} restores the \
+                 records from before that",
                 rfc3339(ended.as_millis())
             ));
         }
@@ -142,7 +147,8 @@ impl Restore<'_> {
             .collect();
         if !shared.is_empty() {
             warn(format!(
-                "this reads the backup of another cluster, but the target's own backup also has {}; --cluster {} reads that",
+                "this reads the backup of another cluster, but the target's own backup also has {}; --cluster {} \
+                 reads that",
                 some_of(shared),
                 self.target
                     .client
@@ -174,7 +180,8 @@ impl Restore<'_> {
             && plan.iter().all(|topic| topic.name != registry_topic::TOPIC)
         {
             self.observer.warning(
-                "_schemas is not part of this restore: unless it was restored before, the schema ids in the records are unknown at the target, or mean other schemas",
+                "_schemas is not part of this restore: unless it was restored before, the schema ids in the records \
+                 are unknown at the target, or mean other schemas",
             );
         }
     }

@@ -55,7 +55,8 @@ fn without_partition(errors: &[ArchiveError], effect: &str) -> Vec<DamagedObject
 
 pub(super) fn of_cluster(backup: &Backup) -> Vec<DamagedObject> {
     let index = "the node's previous index is used, so the groups' offsets may be older";
-    let catalog = "the previous catalog is used, if there is one: later changes of settings, users and ACLs are lost, and later topics have their ids as names";
+    let catalog = "the previous catalog is used, if there is one: later changes of settings, users and ACLs are \
+                   lost, and later topics have their ids as names";
     let mut damaged = without_partition(&backup.damaged_indexes, index);
     damaged.extend(without_partition(&backup.damaged_catalogs, catalog));
     damaged
@@ -156,7 +157,8 @@ pub(super) fn consequences(plan: &[&PlannedTopic], damaged: &[DamagedObject]) ->
     let consequences = [
         (
             names_where(|_| true),
-            "consumers pass over lost offsets without an error. A transaction with lost records is there in part; aborted records stay hidden",
+            "consumers pass over lost offsets without an error. A transaction with lost records is there in part; \
+             aborted records stay hidden",
         ),
         (
             names_where(|topic| is_compacted(&topic.original)),

@@ -57,7 +57,10 @@ impl Restore<'_> {
     pub async fn plan_settings(&self, topics: &[PlannedTopic]) -> Result<SettingsPlan, Error> {
         let mut plan = SettingsPlan::default();
         let Ok(image) = MetadataImage::decode(&self.backup.catalog.image) else {
-            self.observer.warning("the backup's settings of the cluster and the groups cannot be read, so set them again");
+            self.observer.warning(
+                "the backup's settings of the cluster and the groups cannot be read, so set them \
+                                   again",
+            );
             return Ok(plan);
         };
         for resource in image.configured() {
@@ -108,7 +111,8 @@ impl Restore<'_> {
         value: &str,
         planned: &[PlannedTopic],
     ) -> Result<Option<&'static str>, Error> {
-        let (client, number) = (&self.target.client, value.trim().parse::<u64>().ok());
+        let client = &self.target.client;
+        let number = value.trim().parse::<u64>().ok();
         match name {
             "max.connections.per.ip.overrides" => return Ok(Some("it names machines")),
             "min.insync.replicas" if number > Some(client.cluster().brokers.len() as u64) => {
@@ -144,7 +148,10 @@ impl Restore<'_> {
         }
         let is_in_use = others.values().any(|topic| !topic.internal)
             || client.cluster().id == Some(self.cluster());
-        Ok(is_in_use.then_some("it can delete, and the target is in use; `chronik config set --cluster --dry-run` shows what"))
+        Ok(is_in_use.then_some(
+            "it can delete, and the target is in use; `chronik config set --cluster --dry-run` \
+                                shows what",
+        ))
     }
 
     /// Applies the plan's cluster settings if `of_cluster` is set, and otherwise all its other settings. Adds the

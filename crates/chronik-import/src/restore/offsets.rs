@@ -44,7 +44,8 @@ impl Restore<'_> {
             oldest.filter(|_| newest - covered.as_millis() > OFFSET_AGE_WARNING_MS)
         {
             self.observer.warning(&format!(
-                "all groups get their offsets of {}, because the backup of {} is that old; restoring it separately gives the others newer ones",
+                "all groups get their offsets of {}, because the backup of {} is that old; restoring it separately \
+                 gives the others newer ones",
                 rfc3339(covered.as_millis()),
                 oldest.name
             ));
@@ -58,7 +59,8 @@ impl Restore<'_> {
         self.report(damage::of_snapshots(&offsets.damaged));
         if offsets.are_too_new {
             self.observer.warning(&format!(
-                "the groups' offsets of {} have left the restore window, so some groups get the oldest that remain; what they produced in between may be missing",
+                "the groups' offsets of {} have left the restore window, so some groups get the oldest that remain; \
+                 what they produced in between may be missing",
                 rfc3339(covered.as_millis())
             ));
         }
@@ -124,7 +126,9 @@ impl Restore<'_> {
             let busy = some_of(busy);
             if options.rename.is_none() {
                 return Err(Error::Failed(format!(
-                    "the records are restored, but the topics stay read-only, because these groups are running and cannot get their offsets: {busy}. Stop their consumers and run the command again, or pass --no-groups"
+                    "the records are restored, but the topics stay read-only, because these groups are running and \
+                     cannot get their offsets: {busy}. Stop their consumers and run the command again, or pass \
+                     --no-groups"
                 )));
             }
             (self.observer).notice(&format!(

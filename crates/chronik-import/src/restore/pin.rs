@@ -112,14 +112,12 @@ impl Pin {
     }
 
     pub(super) fn encode(&self) -> String {
-        let (
-            RecordOptions {
-                generation,
-                at,
-                since,
-            },
-            digest,
-        ) = (self.asked, self.digest);
+        let RecordOptions {
+            generation,
+            at,
+            since,
+        } = self.asked;
+        let digest = self.digest;
         let first = format!(
             "1/{}/{}/{generation}/{at}/{digest}",
             self.until, self.covered

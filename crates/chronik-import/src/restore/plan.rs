@@ -162,14 +162,14 @@ impl Restore<'_> {
     pub async fn plan(&mut self, options: &RestoreOptions) -> Result<Vec<PlannedTopic>, Error> {
         self.check_options(options)?;
         let mut existing = self.find_existing(options).await?;
-        let asked = self.asked(options, &existing);
-        if asked.at != millis(self.backup.at) {
-            self.reopen_at(Timestamp::from_millis(asked.at)).await?;
+        let requested = self.asked(options, &existing);
+        if requested.at != millis(self.backup.at) {
+            self.reopen_at(Timestamp::from_millis(requested.at)).await?;
             existing = self.find_existing(options).await?;
         }
         let originals = self.select(options, &existing).await?;
         self.check_window(&originals).await?;
-        let wanted = self.pair_with_pins(&originals, options, &existing, asked)?;
+        let wanted = self.pair_with_pins(&originals, options, &existing, requested)?;
         self.backup.recall(&originals).await?;
         let begun = wanted
             .iter()
@@ -188,11 +188,11 @@ impl Restore<'_> {
             at_age: self.at_age,
             since_age: options.since.and_then(|moment| moment.age),
         };
-        let mut plan = self.read_manifests(wanted, asked, run).await?;
+        let mut plan = self.read_manifests(wanted, requested, run).await?;
         self.check_window(&originals).await?;
         Box::pin(self.check_schema_ids(&plan, options)).await?;
         self.check_plan(&plan, options)?;
-        self.leave_out_history(&mut plan, asked).await?;
+        self.leave_out_history(&mut plan, requested).await?;
         self.warn_of_retention(&plan, options).await;
         Ok(plan)
     }
@@ -225,9 +225,10 @@ impl Restore<'_> {
             .get(options.rename.as_ref().unwrap_or(&topic.name))?
             .as_ref()?;
         let pin = Pin::parse(copy.identity.strip_prefix(&self.prefix(topic))?)?;
-        match copy.is_promoted() {
-            true => Some((copy, pin, TargetState::Restored)),
-            false => Some((copy, pin, TargetState::Begun)),
+        if copy.is_promoted() {
+            Some((copy, pin, TargetState::Restored))
+        } else {
+            Some((copy, pin, TargetState::Begun))
         }
     }
 
@@ -345,13 +346,15 @@ impl Restore<'_> {
                 None => wanted.push(Wanted { topic, pin: None }),
                 Some((_, pin, _)) if pin.asked != asked => {
                     return Err(Error::Failed(format!(
-                        "{} at the target is from another time or generation of this backup: it was restored {}. Repeat that, delete the topic, or restore under another name with --as",
+                        "{} at the target is from another time or generation of this backup: it was restored {}. \
+                         Repeat that, delete the topic, or restore under another name with --as",
                         topic.name,
                         flags(pin.asked)
                     )));
                 }
                 Some((copy, pin, state)) => {
-                    (topic.state, topic.retention) = (state, copy.retention.clone());
+                    topic.state = state;
+                    topic.retention = copy.retention.clone();
                     // The original may have gained partitions since the first run.
                     topic.original.partitions = pin.partitions.unwrap_or(original.partitions);
                     wanted.push(Wanted {
@@ -364,14 +367,16 @@ impl Restore<'_> {
         if foreign.is_empty() {
             return Ok(wanted);
         }
-        let registry = match foreign.iter().any(|name| name == registry_topic::TOPIC) {
-            true => {
-                ". The records need the backup's _schemas, so do not leave that out. To delete _schemas with its schemas, first set chronik.registry.owned=false on it"
-            }
-            false => "",
+        let registry = if foreign.iter().any(|name| name == registry_topic::TOPIC) {
+            ". The records need the backup's _schemas, so do not leave that out. To delete _schemas with its \
+             schemas, first set chronik.registry.owned=false on it"
+        } else {
+            ""
         };
         Err(Error::Failed(format!(
-            "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out with --exclude, or stop its clients and delete it{registry}. If chronik.apply or chronik.create.topics has created them, start the nodes on empty data directories without that setting",
+            "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out \
+             with --exclude, or stop its clients and delete it{registry}. If chronik.apply or chronik.create.topics \
+             has created them, start the nodes on empty data directories without that setting",
             some_of(foreign)
         )))
     }
@@ -415,7 +420,9 @@ impl Restore<'_> {
             let found = Pin::of(&topic.points, asked, run);
             if !is_finished && pin.as_ref().is_some_and(|pin| pin.digest != found.digest) {
                 return Err(Error::Failed(format!(
-                    "{} at the target is from a state of the backup that has left the restore window, or that the store has lost. Delete the topic and run the command again, or restore under another name with --as",
+                    "{} at the target is from a state of the backup that has left the restore window, or that the \
+                     store has lost. Delete the topic and run the command again, or restore under another name \
+                     with --as",
                     topic.name
                 )));
             }

@@ -1,7 +1,7 @@
 //! Imports each partition's chunks, starting at the target's log end offset.
 //!
-//! Keeps: a chunk that cannot be read stops its partition, unless damage is to be skipped. Each offset that is skipped is
-//! reported.
+//! Keeps: a chunk that cannot be read stops its partition, unless damage is to be skipped. Each offset that is skipped
+//! is reported.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -30,7 +30,8 @@ const REQUEST_BYTES_MIN: usize = 512 << 10;
 /// The request size grows by this much per concurrent read. A partition gets many reads only when it runs alone, so
 /// there is memory for larger requests, which let the target sync less often.
 const REQUEST_BYTES_PER_READ: usize = 64 << 10;
-/// With a slow store, pieces are sent after this time, so that the restore makes progress and its connection stays open.
+/// With a slow store, pieces are sent after this time, so that the restore makes progress and its connection stays
+/// open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
 /// The lower bound on a partition's limit of requests in flight. The limit is otherwise a quarter of its concurrent
 /// reads.
@@ -409,9 +410,10 @@ impl Restore<'_> {
             pipeline.send(concatenated(&mut joined), end).await?;
         }
         pipeline.await_responses(0).await?;
-        match job.end.get() >= manifest.end().get() {
-            true => Ok(()),
-            false => Err(Fault::Transient("the target stored only a part".to_owned())),
+        if job.end.get() >= manifest.end().get() {
+            Ok(())
+        } else {
+            Err(Fault::Transient("the target stored only a part".to_owned()))
         }
     }
 

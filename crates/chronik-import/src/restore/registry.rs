@@ -53,12 +53,12 @@ impl Restore<'_> {
         if waiting.is_empty() {
             return Ok(());
         }
-        let is_unfinished = match plan.iter().any(|topic| topic.name == name) {
-            true => failed.contains_key(name),
-            false => self
-                .schemas_at_target()
+        let is_unfinished = if plan.iter().any(|topic| topic.name == name) {
+            failed.contains_key(name)
+        } else {
+            self.schemas_at_target()
                 .await?
-                .is_some_and(|is_promoted| !is_promoted),
+                .is_some_and(|is_promoted| !is_promoted)
         };
         for topic in waiting.into_iter().filter(|_| is_unfinished) {
             let cause = failed
@@ -113,7 +113,8 @@ impl Restore<'_> {
         )];
         client.alter_topics(&changes).await.map_err(|error| {
             Error::Failed(format!(
-                "the schema registry cannot take _schemas: {error}. With --exclude _schemas, the other topics are finished"
+                "the schema registry cannot take _schemas: {error}. With --exclude _schemas, the other topics are \
+                 finished"
             ))
         })
     }

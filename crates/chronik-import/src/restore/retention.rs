@@ -51,7 +51,8 @@ impl Restore<'_> {
         );
         if !guessed.is_empty() {
             self.observer.warning(&format!(
-        "the latest settings of these topics are unknown, so they delete and compact nothing until you set cleanup.policy, retention.ms, retention.bytes and a table's retention again: {guessed}"
+        "the latest settings of these topics are unknown, so they delete and compact nothing until you set \
+         cleanup.policy, retention.ms, retention.bytes and a table's retention again: {guessed}"
     ));
         }
         let checks =
@@ -60,7 +61,8 @@ impl Restore<'_> {
         while let Some((topic, expired)) = checks.next().await {
             if expired > 0 {
                 self.observer.warning(&format!(
-                    "retention will delete {} % of {} soon after the restore; --config retention.ms=-1 --config retention.bytes=-1 keeps all",
+                    "retention will delete {} % of {} soon after the restore; --config retention.ms=-1 --config \
+                     retention.bytes=-1 keeps all",
                     (expired * 100).div_ceil(topic.bytes().max(expired)),
                     topic.name
                 ));

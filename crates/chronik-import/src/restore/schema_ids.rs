@@ -64,7 +64,8 @@ impl Restore<'_> {
         let cause = match self.conflicting_subjects().await {
             Ok(subjects) if !subjects.iter().any(|subject| is_used(subject)) => return Ok(()),
             Ok(subjects) => format!(
-                "the target's registry has other schemas under the ids of {}, so consumers would decode the restored records wrongly",
+                "the target's registry has other schemas under the ids of {}, so consumers would decode the restored \
+                 records wrongly",
                 some_of(subjects.iter().filter(|subject| is_used(subject)))
             ),
             Err(error) => {

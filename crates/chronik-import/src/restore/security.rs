@@ -34,7 +34,10 @@ impl Restore<'_> {
     /// target would not enforce.
     pub async fn plan_security(&self) -> Result<SecurityPlan, Error> {
         let image = MetadataImage::decode(&self.backup.catalog.image).map_err(|error| {
-            Error::Failed(format!("cannot read the backup's users and ACLs: {error}. --no-security restores without them"))
+            Error::Failed(format!(
+                "cannot read the backup's users and ACLs: {error}. --no-security restores \
+                                   without them"
+            ))
         })?;
         let client = &self.target.client;
         let mut plan = SecurityPlan::default();
@@ -51,7 +54,8 @@ impl Restore<'_> {
         if !image.acls().is_empty() {
             let existing = client.acls().await.map_err(|error| match error.code() {
                 Some(ErrorCode::SecurityDisabled) => Error::Failed(
-                    "the backup has ACLs, but the target has no authorizer, so every client could read the records. Secure it first, or pass --no-security".to_owned(),
+                    "the backup has ACLs, but the target has no authorizer, so every client could read the records. \
+                     Secure it first, or pass --no-security".to_owned(),
                 ),
                 _ => Error::Target(error),
             })?;
@@ -81,7 +85,10 @@ impl Restore<'_> {
             };
             let partial = some_of(kept.iter().filter(lacks_mechanism));
             if !partial.is_empty() {
-                (self.observer).warning(&format!("these users lack a SCRAM mechanism that they had; set their passwords, or delete them and restore again: {partial}"));
+                (self.observer).warning(&format!(
+                    "these users lack a SCRAM mechanism that they had; set their \
+                    passwords, or delete them and restore again: {partial}"
+                ));
             }
             plan.users = absent;
         }
@@ -107,7 +114,8 @@ impl Restore<'_> {
                 .await
                 .map_err(Error::Target)?;
             if described.feature_level < ChronikVersion::Backup as i16 {
-                let text = "restoring users needs a newer target: upgrade its nodes, then run `chronik cluster upgrade`";
+                let text = "restoring users needs a newer target: upgrade its nodes, then run `chronik cluster \
+                            upgrade`";
                 return Err(Error::Failed(text.to_owned()));
             }
         }

@@ -62,11 +62,13 @@ pub(super) fn topics(
             "{name} is selected twice; restore one at a time, with --as"
         )));
     }
-    match chosen.is_empty() {
-        true => Err(SelectionError::Failed(
-            "no topic is selected: this backup has none, or all are excluded. --from and --cluster choose the backup of another cluster".to_owned(),
-        )),
-        false => Ok(chosen.into_iter().cloned().collect()),
+    if chosen.is_empty() {
+        Err(SelectionError::Failed(
+            "no topic is selected: this backup has none, or all are excluded. --from and --cluster choose the backup \
+             of another cluster".to_owned(),
+        ))
+    } else {
+        Ok(chosen.into_iter().cloned().collect())
     }
 }
 
@@ -112,7 +114,8 @@ fn all<'a>(
                 .map(|topic| format!("{} (id {})", topic.name, topic.id)),
         );
         observer.warning(&format!(
-            "not restored, because they were deleted within the restore window, or an earlier restore has taken their name: {names}. `chronik remote list` shows all, and an id restores one"
+            "not restored, because they were deleted within the restore window, or an earlier restore has taken \
+             their name: {names}. `chronik remote list` shows all, and an id restores one"
         ));
     }
     chosen

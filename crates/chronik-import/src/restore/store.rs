@@ -45,14 +45,12 @@ impl HedgedStore {
         &self,
         request: impl Fn(&dyn ObjectStore) -> IoFuture<T> + Send + 'static,
     ) -> IoFuture<T> {
-        let (
-            Self {
-                clock,
-                store,
-                last_latency,
-            },
-            began,
-        ) = (self.clone(), self.clock.now());
+        let Self {
+            clock,
+            store,
+            last_latency,
+        } = self.clone();
+        let began = self.clock.now();
         let mut first = request(&*store);
         Box::pin(async move {
             let hedge_delay = HEDGE_DELAY_MIN + *last_latency.lock() * HEDGE_DELAY_FACTOR;
@@ -86,11 +84,12 @@ impl ObjectStore for HedgedStore {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 response => return response,
             }
-            match this.list(&cluster).await?.is_empty() {
-                true => Err(io::Error::other(
+            if this.list(&cluster).await?.is_empty() {
+                Err(io::Error::other(
                     "the cluster's whole backup is gone; is the store still mounted?",
-                )),
-                false => this.read(get).await,
+                ))
+            } else {
+                this.read(get).await
             }
         })
     }

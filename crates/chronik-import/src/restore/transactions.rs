@@ -158,9 +158,10 @@ impl Restore<'_> {
                 producer_id: producer.identity.id,
                 producer_epoch: producer.identity.epoch,
                 coordinator_epoch: producer.coordinator_epoch.unwrap_or(0),
-                result: match aborted_at.is_some() {
-                    true => TransactionResult::Abort,
-                    false => TransactionResult::Commit,
+                result: if aborted_at.is_some() {
+                    TransactionResult::Abort
+                } else {
+                    TransactionResult::Commit
                 },
                 version: TransactionVersion::V1,
             };

@@ -62,7 +62,8 @@ impl Restore<'_> {
         };
         let time = self.backup.at.unwrap_or(self.backup.written);
         let text = format!(
-            "the backup of {} has left the restore window meanwhile; delete the unfinished topics, and restore a later time or raise {SETTING}",
+            "the backup of {} has left the restore window meanwhile; delete the unfinished topics, and restore a \
+             later time or raise {SETTING}",
             rfc3339(time.as_millis())
         );
         let overtaken = plan

@@ -115,9 +115,10 @@ impl Comparison<'_> {
                 copy = target.next_record().await?;
             }
         }
-        match unsettled.is_empty() {
-            true => Ok(None),
-            false => self.last_values(&unsettled).await,
+        if unsettled.is_empty() {
+            Ok(None)
+        } else {
+            self.last_values(&unsettled).await
         }
     }
 

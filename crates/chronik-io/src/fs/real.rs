@@ -415,10 +415,8 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn write_back(&self, offset: u64, len: u64) -> IoFuture<()> {
-        let (fd, range) = (
-            Arc::clone(&self.fd),
-            (offset.cast_signed(), len.cast_signed()),
-        );
+        let fd = Arc::clone(&self.fd);
+        let range = (offset.cast_signed(), len.cast_signed());
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         let write = move || sync_range(fd.as_fd(), range, flags);
         self.pool.run(Urgency::Background, write)
@@ -441,7 +439,8 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn commit_uncached(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
-        let (fd, buffer) = (Arc::clone(&self.fd), Arc::clone(&self.direct_buffer));
+        let fd = Arc::clone(&self.fd);
+        let buffer = Arc::clone(&self.direct_buffer);
         let direct = Arc::clone(self.direct.get_or_init(Arc::default));
         self.pool.run(Urgency::Commit, move || {
             if !direct.write(&fd, &buffer, &bufs, offset)? {
@@ -773,7 +772,8 @@ fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::
 #[cfg(target_os = "linux")]
 fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
     let is_many = dirs.len() >= SYNCFS_FILES_MIN;
-    let (mut missing, mut synced_devices) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut synced_devices = Vec::new();
     for dir in dirs {
         let done = open_directory(&dir).and_then(|fd| {
             let device = rustix::fs::fstat(&fd)?.st_dev;

@@ -92,7 +92,8 @@ impl<const N: usize> SyncMark<N> {
     }
 
     async fn write(&self, open: Option<Arc<dyn File>>, text: String) -> io::Result<Arc<dyn File>> {
-        let (disk, path) = (Arc::clone(&self.disk), self.path.clone());
+        let disk = Arc::clone(&self.disk);
+        let path = self.path.clone();
         let file = match open {
             Some(file) => file,
             None => task::blocking(move || disk.open(&path, OpenMode::CreateOrOpen)).await?,

@@ -1,5 +1,5 @@
-//! Limits on a socket's kernel memory, which a container is charged for (tcp(7)). They have no effect in simulation or on
-//! other systems than Linux. A sandbox may lack the options, which leaves the kernel's own limits.
+//! Limits on a socket's kernel memory, which a container is charged for (tcp(7)). They have no effect in simulation or
+//! on other systems than Linux. A sandbox may lack the options, which leaves the kernel's own limits.
 
 use super::{OwnedWriteHalf, TcpStream};
 

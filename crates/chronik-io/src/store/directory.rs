@@ -126,8 +126,10 @@ impl Directory {
         limit: Limit,
         request: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> IoFuture<T> {
-        let (path, (reply, result)) = (self.root.join(key), oneshot::channel());
-        let (root, has_existed) = (self.root.clone(), Arc::clone(&self.has_existed));
+        let path = self.root.join(key);
+        let (reply, result) = oneshot::channel();
+        let root = self.root.clone();
+        let has_existed = Arc::clone(&self.has_existed);
         let checked = move || {
             let exists = root.try_exists()?;
             if has_existed.fetch_or(exists, Relaxed) && !exists {
@@ -171,18 +173,25 @@ impl Directory {
         parts: Vec<Bytes>,
         publish: fn(&Path, &Path) -> io::Result<()>,
     ) -> IoFuture<()> {
-        let (root, has_existed) = (self.root.clone(), Arc::clone(&self.has_existed));
+        let root = self.root.clone();
+        let has_existed = Arc::clone(&self.has_existed);
         let limit = Limit::of_write(parts.iter().map(Bytes::len).sum());
         let (mode, extension) = match &self.shared {
             Some(rng) => (SHARED_MODE, format!("{:016x}.{PARTIAL}", rng.next_u64())),
             None => (PRIVATE_MODE, PARTIAL.to_owned()),
         };
         self.run(key, limit, move |path| {
-            let (parent, partial) = (parent(path)?, path.with_extension(extension));
+            let parent = parent(path)?;
+            let partial = path.with_extension(extension);
             let has_root = has_existed.load(Relaxed);
             create_dirs(parent, has_root.then_some(&*root), mode)?;
             if !has_root && mode == PRIVATE_MODE {
-                tracing::warn!(event = "remote_directory_created", path = %root.display(), "the backup's directory did not exist and was created; check chronik.remote.url, and that its volume is mounted");
+                tracing::warn!(
+                    event = "remote_directory_created",
+                    path = %root.display(),
+                    "the backup's directory did not exist and was created; check chronik.remote.url, and that its \
+                     volume is mounted"
+                );
             }
             let written = write(&partial, &parts, mode).and_then(|()| publish(&partial, path));
             if written.is_err() {
@@ -354,7 +363,8 @@ mod tests {
                 release,
             )
         };
-        let ((first, release), (mut second, _held)) = (hang(), hang());
+        let (first, release) = hang();
+        let (mut second, _held) = hang();
         assert_eq!(first.await.unwrap_err().kind(), ErrorKind::TimedOut);
         assert!(
             tokio::time::timeout(SCAN_TIMEOUT, &mut second)

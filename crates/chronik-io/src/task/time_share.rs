@@ -98,7 +98,8 @@ mod tests {
         let share = Arc::new(TimeShare::default());
         let done = Arc::new(AtomicUsize::new(0));
         for _ in 0..200 {
-            let (share, done) = (Arc::clone(&share), Arc::clone(&done));
+            let share = Arc::clone(&share);
+            let done = Arc::clone(&done);
             tokio::spawn(async move {
                 share
                     .run(Box::pin(async {

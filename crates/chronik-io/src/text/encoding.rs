@@ -61,7 +61,8 @@ impl Encoding {
         let (whole, rest) = bytes.split_at(bytes.len() - bytes.len() % self.width());
         let mut text = String::with_capacity(whole.len() / self.width());
         let mut push = |c: Option<char>| c.map(|c| text.push(c)).is_some();
-        let (pairs, quads) = (whole.as_chunks::<2>().0, whole.as_chunks::<4>().0);
+        let pairs = whole.as_chunks::<2>().0;
+        let quads = whole.as_chunks::<4>().0;
         let is_valid = match self {
             Self::Utf16Le | Self::Utf16Be => {
                 let units = pairs.iter().map(|unit| match self {
@@ -73,9 +74,10 @@ impl Encoding {
             Self::Utf32Le => (quads.iter()).all(|c| push(char::from_u32(u32::from_le_bytes(*c)))),
             Self::Utf32Be => (quads.iter()).all(|c| push(char::from_u32(u32::from_be_bytes(*c)))),
         };
-        match is_valid && matches!(rest, [] | [b'\n']) {
-            true => Ok(text),
-            false => Err(NotText::after(text.as_bytes(), self.name())),
+        if is_valid && matches!(rest, [] | [b'\n']) {
+            Ok(text)
+        } else {
+            Err(NotText::after(text.as_bytes(), self.name()))
         }
     }
 }

@@ -99,7 +99,8 @@ fn begins_with_text(
     sample: &mut Vec<u8>,
     encoding: Encoding,
 ) -> io::Result<bool> {
-    let (width, feed) = (encoding.width(), encoding.line_feed());
+    let width = encoding.width();
+    let feed = encoding.line_feed();
     let has_feed = |sample: &[u8]| sample.chunks(width).any(|unit| unit == feed);
     // A code unit of zero bytes is not text in any encoding, so reading stops early for most binary data.
     let has_nul = |sample: &[u8]| {

@@ -212,7 +212,8 @@ async fn a_commit_is_a_write_and_a_sync(fixture: Fixture) {
 
 async fn an_uncached_commit_replaces_cached_bytes_at_any_size_and_position(fixture: Fixture) {
     const FILE_BYTES: usize = 10 << 20;
-    let (file, mut expected) = (fixture.create("f"), vec![0xff; FILE_BYTES]);
+    let file = fixture.create("f");
+    let mut expected = vec![0xff; FILE_BYTES];
     file.write_at(&[expected.clone().into()], 0).unwrap();
     for (at, len) in [
         (4096, 4096),
@@ -330,7 +331,8 @@ async fn a_missing_file_or_directory_is_not_found(fixture: Fixture) {
 
 async fn a_file_is_not_a_directory(fixture: Fixture) {
     fixture.put("f", b"x");
-    let (file, below) = (fixture.path("f"), fixture.path("f/g"));
+    let file = fixture.path("f");
+    let below = fixture.path("f/g");
     let wrong = Some(ErrorKind::NotADirectory);
     assert_eq!(kind(fixture.disk.open(&below, OpenMode::Read)), wrong);
     assert_eq!(kind(fixture.disk.open(&below, OpenMode::CreateNew)), wrong);
@@ -590,8 +592,8 @@ mod real_only {
             let read = file.read_at(&mut vec![0; PART], (part * PART) as u64);
             assert_eq!(read.unwrap(), PART);
         }
-        let asked = device_bytes_read() - before;
-        assert!(asked <= 9 * PART as u64, "{asked} bytes");
+        let requested = device_bytes_read() - before;
+        assert!(requested <= 9 * PART as u64, "{requested} bytes");
     }
 
     #[test]

@@ -345,7 +345,8 @@ async fn the_same_seed_leaves_the_same_disk() {
     let run = |seed| async move {
         let disk = SimDisk::seeded(seed);
         let rng = Rng::seeded(seed);
-        let (min, max) = (Duration::ZERO, Duration::from_millis(5));
+        let min = Duration::ZERO;
+        let max = Duration::from_millis(5);
         disk.inject("*", Fault::SlowSync { min, max });
         for i in 0..50 {
             let file = create(&disk, &format!("/{}", rng.below(8)));

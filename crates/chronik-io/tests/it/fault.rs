@@ -66,7 +66,8 @@ async fn what_was_written_after_a_failed_sync_was_called_is_still_dirty() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_sync_is_reported_once_to_every_handle_that_was_open() {
     let disk = SimDisk::new();
-    let (one, two) = (open(&disk, "/f"), open(&disk, "/f"));
+    let one = open(&disk, "/f");
+    let two = open(&disk, "/f");
     disk.inject_times("/f", Fault::SyncError, 1);
     write(&one, b"x", 0).unwrap();
     assert_eq!(errno(one.sync().await), EIO);
@@ -90,7 +91,8 @@ async fn a_failed_sync_of_a_directory_leaves_its_names_undurable() {
 #[tokio::test(start_paused = true)]
 async fn reads_and_writes_of_matching_paths_fail_until_the_fault_is_removed() {
     let disk = SimDisk::new();
-    let (log, index) = (open(&disk, "/0.log"), open(&disk, "/0.index"));
+    let log = open(&disk, "/0.log");
+    let index = open(&disk, "/0.index");
     write(&log, b"x", 0).unwrap();
     let reads = disk.inject("*.log", Fault::ReadError);
     let writes = disk.inject("*.log", Fault::WriteError);
@@ -145,7 +147,8 @@ fn a_short_write_leaves_a_part_behind() {
 fn a_full_disk_writes_what_fits_and_recovers_when_space_is_freed() {
     let disk = SimDisk::new();
     disk.set_capacity(Some(100));
-    let (one, two) = (open(&disk, "/1"), open(&disk, "/2"));
+    let one = open(&disk, "/1");
+    let two = open(&disk, "/2");
     write(&one, &[1; 60], 0).unwrap();
     let full = write(&two, &[2; 60], 0).unwrap_err();
     assert_eq!(full.kind(), ErrorKind::StorageFull);
@@ -170,7 +173,8 @@ fn a_full_disk_writes_what_fits_and_recovers_when_space_is_freed() {
 fn writes_to_preallocated_space_succeed_on_a_full_disk() {
     let disk = SimDisk::new();
     disk.set_capacity(Some(100));
-    let (journal, other) = (open(&disk, "/journal"), open(&disk, "/other"));
+    let journal = open(&disk, "/journal");
+    let other = open(&disk, "/other");
     let too_much = journal.allocate(101).unwrap_err();
     assert_eq!(too_much.kind(), ErrorKind::StorageFull);
     assert_eq!(journal.len().unwrap(), 0);
@@ -182,7 +186,8 @@ fn writes_to_preallocated_space_succeed_on_a_full_disk() {
 #[tokio::test(start_paused = true)]
 async fn a_hung_sync_ends_when_healed_and_others_do_not_wait_for_it() {
     let disk = SimDisk::new();
-    let (hung, other) = (open(&disk, "/hung"), open(&disk, "/other"));
+    let hung = open(&disk, "/hung");
+    let other = open(&disk, "/other");
     let fault = disk.inject("/hung", Fault::HungSync);
     let mut sync = hung.sync();
     let hour = Duration::from_secs(3600);
@@ -200,7 +205,8 @@ async fn a_hung_sync_ends_when_healed_and_others_do_not_wait_for_it() {
 #[tokio::test(start_paused = true)]
 async fn slow_syncs_of_one_disk_overlap_and_vary_within_their_bounds() {
     let disk = SimDisk::seeded(3);
-    let (min, max) = (Duration::from_millis(2), Duration::from_millis(40));
+    let min = Duration::from_millis(2);
+    let max = Duration::from_millis(40);
     disk.inject("*", Fault::SlowSync { min, max });
     let begun = tokio::time::Instant::now();
     let syncs: Vec<_> = (0..10)

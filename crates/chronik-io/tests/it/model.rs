@@ -48,7 +48,8 @@ enum Op {
 }
 
 fn ops(with_lengths: bool) -> impl Strategy<Value = Vec<Op>> {
-    let (file, len) = (0..FILES, 0..LEN_MAX);
+    let file = 0..FILES;
+    let len = 0..LEN_MAX;
     let lengths = if with_lengths { 2 } else { 0 };
     let op = prop_oneof![
         8 => (file.clone(), len.clone(), 1..1500u16)

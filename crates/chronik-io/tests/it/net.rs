@@ -8,9 +8,9 @@ async fn serve(listener: net::TcpListener) -> std::io::Result<()> {
     let (stream, _peer) = listener.accept().await?;
     stream.set_nodelay(true)?;
     let (mut reader, mut writer) = stream.into_split();
-    let mut said = [0; 5];
-    reader.read_exact(&mut said).await?;
-    writer.write_all(&said).await?;
+    let mut printed = [0; 5];
+    reader.read_exact(&mut printed).await?;
+    writer.write_all(&printed).await?;
     writer.shutdown().await
 }
 
@@ -22,9 +22,9 @@ async fn request_echo(addr: &str) -> std::io::Result<()> {
         addr.rsplit(':').next().unwrap().parse().unwrap()
     );
     stream.write_all(b"hello").await?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await?;
-    assert_eq!(answer, b"hello");
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await?;
+    assert_eq!(response, b"hello");
     Ok(())
 }
 
@@ -34,12 +34,12 @@ mod real {
 
     use super::*;
 
-    async fn check_echo(bound: &str, asked: &str) {
+    async fn check_echo(bound: &str, requested: &str) {
         let listener = net::bind(&format!("{bound}:0")).await.unwrap();
-        let addr = format!("{asked}:{}", listener.local_addr().unwrap().port());
-        let (served, asked) = tokio::join!(serve(listener), request_echo(&addr));
+        let addr = format!("{requested}:{}", listener.local_addr().unwrap().port());
+        let (served, requested) = tokio::join!(serve(listener), request_echo(&addr));
         served.unwrap();
-        asked.unwrap();
+        requested.unwrap();
     }
 
     #[tokio::test]
@@ -86,14 +86,14 @@ mod real {
 mod simulated {
     use super::*;
 
-    fn check_echo(bound: &'static str, asked: &'static str) {
+    fn check_echo(bound: &'static str, requested: &'static str) {
         let mut sim = turmoil::Builder::new().build();
         sim.host("server", move || async move {
             serve(net::bind(bound).await?).await?;
             Ok(())
         });
         sim.client("client", async move {
-            request_echo(asked).await?;
+            request_echo(requested).await?;
             Ok(())
         });
         sim.run().unwrap();
@@ -111,9 +111,9 @@ mod simulated {
         let mut sim = turmoil::Builder::new().build();
         sim.client("alone", async {
             let listener = net::bind("localhost:9092").await?;
-            let (served, asked) = tokio::join!(serve(listener), request_echo("localhost:9092"));
+            let (served, requested) = tokio::join!(serve(listener), request_echo("localhost:9092"));
             served?;
-            asked?;
+            requested?;
             Ok(())
         });
         sim.run().unwrap();

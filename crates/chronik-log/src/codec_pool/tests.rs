@@ -19,9 +19,12 @@ fn pool() -> CodecPool {
 
 /// A job that decompresses `bytes`; returns the limit that it succeeded with.
 fn job(bytes: usize) -> impl Fn(CodecLimits) -> Result<usize, BatchError> + Copy {
-    move |limits| match bytes <= limits.decompressed_bytes {
-        true => Ok(limits.decompressed_bytes),
-        false => Err(BatchError::OverBudget),
+    move |limits| {
+        if bytes <= limits.decompressed_bytes {
+            Ok(limits.decompressed_bytes)
+        } else {
+            Err(BatchError::OverBudget)
+        }
     }
 }
 
@@ -34,9 +37,12 @@ fn a_job_moves_on_until_a_lane_fits_its_size_and_its_memory() {
     assert_eq!(pool.run_blocking(SMALL, job(5 << 20)), Ok(LARGE_BYTES));
     assert_eq!(pool.run_blocking(SMALL, job(1 << 30)), Ok(usize::MAX));
     let needing = |memory| {
-        pool.run_blocking(SMALL, |limits| match memory <= limits.memory {
-            true => Ok(()),
-            false => Err(BatchError::OverBudget),
+        pool.run_blocking(SMALL, |limits| {
+            if memory <= limits.memory {
+                Ok(())
+            } else {
+                Err(BatchError::OverBudget)
+            }
         })
     };
     assert_eq!(needing(130 << 20), Ok(()));
@@ -46,10 +52,8 @@ fn a_job_moves_on_until_a_lane_fits_its_size_and_its_memory() {
 #[tokio::test]
 async fn a_bomb_delays_only_other_bombs_which_wait_in_a_bounded_queue() {
     let pool = pool();
-    let (now, far) = (
-        pool.clock.now(),
-        pool.clock.now() + Duration::from_secs(600),
-    );
+    let now = pool.clock.now();
+    let far = pool.clock.now() + Duration::from_secs(600);
     let (started, mut has_started) = tokio::sync::mpsc::unbounded_channel();
     let (release, released) = mpsc::channel::<()>();
     let released = Mutex::new(released);

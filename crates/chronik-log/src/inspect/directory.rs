@@ -39,7 +39,8 @@ impl Directories {
         else {
             return Ok(this);
         };
-        let (journal, mark) = (root.join("journal"), JournalMark::read(disk, root));
+        let journal = root.join("journal");
+        let mark = JournalMark::read(disk, root);
         let files = JournalFile::open_all(disk, &journal, OpenMode::Read).map_err(OpenError::File);
         let scanned = match files.and_then(|files| Scanned::read(files, mark, &AtomicU64::new(0))) {
             Ok(scanned) => scanned,

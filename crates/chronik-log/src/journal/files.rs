@@ -296,7 +296,8 @@ impl Files {
             }
             let file = self.allocate(bytes).await?;
             let mut inner = self.inner.lock();
-            (inner.growing, inner.is_volume_filling) = (Some((file, 0)), false);
+            inner.growing = Some((file, 0));
+            inner.is_volume_filling = false;
             return Ok(true);
         };
         let mut result = self.fill_step(&file, filled).await;
@@ -342,12 +343,14 @@ impl Files {
             inner.last_slot += 1;
             inner.last_slot
         };
-        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        let disk = Arc::clone(&self.disk);
+        let dir = self.dir.clone();
         chronik_io::task::blocking(move || JournalFile::allocate(&*disk, &dir, slot, bytes)).await
     }
 
     async fn fill_step(&self, made: &JournalFile, at: u64) -> Result<(), FileError> {
-        let (disk, file) = (Arc::clone(&self.disk), made.clone());
+        let disk = Arc::clone(&self.disk);
+        let file = made.clone();
         let range = at..made.bytes.min(at + FILL_STEP_BYTES);
         chronik_io::task::blocking(move || file.fill(&*disk, range)).await?;
         let synced = made.file.sync().await;
@@ -382,7 +385,8 @@ impl Files {
 
     /// Bytes of the full-size files that are still to be prepared under load.
     pub(crate) fn growth_bytes(&self) -> u64 {
-        let (inner, options) = (self.inner.lock(), &self.options);
+        let inner = self.inner.lock();
+        let options = &self.options;
         let missing = files_max(options).saturating_sub(inner.full_size_count(options));
         missing as u64 * inner.full_size(options)
     }
@@ -470,11 +474,10 @@ impl Inner {
         if self.is_volume_filling && self.growing.is_some() {
             return self.growing.take().map(|(file, _)| file);
         }
-        let (least, full_size) = (
-            spare_bytes(options, self.catalog_bytes),
-            self.full_size(options),
-        );
-        let (spare, large_enough) = (self.spare(options)?, self.large_enough_count(options));
+        let least = spare_bytes(options, self.catalog_bytes);
+        let full_size = self.full_size(options);
+        let spare = self.spare(options)?;
+        let large_enough = self.large_enough_count(options);
         // Until a checkpoint has freed the older live files, the writer needs two free files to continue in.
         let has_too_many = self.full_size_count(options) > self.files_allowed(options)
             && (self.live.len() == 1 || self.free.len() > FILES_MIN);

@@ -103,7 +103,8 @@ impl Fit {
 
     pub(crate) fn add(&mut self, record: &Record) -> bool {
         let bytes = record.encoded_bytes_max();
-        let (mut at, mut payload) = (self.at, self.payload_bytes);
+        let mut at = self.at;
+        let mut payload = self.payload_bytes;
         if payload > 0 && payload + bytes > self.frame_max {
             at += frame_bytes(payload);
             payload = 0;

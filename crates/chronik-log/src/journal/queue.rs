@@ -1,7 +1,7 @@
 //! The queue of operations for the next group commit.
 //!
 //! A partition's entries are pushed under its lock, so they are in the order of their operation numbers. Lock order:
-//! partition, then queue. A push never fails for lack of space, because callers wait for [`Queue::has_room`] before
+//! partition, then queue. A push never fails for lack of space, because callers wait for [`Queue::has_space`] before
 //! they accept bytes from a client.
 
 use std::sync::Arc;
@@ -227,7 +227,7 @@ impl<L> Queue<L> {
         }
     }
 
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_space(&self) -> bool {
         let inner = self.lock();
         !inner.has_backpressure && inner.bytes <= self.pending_bytes_max
     }
@@ -241,7 +241,7 @@ impl<L> Queue<L> {
             let changed = self.space_freed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if self.has_room() {
+            if self.has_space() {
                 return;
             }
             changed.await;

@@ -163,7 +163,8 @@ impl PartitionLog {
     ) -> Result<Offset, AppendError> {
         let mut state = self.lock();
         self.check_open(&state)?;
-        let (mut end, mut bytes) = (state.log_end, 0);
+        let mut end = state.log_end;
+        let mut bytes = 0;
         for (at, header) in headers(&batches) {
             let batch = &batches[at..at + header.size];
             if !header.checksum_matches(batch) {
@@ -268,7 +269,8 @@ impl PartitionLog {
         batches: &Batches,
         now: Timestamp,
     ) -> Result<(), FileError> {
-        let (mut first, mut last) = (None, None);
+        let mut first = None;
+        let mut last = None;
         for (header, _) in batches.iter() {
             first.get_or_insert(header);
             last = Some(header);
@@ -293,7 +295,12 @@ impl PartitionLog {
                 .push(&shared.tail_cache, &header, [head, records]);
             if let Err(error) = active.note(shared, &header, interval) {
                 // The batches are complete, and the index can be rebuilt from them.
-                tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write an index entry");
+                tracing::warn!(
+                    event = "index_entry_missing",
+                    log = self.dir_name,
+                    %error,
+                    "cannot write an index entry"
+                );
             }
             let control = ControlRecord::parse(&header, records);
             if let Some(aborted) = state.producers.note(&header, control, now.as_millis()) {

@@ -68,7 +68,8 @@ pub(crate) struct CheckpointWork {
 /// deleted meanwhile and its directory renamed.
 pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     write_large_snapshots(shared, works).await;
-    let (disk, works) = (&shared.env.disk, &*works);
+    let disk = &shared.env.disk;
+    let works = &*works;
     sync_files(shared, works).await;
     for work in works {
         let Some((from, to)) = &work.rename else {
@@ -238,7 +239,9 @@ impl PartitionLog {
             && (everything
                 || is_snapshot_due
                 || state.checkpoints.since_index_sync >= shared.options.index_sync_bytes);
-        let (mut files, mut rename, mut large_snapshot) = (Vec::new(), None, None);
+        let mut files = Vec::new();
+        let mut rename = None;
+        let mut large_snapshot = None;
         let is_written = state.snapshot_files.newest == Some(state.log_end);
         // A snapshot that was found at startup is synced again before closed segments may be deleted.
         let wants_snapshot = with_indexes
@@ -342,7 +345,8 @@ impl PartitionLog {
     ) -> Result<bool, FileError> {
         let shared = &*self.shared;
         let mut is_partial = false;
-        let (first, count) = (extent.first, state.segments.len());
+        let first = extent.first;
+        let count = state.segments.len();
         for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
             let is_active = at + 1 == count;
             if extent.with_indexes || !is_active {
@@ -528,7 +532,8 @@ impl Extent {
 }
 
 fn mark_segments_clean(state: &mut State, extent: Extent) {
-    let (first, count) = (extent.first, state.segments.len());
+    let first = extent.first;
+    let count = state.segments.len();
     for (at, segment) in (first..).zip(state.segments.range_mut(first..)) {
         let is_active = at + 1 == count;
         if extent.with_active || !is_active {

@@ -284,7 +284,12 @@ impl PartitionLog {
             Err(_) if state.changes.generation != generation || state.gate == Gate::Deleted => {}
             Err(CleanError::File(error)) if error.is_full() => {}
             Err(error @ (CleanError::File(_) | CleanError::Corrupt(_))) => {
-                tracing::error!(event = "uncleanable", log = self.dir_name, %error, "the partition is uncleanable and is no longer compacted");
+                tracing::error!(
+                    event = "uncleanable",
+                    log = self.dir_name,
+                    %error,
+                    "the partition is uncleanable and is no longer compacted"
+                );
                 state.cleaning.uncleanable = Some(error.to_string());
                 if let CleanError::Corrupt(corruption) = error {
                     self.request_scrub(corruption.segment);
@@ -400,7 +405,8 @@ impl PartitionLog {
             observed: Observed::default(),
             counted: RecordCounts::default(),
         };
-        let (mut bytes_before, mut bytes_after) = (0, 0);
+        let mut bytes_before = 0;
+        let mut bytes_after = 0;
         let groups = groups(&plan.segments, upto, &plan.limits);
         self.set_remaining_bytes(bytes_of(groups.iter().flatten()));
         for group in groups {
@@ -422,13 +428,24 @@ impl PartitionLog {
             records: filter.counted.records,
             records_dropped: filter.counted.dropped,
         };
-        tracing::info!(event = "compacted", log = self.dir_name, from = %run.from, upto = %run.upto, bytes_before, bytes_after, records = run.records, dropped = run.records_dropped, "compacted");
+        tracing::info!(
+            event = "compacted",
+            log = self.dir_name,
+            from = %run.from,
+            upto = %run.upto,
+            bytes_before,
+            bytes_after,
+            records = run.records,
+            dropped = run.records_dropped,
+            "compacted"
+        );
         Ok(run)
     }
 
     /// Finds the records that the dirty part supersedes.
     async fn build(self: &Arc<Self>, plan: &Plan, pace: &mut Pace) -> Result<Build, CleanError> {
-        let (disk, rng) = (&self.shared.env.disk, &self.shared.env.rng);
+        let disk = &self.shared.env.disk;
+        let rng = &self.shared.env.rng;
         let sources = |from: Offset, upto: Offset| {
             let closed = plan.segments.iter().zip(&plan.sources);
             closed
@@ -449,7 +466,7 @@ impl PartitionLog {
             aborted,
             clean_records: (plan.dirty.clean_bytes / RECORD_BYTES_MIN)
                 .min(plan.dirty.first.get().unsigned_abs()),
-            bytes_max: self.shared.upkeep().cleaner_dedupe_bytes,
+            bytes_max: self.shared.maintenance().cleaner_dedupe_bytes,
         };
         let mut build = Build::new(
             input,
@@ -514,7 +531,8 @@ impl PartitionLog {
                 (rewrite, filter, step)
             })
             .await;
-            (rewrite, filter) = (back, filter_back);
+            rewrite = back;
+            filter = filter_back;
             match step {
                 Ok(Some((read, written))) => {
                     if let Err(error) = self.spend(pace, read, written).await {
@@ -684,7 +702,11 @@ impl PartitionLog {
         let bytes = read_up_to(&*file, 0, 64).map_err(|e| FileError::new("read", &path, e))?;
         let cleaned = decode_cleaned(&bytes);
         if cleaned.is_none() {
-            tracing::warn!(event = "cleaner_offset_ignored", path = %path.display(), "the cleaner offset is corrupt; compacting the log from its start");
+            tracing::warn!(
+                event = "cleaner_offset_ignored",
+                path = %path.display(),
+                "the cleaner offset is corrupt; compacting the log from its start"
+            );
         }
         match cleaned {
             Some(cleaned) if cleaned <= cut => state.cleaned = cleaned,

@@ -79,7 +79,8 @@ impl PartitionLog {
     pub(super) fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
         // A read error is ignored here, because the truncation itself fails if the log cannot be read at `to`.
         let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
-        let (mut state, mut corrupt) = (self.lock(), None);
+        let mut state = self.lock();
+        let mut corrupt = None;
         for Damage { offsets, .. } in near {
             let finding = state.findings.get_mut(&offsets.start);
             let from = finding.as_ref().map_or(offsets.start, |f| f.gap_end);
@@ -160,7 +161,8 @@ impl PartitionLog {
     /// no gaps, and match the log's leader epochs.
     #[must_use]
     pub fn is_in_sequence(&self, from: Offset, read: &LogRead) -> bool {
-        let (state, mut next) = (self.lock(), from);
+        let state = self.lock();
+        let mut next = from;
         let is_in_sequence = headers(&read.batches).all(|(at, header)| {
             let expected = std::mem::replace(&mut next, header.next_offset());
             let follows = header.base_offset == expected || (at == 0 && header.base_offset < from);
@@ -191,7 +193,8 @@ impl PartitionLog {
         };
         // Recovery may have appended journaled batches after the corrupt one. The wrong epoch has hidden their epochs,
         // so they are read again.
-        let (mut epochs, mut claims) = (state.epochs.clone(), 0);
+        let mut epochs = state.epochs.clone();
+        let mut claims = 0;
         epochs.truncate_end(start);
         for segment in state.segments.range_mut(at..).filter(|s| s.size > 0) {
             segment.scan(&self.shared)?.headers(0, |header, _| {
@@ -204,7 +207,8 @@ impl PartitionLog {
             })?;
         }
         if claims == 1 {
-            (state.epochs, state.epochs_dirty) = (epochs, true);
+            state.epochs = epochs;
+            state.epochs_dirty = true;
             self.request_scrub(state.segments[at].base);
         }
         Ok(())
@@ -241,7 +245,8 @@ impl PartitionLog {
     }
 
     pub(super) fn add_finding(&self, state: &mut State, damage: &Damage) {
-        let (from, upto) = (damage.offsets.start, damage.offsets.end);
+        let from = damage.offsets.start;
+        let upto = damage.offsets.end;
         if let Some(known) = state.findings.get_mut(&from) {
             known.upto = upto;
             return;
@@ -264,7 +269,14 @@ impl PartitionLog {
         } else {
             "a range of the segment is corrupt"
         };
-        tracing::error!(event = "segment_corrupt", path = %damage.path.display(), position = damage.bytes.start, %from, %upto, "{what}");
+        tracing::error!(
+            event = "segment_corrupt",
+            path = %damage.path.display(),
+            position = damage.bytes.start,
+            %from,
+            %upto,
+            "{what}"
+        );
     }
 
     pub(super) fn forget_finding(&self, state: &mut State, from: Offset) {
@@ -281,7 +293,8 @@ impl State {
         from: Offset,
         batches: impl Iterator<Item = crate::batch::Header>,
     ) -> bool {
-        let (mut next, may_have_gaps) = (from, self.may_have_gaps());
+        let mut next = from;
+        let may_have_gaps = self.may_have_gaps();
         batches.enumerate().all(|(at, header)| {
             let follows = match header
                 .base_offset
@@ -323,7 +336,9 @@ fn read_intact(
     wanted: std::ops::Range<Offset>,
     bytes_max: usize,
 ) -> Result<Option<LogRead>, ReadError> {
-    let (mut start, mut len, mut next_offset) = (None, 0, wanted.start);
+    let mut start = None;
+    let mut len = 0;
+    let mut next_offset = wanted.start;
     while next_offset < wanted.end {
         match verifier.step()? {
             None => break,
@@ -333,7 +348,8 @@ fn read_intact(
                 if header.next_offset() > wanted.end || (len > 0 && len + header.size > bytes_max) {
                     break;
                 }
-                (len, next_offset) = (len + header.size, header.next_offset());
+                len += header.size;
+                next_offset = header.next_offset();
             }
             Some(Checked::Damaged(damage)) => {
                 found.push(damage.clone());
@@ -341,7 +357,8 @@ fn read_intact(
                     break;
                 }
                 if damage.offsets.end > wanted.start {
-                    let (path, position) = (damage.path, damage.bytes.start);
+                    let path = damage.path;
+                    let position = damage.bytes.start;
                     return Err(ReadError::Corrupt { path, position });
                 }
             }

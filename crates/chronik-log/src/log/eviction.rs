@@ -38,7 +38,8 @@ impl PartitionLog {
     ) -> Offset {
         let mut state = self.lock();
         let total = state.size_bytes();
-        let (mut end, mut bytes) = (state.log_start, 0);
+        let mut end = state.log_start;
+        let mut bytes = 0;
         for (at, segment) in state.segments.iter().enumerate() {
             let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
             let since = |time| u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
@@ -57,7 +58,8 @@ impl PartitionLog {
             if !is_evictable {
                 break;
             }
-            (end, bytes) = (end.max(next), bytes + segment.size);
+            end = end.max(next);
+            bytes += segment.size;
         }
         end
     }
@@ -67,7 +69,8 @@ impl PartitionLog {
     #[must_use]
     pub fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
         let state = self.lock();
-        let (start, end) = (offsets.start.max(state.log_start), offsets.end);
+        let start = offsets.start.max(state.log_start);
+        let end = offsets.end;
         let segments = state.segments.iter().enumerate();
         let share = |(at, segment): (usize, &Segment)| {
             let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
@@ -82,7 +85,8 @@ impl PartitionLog {
     /// than its leader's. The next eviction can then free it.
     pub fn roll_if_partly_evicted(self: &Arc<Self>, now: Timestamp) -> Result<(), LogError> {
         let mut state = self.lock();
-        let (start, end) = (state.log_start, state.log_end);
+        let start = state.log_start;
+        let end = state.log_end;
         let is_inside =
             (state.segments.back()).is_some_and(|active| active.base < start && start < end);
         if state.gate == Gate::Open && is_inside {

@@ -48,17 +48,18 @@ impl PartitionLog {
         let is_journaled = state.class == Durability::QuorumFsync;
         let (now, expiration) = self.now_and_expiration(self.configured_expiration_ms());
         let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
-        let needs_checkpoint = match state.producers.is_empty() {
-            _ if !is_journaled => false,
+        let needs_checkpoint = if !is_journaled {
+            false
+        } else if !state.producers.is_empty() {
+            // An old snapshot is renewed, because recovery writes journaled appends again, which makes their
+            // producers look recent.
+            state.snapshots.require_if_older(oldest)
+        } else if was_large {
             // Without an empty snapshot, every start would load the expired producers again.
-            true if was_large => {
-                state.require_empty_snapshot();
-                true
-            }
-            true => false,
-            // An old snapshot is renewed, because recovery writes journaled appends again, which makes their producers
-            // look recent.
-            false => state.snapshots.require_if_older(oldest),
+            state.require_empty_snapshot();
+            true
+        } else {
+            false
         };
         if needs_checkpoint {
             self.list_dirty(&mut state);
@@ -91,7 +92,7 @@ impl PartitionLog {
     }
 
     pub(super) fn configured_expiration_ms(&self) -> u64 {
-        self.shared.upkeep().producer_expiration_ms
+        self.shared.maintenance().producer_expiration_ms
     }
 
     /// Returns the current time and the expiration, both in ms. While the clock is not trusted, the time is 0, so

@@ -70,7 +70,8 @@ pub(super) struct Gaps {
 
 impl State {
     pub(super) fn bounds_of(&self, at: usize) -> Option<SegmentBounds> {
-        let (segment, next) = (self.segments.get(at)?, self.segments.get(at + 1)?);
+        let segment = self.segments.get(at)?;
+        let next = self.segments.get(at + 1)?;
         Some(SegmentBounds {
             base: segment.base,
             bytes: segment.size,
@@ -135,7 +136,8 @@ impl PartitionLog {
     ) -> Result<(), FileError> {
         if state.segments.len() > 1 {
             let disk = &*self.shared.env.disk;
-            let (gaps, path) = (&mut state.directory.gaps, self.dir.join(FILE_NAME));
+            let gaps = &mut state.directory.gaps;
+            let path = self.dir.join(FILE_NAME);
             gaps.has_file = disk.exists(&path).unwrap_or(true);
             gaps.listed = read_gaps(disk, &self.dir);
             let is_empty = || {
@@ -197,17 +199,20 @@ impl PartitionLog {
         let is_required = self.shared.integrity.requires_gaps.load(Ordering::Relaxed);
         let is_removed = gaps.lacks_first_segment || (is_required && !gaps.is_corrupt);
         if is_required && !is_removed {
-            tracing::warn!(event = "gaps_accepted", path = %self.dir.display(), "segment-gaps is corrupt, as a crash can leave it; taking all gaps between the segments for those of compaction");
+            tracing::warn!(
+                event = "gaps_accepted",
+                path = %self.dir.display(),
+                "segment-gaps is corrupt, as a crash can leave it; taking all gaps between the segments for those of \
+                 compaction"
+            );
         }
         let accepted = (0..state.segments.len()).filter(|_| !is_removed);
         let listed: BTreeSet<_> = accepted.filter_map(|at| state.bounds_of(at)).collect();
         state.directory.gaps.listed = Some(listed.clone());
         // If the write fails, the next start decides again.
         if self.store_gaps(state, listed).is_ok() {
-            (
-                state.directory.gaps.is_unsynced,
-                state.directory.names_dirty,
-            ) = (true, true);
+            state.directory.gaps.is_unsynced = true;
+            state.directory.names_dirty = true;
             self.list_dirty(state);
         }
     }
@@ -258,7 +263,8 @@ impl PartitionLog {
         } else {
             "-\n".to_owned()
         };
-        let (path, len) = (self.dir.join(FILE_NAME), text.len() as u64);
+        let path = self.dir.join(FILE_NAME);
+        let len = text.len() as u64;
         let failed = |e| FileError::new("write", &path, e);
         let file = self
             .shared

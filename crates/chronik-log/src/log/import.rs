@@ -45,7 +45,8 @@ impl PartitionLog {
     ) -> Result<Appended, AppendError> {
         let state = &mut *self.lock();
         self.check_open(state)?;
-        let (before, epoch) = (state.log_end, import.leader_epoch);
+        let before = state.log_end;
+        let epoch = import.leader_epoch;
         if let Some(latest) = state.epochs.latest().filter(|latest| *latest > epoch) {
             return Err(AppendError::StaleLeaderEpoch { latest });
         }
@@ -170,7 +171,8 @@ fn stamp(
     epoch: LeaderEpoch,
 ) -> Result<Vec<(usize, Header)>, AppendError> {
     let placed: Vec<_> = headers(batches).collect();
-    let (mut end, mut bytes) = (log_end, 0);
+    let mut end = log_end;
+    let mut bytes = 0;
     for (at, header) in &placed {
         let is_countable =
             (0..=i64::from(header.last_offset_delta) + 1).contains(&header.count.into());
@@ -178,10 +180,12 @@ fn stamp(
             return Err(AppendError::Malformed);
         }
         rewrite_base_offset_and_epoch(&mut batches[*at..], header.base_offset.get(), epoch.get());
-        (end, bytes) = (header.next_offset(), bytes + header.size);
+        end = header.next_offset();
+        bytes += header.size;
     }
-    match bytes == batches.len() {
-        true => Ok(placed),
-        false => Err(AppendError::Malformed),
+    if bytes == batches.len() {
+        Ok(placed)
+    } else {
+        Err(AppendError::Malformed)
     }
 }

@@ -81,7 +81,8 @@ impl PartitionLog {
         if !self.cleanup_offsets().has_old_log {
             return Ok(());
         }
-        let (disk, dir) = (&self.shared.env.disk, self.old_dir());
+        let disk = &self.shared.env.disk;
+        let dir = self.old_dir();
         // An operator may have deleted the directory to free space.
         let missing_is_fine = |result: std::io::Result<()>, action| match result {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(FileError::new(action, &dir, e)),
@@ -130,9 +131,10 @@ impl PartitionLog {
     /// The last leader epoch and the end offset of the log that this replica would use as leader. During a rebuild,
     /// that may be the old log. The epoch is `None` if it is not known, as in a log that was reset.
     pub fn end_as_leader(&self) -> Result<(Option<LeaderEpoch>, Offset), LogError> {
-        let extent = match self.cleanup_offsets().has_old_log {
-            true => self.read_extent()?.filter(|old| !self.has_overtaken(*old)),
-            false => None,
+        let extent = if self.cleanup_offsets().has_old_log {
+            self.read_extent()?.filter(|old| !self.has_overtaken(*old))
+        } else {
+            None
         };
         // If all records were deleted, the last record's epoch is stored as starting at the log end offset.
         let last = |epochs: &LeaderEpochs, start: Offset, end: Offset| {
@@ -180,7 +182,8 @@ impl PartitionLog {
     /// Whether the new log is further along than the old one. A new log that ends below its removal offset lacks too
     /// many keys to be preferred.
     fn has_overtaken(&self, old: Extent) -> bool {
-        let (start, end) = (self.offsets().log_start, self.offsets().log_end);
+        let start = self.offsets().log_start;
+        let end = self.offsets().log_end;
         end > start.max(old.end.offset) && end >= self.cleanup_offsets().removal
     }
 
@@ -275,7 +278,8 @@ impl PartitionLog {
         }
         self.sync_root().await;
         loop {
-            let (log, journaled) = (Arc::clone(self), journaled.clone());
+            let log = Arc::clone(self);
+            let journaled = journaled.clone();
             match blocking(move || log.load(journaled)).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => tokio::time::sleep(DESCRIPTOR_RETRY).await,
@@ -380,7 +384,8 @@ pub(crate) fn find_old_logs(
     shared: &Shared,
     partitions: &mut BTreeMap<LogId, JournaledPartition>,
 ) -> Result<BTreeSet<LogId>, FileError> {
-    let (disk, root) = (&*shared.env.disk, &shared.layout.root);
+    let disk = &*shared.env.disk;
+    let root = &shared.layout.root;
     let entries = disk.list(root);
     let entries = entries.map_err(|e| FileError::new("list", root, e))?;
     let exists = |path: PathBuf| {
@@ -435,7 +440,8 @@ fn old_name_of(topic: &TopicName, id: LogId) -> String {
 
 impl Extent {
     fn encode(self) -> String {
-        let (start, end) = (self.log_start, self.end);
+        let start = self.log_start;
+        let end = self.end;
         let segment = end.segment.unwrap_or(end.offset);
         let text = format!("0\n{start} {} {segment} {}\n", end.offset, end.position);
         format!("{text}{:08x}\n", checksum(text.as_bytes()))
@@ -444,9 +450,11 @@ impl Extent {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(bytes).ok()?.lines().nth(1)?.split(' ');
         let mut offset = || words.next()?.parse().ok().map(Offset::new);
-        let (log_start, offset, segment) = (offset()?, offset()?, offset()?);
+        let log_start = offset()?;
+        let end_offset = offset()?;
+        let segment = offset()?;
         let end = RecoveryPoint {
-            offset,
+            offset: end_offset,
             segment: Some(segment),
             position: words.next()?.parse().ok()?,
         };

@@ -258,8 +258,9 @@ impl PartitionLog {
             let Some(segment) = self.find(from, wanted.upto)? else {
                 return Ok(LogRead::nothing(from));
             };
-            let (base, generations, next_base) =
-                (segment.base, segment.generations, segment.next_base);
+            let base = segment.base;
+            let generations = segment.generations;
+            let next_base = segment.next_base;
             let read = self.read_segment(segment, from, wanted);
             {
                 let mut state = self.lock();
@@ -482,7 +483,8 @@ impl State {
 
 /// The prefix of whole batches that end below `upto` and fit into `bytes_max`.
 fn whole_batches(bytes: Bytes, bytes_max: usize, from: Offset, upto: Offset) -> LogRead {
-    let (mut end, mut next_offset) = (0, from);
+    let mut end = 0;
+    let mut next_offset = from;
     for (at, header) in headers(&bytes) {
         // The CRC does not cover the base offset, and a corrupt one must not move the reader backwards.
         let goes_back = header.next_offset() <= next_offset;
@@ -504,7 +506,8 @@ fn without_empty_batches(read: LogRead) -> LogRead {
     if headers(&read.batches).all(|batch| is_kept(&batch)) {
         return read;
     }
-    let (mut kept, mut next_offset) = (Vec::new(), read.next_offset);
+    let mut kept = Vec::new();
+    let mut next_offset = read.next_offset;
     for (at, header) in headers(&read.batches).filter(is_kept) {
         kept.extend_from_slice(&read.batches[at..at + header.size]);
         next_offset = header.next_offset();

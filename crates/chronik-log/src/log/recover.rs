@@ -201,7 +201,8 @@ impl RecoveryPlan {
         segment: Offset,
         files: &[chronik_io::fs::DirEntry],
     ) -> Result<(), Failed> {
-        let (point, file) = (self.state.recovery_point, file_name(segment, ".log"));
+        let point = self.state.recovery_point;
+        let file = file_name(segment, ".log");
         let bytes = files
             .iter()
             .find(|entry| entry.name == file)
@@ -537,7 +538,8 @@ impl PartitionLog {
             .len()
             .map_err(|e| FileError::new("get the size of", &segment.path, e))?
             .max(trusted_size);
-        let (mut end, mut good) = (state.log_end, trusted_size);
+        let mut end = state.log_end;
+        let mut good = trusted_size;
         loop {
             let mut notes = Vec::new();
             segment.size = len;

@@ -80,7 +80,12 @@ impl PartitionLog {
                     // A full disk may prevent the roll, but the closed segments are still deleted, because that needs
                     // no space.
                     Err(error) if expired.count > 0 => {
-                        tracing::warn!(event = "segment_not_closed", log = self.dir_name, %error, "cannot roll the active segment; retrying later");
+                        tracing::warn!(
+                            event = "segment_not_closed",
+                            log = self.dir_name,
+                            %error,
+                            "cannot roll the active segment; retrying later"
+                        );
                     }
                     Err(error) => return Err(error.into()),
                 }

@@ -30,10 +30,8 @@ impl SegmentScan {
         entry: Option<OffsetEntry>,
     ) -> Result<u64, FileError> {
         let Some(entry) = entry else { return Ok(0) };
-        let (position, last) = (
-            u64::from(entry.position),
-            base.plus(i64::from(entry.relative)),
-        );
+        let position = u64::from(entry.position);
+        let last = base.plus(i64::from(entry.relative));
         if position < self.size {
             let header = Header::parse(&self.read(position, HEADER_BYTES)?);
             if header.is_some_and(|header| header.last_offset() == last) {
@@ -50,7 +48,8 @@ impl SegmentScan {
         entry: TimeEntry,
         position: u64,
     ) -> Result<bool, FileError> {
-        let (last, mut is_confirmed) = (base.plus(i64::from(entry.relative)), false);
+        let last = base.plus(i64::from(entry.relative));
+        let mut is_confirmed = false;
         self.headers(position, |header, _| {
             is_confirmed = header.last_offset() == last && header.max_timestamp == entry.timestamp;
             header.last_offset() < last
@@ -82,8 +81,10 @@ impl SegmentScan {
         /// Read-ahead starts only after this many bytes, so that an offset lookup, which ends sooner, reads nothing
         /// ahead.
         const LOOKUP_BYTES_MAX: u64 = 128 << 10;
-        let (mut bytes, mut read_at) = (Bytes::new(), position);
-        let (mut read_ahead, mut small_since) = (ReadAhead::default(), position);
+        let mut bytes = Bytes::new();
+        let mut read_at = position;
+        let mut read_ahead = ReadAhead::default();
+        let mut small_since = position;
         let mut want = BLOCK;
         // The bytes read without a gap. Reads grow with this count, because small batches would otherwise cost one disk
         // wait per block.

@@ -40,8 +40,10 @@ impl PartitionLog {
             return Ok(None);
         };
         let segment = &state.segments[at];
-        let (contents, max_timestamp) = (Arc::clone(&segment.contents), segment.max_timestamp);
-        let (offsets, times) = (segment.offsets.clone(), segment.times.clone());
+        let contents = Arc::clone(&segment.contents);
+        let max_timestamp = segment.max_timestamp;
+        let offsets = segment.offsets.clone();
+        let times = segment.times.clone();
         let is_closed = at + 1 < state.segments.len();
         let built = IndexBuilder::new(base, state.config.index_interval_bytes);
         drop(state);
@@ -115,9 +117,10 @@ impl SegmentScrub {
             return Ok(());
         };
         let is_wrong = self.has_wrong_index || self.max_timestamp != indexes.built.max_timestamp;
-        let found = match is_wrong {
-            true => IndexState::Wrong,
-            false => indexes.state(),
+        let found = if is_wrong {
+            IndexState::Wrong
+        } else {
+            indexes.state()
         };
         if found == IndexState::Intact || !self.rebuild(indexes.built)? {
             return Ok(());
@@ -126,16 +129,25 @@ impl SegmentScrub {
         rebuilt.fetch_add(1, Ordering::Relaxed);
         let path = self.verifier.path.display();
         if found == IndexState::Wrong {
-            tracing::warn!(event = "index_rebuilt", %path, "rebuilt the segment's indexes, which were corrupt or stale");
+            tracing::warn!(
+                event = "index_rebuilt",
+                %path,
+                "rebuilt the segment's indexes, which were corrupt or stale"
+            );
         } else {
-            tracing::info!(event = "index_rebuilt", %path, "rebuilt the segment's indexes, which were missing or incomplete");
+            tracing::info!(
+                event = "index_rebuilt",
+                %path,
+                "rebuilt the segment's indexes, which were missing or incomplete"
+            );
         }
         Ok(())
     }
 
     /// Replaces the indexes. Returns false if the segment has changed.
     fn rebuild(&self, mut built: IndexBuilder) -> Result<bool, FileError> {
-        let (log, shared) = (&self.log, &*self.log.shared);
+        let log = &self.log;
+        let shared = &*self.log.shared;
         // Most of what was appended during the scrub is read without the lock.
         let appended = {
             let mut state = log.lock();
@@ -163,9 +175,10 @@ impl SegmentScrub {
         let segment = &mut state.segments[at];
         segment.set_indexes(shared, built)?;
         // On a full disk the entries stay in memory until a checkpoint can write them.
-        unless_out_of_space(match is_closed {
-            true => segment.finish(shared),
-            false => segment.flush_indexes(shared),
+        unless_out_of_space(if is_closed {
+            segment.finish(shared)
+        } else {
+            segment.flush_indexes(shared)
         })?;
         Ok(true)
     }

@@ -117,8 +117,10 @@ impl Snapshots {
     /// Marks the existing snapshots as outdated, because the log's transactions were rebuilt. `end` is the log end
     /// offset.
     pub(super) fn note_outdated(&mut self, end: Offset) {
-        (self.is_required, self.outdated_below) = (true, end);
-        (self.undecided, self.last_kept) = (None, None);
+        self.is_required = true;
+        self.outdated_below = end;
+        self.undecided = None;
+        self.last_kept = None;
     }
 
     fn note_file(&mut self, taken_at: Offset) {
@@ -149,7 +151,8 @@ impl PartitionLog {
         if !is_synced && !state.lacks_roll_snapshot() {
             return SnapshotPlan::Skip;
         }
-        let (size, interval) = (state.snapshot_size(), self.shared.options.index_sync_bytes);
+        let size = state.snapshot_size();
+        let interval = self.shared.options.index_sync_bytes;
         let is_large = self.is_large_snapshot(size);
         let is_amortized = state.snapshots.appended_bytes / AMORTIZATION >= size.max(interval);
         let is_closing = self.shared.is_closing.load(Ordering::Relaxed);
@@ -261,9 +264,10 @@ impl PartitionLog {
     fn remove_snapshot(&self, state: &State, taken_at: Offset) -> Result<(), FileError> {
         let name = producers::file_name(taken_at);
         tolerate_failed_deletion(
-            match state.snapshot_size() > self.shared.options.delete_step_bytes {
-                true => self.delete_file_later(&name),
-                false => self.remove_if_exists(&name),
+            if state.snapshot_size() > self.shared.options.delete_step_bytes {
+                self.delete_file_later(&name)
+            } else {
+                self.remove_if_exists(&name)
             },
         )
     }
@@ -316,7 +320,8 @@ impl State {
         self.snapshot_files.newest = Some(self.log_end);
         let snapshots = &mut self.snapshots;
         snapshots.size = if size > 0 { size } else { snapshots.size };
-        (snapshots.appended_bytes, snapshots.first_append) = (0, None);
+        snapshots.appended_bytes = 0;
+        snapshots.first_append = None;
         snapshots.is_required = false;
     }
 

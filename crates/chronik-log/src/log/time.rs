@@ -80,7 +80,8 @@ impl PartitionLog {
             if matches!(state.gate, Gate::Deleted | Gate::Offline) {
                 return Err(ReadError::Closed);
             }
-            let (generations, log_start) = (state.generations(), state.log_start);
+            let generations = state.generations();
+            let log_start = state.log_start;
             let mut search = Search {
                 log: self,
                 log_start,
@@ -204,9 +205,10 @@ impl SegmentView {
             .offsets
             .last_where(disk, |entry| entry.relative <= time.relative)?;
         let position = self.scan.position_of(self.base, entry)?;
-        Ok(match self.scan.confirms(self.base, time, position)? {
-            true => (Some(time), position),
-            false => (None, 0),
+        Ok(if self.scan.confirms(self.base, time, position)? {
+            (Some(time), position)
+        } else {
+            (None, 0)
         })
     }
 

@@ -187,7 +187,8 @@ impl PartitionLog {
             && unverified.start < offsets.end
             && offsets.start < unverified.end
         {
-            let (path, offsets) = (self.dir.clone(), unverified.clone());
+            let path = self.dir.clone();
+            let offsets = unverified.clone();
             return Err(ReadError::UnknownOutcomes { path, offsets });
         }
         let first = state.segment_of(offsets.start).unwrap_or(0);
@@ -218,7 +219,12 @@ impl PartitionLog {
         if index.has_filled_block()
             && let Err(error) = index.flush(&*self.shared.env.disk)
         {
-            tracing::warn!(event = "index_entry_missing", log = self.dir_name, %error, "cannot write a transaction index; its entries stay in memory");
+            tracing::warn!(
+                event = "index_entry_missing",
+                log = self.dir_name,
+                %error,
+                "cannot write a transaction index; its entries stay in memory"
+            );
         }
     }
 }

@@ -153,11 +153,13 @@ impl PartitionLog {
                 }
                 Err(error) => return Err(error),
             };
-            let (position, relative) = (u64::from(entry.position), i64::from(entry.relative));
+            let position = u64::from(entry.position);
+            let relative = i64::from(entry.relative);
             if let Some(header) = verifier.intact_at(position)?
                 && header.last_offset() == verifier.base.plus(relative)
             {
-                (verifier.position, verifier.next) = (position, header.base_offset);
+                verifier.position = position;
+                verifier.next = header.base_offset;
                 break;
             }
             relative_max = relative - 1;
@@ -190,7 +192,8 @@ impl Verifier {
         }
         if let Some(header) = self.intact_at(position)? {
             self.position += header.size as u64;
-            (self.next, self.previous) = (header.next_offset(), Some(header));
+            self.next = header.next_offset();
+            self.previous = Some(header);
             return Ok(Some(Checked::Intact { position, header }));
         }
         let resumed = self.resume_after(position)?;
@@ -207,7 +210,8 @@ impl Verifier {
             path: self.path.clone(),
             generations: self.generations,
         };
-        (self.position, self.next) = (position, offset);
+        self.position = position;
+        self.next = offset;
         Checked::Damaged(damage)
     }
 
@@ -279,7 +283,8 @@ impl Verifier {
 
     /// Computes the checksum piece by piece, because a corrupt length may span the rest of the segment.
     fn checksum_matches(&mut self, position: u64, header: &Header) -> Result<bool, FileError> {
-        let (mut digest, mut done) = (Digest::new(CrcAlgorithm::Crc32Iscsi), ATTRIBUTES_AT);
+        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        let mut done = ATTRIBUTES_AT;
         while done < header.size {
             let bytes = self.bytes_from(position + done as u64, 1)?;
             let piece = &bytes[..bytes.len().min(header.size - done)];
@@ -294,7 +299,8 @@ impl Verifier {
         let window_end = self.window_position + self.window.len() as u64;
         if position < self.window_position || position + len_min as u64 > window_end {
             let start = position - position % PAGE_BYTES;
-            (self.window, self.window_position) = (self.read_window(start)?, start);
+            self.window = self.read_window(start)?;
+            self.window_position = start;
         }
         let at = usize::try_from(position - self.window_position).unwrap_or(0);
         Ok(&self.window[at..])

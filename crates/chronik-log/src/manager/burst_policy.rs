@@ -240,9 +240,11 @@ mod tests {
         fn run(&mut self, mib_per_second: u64, millis: u64) -> u64 {
             let first = self.written.len();
             for _ in 0..millis / 10 {
-                let (bytes, observed) = (mib_per_second * MIB / 100, &mut self.observed);
+                let bytes = mib_per_second * MIB / 100;
+                let observed = &mut self.observed;
                 observed.now = observed.now + TICK;
-                (observed.load, observed.used) = (observed.load + bytes, observed.used + bytes);
+                observed.load += bytes;
+                observed.used += bytes;
                 observed.free_space =
                     (observed.free_space.checked_sub(bytes)).expect("the journal is full");
                 match self.policy.step(*observed) {

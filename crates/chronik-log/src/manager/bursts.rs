@@ -69,7 +69,9 @@ async fn write_back(shared: &Shared, pass: &mut Vec<Arc<PartitionLog>>, bytes: u
     // Linux reports a write error only once, so a concurrent checkpoint could succeed although one of these calls has
     // failed.
     let _alone = shared.housekeeper.checkpointing.lock().await;
-    let (mut writes, mut written, mut is_new_pass) = (Vec::new(), 0, false);
+    let mut writes = Vec::new();
+    let mut written = 0;
+    let mut is_new_pass = false;
     while written < bytes && writes.len() < RANGES_MAX {
         let Some(log) = pass.last() else {
             if std::mem::replace(&mut is_new_pass, true) {

@@ -16,7 +16,7 @@ use chronik_io::task::spawn_owner;
 use chronik_types::Instant;
 use tokio::sync::OwnedMutexGuard;
 
-use super::chooser::{Chooser, PATIENCE_WITH_CHECKPOINT, Waiting};
+use super::chooser::{Chooser, WAIT_WITH_CHECKPOINT_MAX, Waiting};
 use super::housekeeper::checkpoint_logs;
 use crate::journal::record::{LogId, Record};
 use crate::log::{Entry, PartitionLog, Scope, Shared};
@@ -201,7 +201,7 @@ impl Bypass {
         self.checkpoint
             .as_ref()
             .and(self.began)
-            .map(|began| began + PATIENCE_WITH_CHECKPOINT)
+            .map(|began| began + WAIT_WITH_CHECKPOINT_MAX)
     }
 
     /// Takes the start time of the last checkpoint.

@@ -49,7 +49,8 @@ pub(super) async fn write(
     let compacted: Vec<_> = usable().filter(|log| log.is_compacted()).collect();
     let mut cleaned = format!("0\n{}\n", compacted.len());
     for log in compacted {
-        let (key, offset) = (log.key(), log.compaction().cleaned_offset);
+        let key = log.key();
+        let offset = log.compaction().cleaned_offset;
         cleaned.push_str(&format!("{} {} {offset}\n", key.topic, key.partition));
     }
     let epoch =

@@ -44,14 +44,14 @@ const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(600);
 /// counts. Because that is an estimate, the journal is measured again sooner.
 const BURST_PERCENT: u64 = 60;
 const BURST_SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(30);
-/// With `CommitPath::Segments`, a sync waits for more appends for at most `PATIENCE` in total, and at most `QUIET` for
+/// With `CommitPath::Segments`, a sync waits for more appends for at most `WAIT_MAX` in total, and at most `QUIET` for
 /// the next one. It waits because each sync costs several writes per file, and a cloud volume allows only a few
 /// thousand writes a second.
-const PATIENCE: Duration = Duration::from_millis(25);
+const WAIT_MAX: Duration = Duration::from_millis(25);
 const QUIET: Duration = Duration::from_millis(6);
 /// Parked appends wait at most this long for a running checkpoint. Returning them to the journal at once would prolong
 /// that checkpoint and cause the next one.
-pub(super) const PATIENCE_WITH_CHECKPOINT: Duration = Duration::from_secs(1);
+pub(super) const WAIT_WITH_CHECKPOINT_MAX: Duration = Duration::from_secs(1);
 
 /// How appends become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -184,10 +184,12 @@ impl Chooser {
         let bytes = self
             .bypass_bytes
             .filter(|_| self.commit_path() == CommitPath::Segments)?;
-        let due = match parked.is_blocked {
-            true => (parked.since + PATIENCE_WITH_CHECKPOINT).min(now + QUIET),
-            false if parked.bytes >= parked.logs.saturating_mul(bytes / 4) => now,
-            false => (parked.since + PATIENCE).min(parked.last + QUIET),
+        let due = if parked.is_blocked {
+            (parked.since + WAIT_WITH_CHECKPOINT_MAX).min(now + QUIET)
+        } else if parked.bytes >= parked.logs.saturating_mul(bytes / 4) {
+            now
+        } else {
+            (parked.since + WAIT_MAX).min(parked.last + QUIET)
         };
         (due > now).then_some(due)
     }
@@ -224,7 +226,8 @@ impl Chooser {
         let time = now.since(began);
         let is_measured = period.commits >= PERIOD_COMMITS_MIN || time >= FORGET;
         if time >= PERIOD && is_measured {
-            let (period, commit_path) = (std::mem::take(period), self.commit_path());
+            let period = std::mem::take(period);
+            let commit_path = self.commit_path();
             self.choose_path(now, period, time);
             self.period.began = (commit_path == self.commit_path()).then_some(now);
         }
@@ -280,7 +283,8 @@ impl Chooser {
         if is_faster {
             load.journal = Rate::default();
         }
-        (load.segments_phase, load.next_trial) = (None, now);
+        load.segments_phase = None;
+        load.next_trial = now;
         if trial.is_some() {
             let pause = PAUSES_S[load.failed_trials.min(PAUSES_S.len() - 1)];
             load.next_trial = now + Duration::from_secs(pause);
@@ -322,7 +326,8 @@ mod tests {
         }
 
         fn commit(&mut self, device: Device, time: Duration) -> CommitPath {
-            let (commit_path, began) = (self.0.commit_path(), self.1);
+            let commit_path = self.0.commit_path();
+            let began = self.1;
             let bytes = 25_000
                 * match commit_path {
                     CommitPath::Journal => device.journal,
@@ -372,7 +377,8 @@ mod tests {
     #[test]
     fn a_slower_path_is_tried_rarely_and_briefly() {
         for segments in [18, 62] {
-            let (mut model, device) = (Model::new(), Device { segments, ..CAPPED });
+            let mut model = Model::new();
+            let device = Device { segments, ..CAPPED };
             assert!(model.run(device, 30) <= 8);
             assert_eq!(model.run(device, 600), 0, "less than 1 % of the time");
             assert!(model.run(CAPPED, 600) >= 88, "it is still tried");

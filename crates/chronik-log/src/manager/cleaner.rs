@@ -28,7 +28,7 @@ pub(super) async fn run(
     // woken or the backoff setting changes meanwhile.
     let mut since: Option<Instant> = None;
     loop {
-        let due = since.map(|since| since + shared.upkeep().cleaner_backoff);
+        let due = since.map(|since| since + shared.maintenance().cleaner_backoff);
         let backoff = async {
             match due {
                 Some(due) => clock.sleep_until(due).await,
@@ -41,9 +41,10 @@ pub(super) async fn run(
             _ = stopped.wait_for(|stopped| *stopped) => return,
         };
         let before = since.filter(|_| !timed);
-        since = match round(&shared, &callbacks, &stopped, timed).await {
-            true => before.or_else(|| Some(clock.now())),
-            false => None,
+        since = if round(&shared, &callbacks, &stopped, timed).await {
+            before.or_else(|| Some(clock.now()))
+        } else {
+            None
         };
     }
 }
@@ -78,7 +79,12 @@ async fn round(
             // The log is being truncated or deleted or is changing its durability, or the node is stopping.
             Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
             Err(error) => {
-                tracing::warn!(event = "compaction_put_off", log = log.dir_name(), %error, "compaction failed; retrying later");
+                tracing::warn!(
+                    event = "compaction_put_off",
+                    log = log.dir_name(),
+                    %error,
+                    "compaction failed; retrying later"
+                );
                 failed.push(Arc::clone(log));
             }
         }
@@ -129,7 +135,8 @@ async fn clean(
         return Ok(None);
     };
     let began = shared.env.clock.now();
-    let (standing, mut pace) = (callbacks.standing(log), Pace::new(shared, stopped));
+    let standing = callbacks.standing(log);
+    let mut pace = Pace::new(shared, stopped);
     let run = log.clean(stable, standing, &mut pace).await?;
     if run.is_some() {
         let took = shared.env.clock.now().as_nanos() - began.as_nanos();

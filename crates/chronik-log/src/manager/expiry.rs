@@ -20,7 +20,7 @@ const LOGS_PER_STEP: usize = 256;
 impl LogManager {
     /// Expires the idle producers of all logs. The caller does so at intervals.
     pub async fn expire_producers(&self) {
-        let mut expiration_ms = self.upkeep().producer_expiration_ms;
+        let mut expiration_ms = self.maintenance().producer_expiration_ms;
         expire_after(self.all(), expiration_ms).await;
         let (before, budget) = self.producer_memory();
         if before <= budget {
@@ -38,7 +38,8 @@ impl LogManager {
                 event = "producers_expired_early",
                 idle_ms = expiration_ms,
                 freed,
-                "expired idle producer ids before producer.id.expiration.ms, because their state exceeds its memory budget; reuse producers, or raise chronik.memory.budget.bytes"
+                "expired idle producer ids before producer.id.expiration.ms, because their state exceeds its memory \
+                 budget; reuse producers, or raise chronik.memory.budget.bytes"
             );
         }
     }

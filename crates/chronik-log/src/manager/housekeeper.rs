@@ -189,15 +189,18 @@ async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError>
 
 /// A checkpoint that is spread over time, because nothing waits for it. Other checkpoints may run between its steps.
 async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
-    let (state, clock) = (&shared.housekeeper, &shared.env.clock);
+    let state = &shared.housekeeper;
+    let clock = &shared.env.clock;
     let mut alone = state.checkpointing.lock().await;
     let needed_from = begin_checkpoint(shared).await?;
-    let (logs, began) = (state.dirty(), clock.now());
+    let logs = state.dirty();
+    let began = clock.now();
     let pace = Pace::new(logs.len(), shared.options.checkpoint_bytes);
     let mut done = 0;
     let mut appended = (shared.appended.load(Ordering::Relaxed), began);
     loop {
-        let (bytes, now) = (shared.appended.load(Ordering::Relaxed), clock.now());
+        let bytes = shared.appended.load(Ordering::Relaxed);
+        let now = clock.now();
         if bytes != appended.0 {
             appended = (bytes, now);
         }

@@ -88,7 +88,8 @@ impl LogManager {
     /// See [`IntegrityStats`].
     #[must_use]
     pub fn integrity_stats(&self) -> IntegrityStats {
-        let (logs, integrity) = (self.damaged_logs(), &self.shared.integrity);
+        let logs = self.damaged_logs();
+        let integrity = &self.shared.integrity;
         let findings: Vec<_> = logs.iter().flat_map(|log| log.findings()).collect();
         IntegrityStats {
             scrubbed_bytes: integrity.scrubbed_bytes.load(Ordering::Relaxed),

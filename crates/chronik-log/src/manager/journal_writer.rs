@@ -140,11 +140,11 @@ impl Writer {
             match self.shared.journal.queue.next(due.or(idle)).await {
                 Next::Idle if due.is_some() => self.group_commit(Vec::new()).await?,
                 Next::Window(entries) => self.group_commit(entries).await?,
-                Next::Switch(asked) => {
+                Next::Switch(requested) => {
                     if self.position.at * 4 > self.shared.options.checkpoint_bytes {
                         self.rotate(Switch::ForRecord(0)).await?;
                     }
-                    for done in asked {
+                    for done in requested {
                         // The caller may have stopped waiting.
                         let _ = done.send(());
                     }
@@ -164,22 +164,25 @@ impl Writer {
     }
 
     async fn group_commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
-        let (clock, queue) = (&self.shared.env.clock, &self.shared.journal.queue);
+        let clock = &self.shared.env.clock;
+        let queue = &self.shared.journal.queue;
         let is_append = |entry: &Entry| matches!(entry.record, Record::Append { .. });
         let mut began = clock.now();
-        if let Some((count, patience)) = self.chooser.gather.wait(entries.len())
+        if let Some((count, wait_limit)) = self.chooser.gather.wait(entries.len())
             && !entries.is_empty()
             && entries.iter().all(is_append)
             && queue.pending_bytes() < ENOUGH_BYTES
         {
-            queue.gather((count, ENOUGH_BYTES), patience).await;
-            let (mut added, since) = (queue.take(), std::mem::replace(&mut began, clock.now()));
+            queue.gather((count, ENOUGH_BYTES), wait_limit).await;
+            let mut added = queue.take();
+            let since = std::mem::replace(&mut began, clock.now());
             self.chooser
                 .gather
                 .on_waited(began.since(since), entries.len(), added.len());
             entries.append(&mut added);
         }
-        let (count, logs) = (entries.len(), &self.logs);
+        let count = entries.len();
+        let logs = &self.logs;
         self.chooser.set_burst(self.shared.bursts.is_deferring());
         self.bypass.route(entries, &mut self.held);
         self.bypass
@@ -232,7 +235,8 @@ impl Writer {
             return Ok(true);
         }
         let front = &self.held[0];
-        let (log, bytes) = (Arc::clone(&front.log), front.record.encoded_bytes_max());
+        let log = Arc::clone(&front.log);
+        let bytes = front.record.encoded_bytes_max();
         let is_append = matches!(front.record, Record::Append { .. });
         if is_append && log.is_out_of_use() {
             self.discard_operations(&log);
@@ -339,7 +343,8 @@ impl Writer {
     /// Takes the checkpoint records of known partitions, out of order.
     fn choose_states(&mut self) -> Vec<Entry> {
         let mut fit = self.fit_below(FRAME_ALIGN);
-        let (mut chosen, mut rest) = (Vec::new(), VecDeque::new());
+        let mut chosen = Vec::new();
+        let mut rest = VecDeque::new();
         for entry in std::mem::take(&mut self.held) {
             if self.is_known_state(&entry) && fit.add(&entry.record) {
                 chosen.push(entry);
@@ -405,7 +410,8 @@ impl Writer {
 
     /// Reports a finished commit to the chooser.
     fn measure(&mut self, commit_path: CommitPath, began: Option<Instant>, entries: &[Entry]) {
-        let (now, bytes) = (self.shared.env.clock.now(), bytes_of(entries));
+        let now = self.shared.env.clock.now();
+        let bytes = bytes_of(entries);
         let bytes_min = self.chooser.bytes_min().filter(|min| bytes >= *min);
         let commit = Commit {
             commit_path,

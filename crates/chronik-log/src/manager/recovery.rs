@@ -62,7 +62,8 @@ pub(super) async fn recover(
     chronik_io::task::blocking(move || list_directories(&own)).await;
     finish_swaps(shared).await?;
     let replayed = {
-        let (shared, progress) = (Arc::clone(shared), Arc::clone(&progress));
+        let shared = Arc::clone(shared);
+        let progress = Arc::clone(&progress);
         chronik_io::task::blocking(move || replay(&shared, &progress)).await?
     };
     let Replayed {
@@ -102,7 +103,8 @@ pub(super) async fn recover(
     let path = recovered.position.file.path.clone();
     let file = Arc::clone(&recovered.position.file.file);
     // Independent syncs are started together, so that their waits for a busy disk overlap.
-    let (contents, name) = (file.sync(), disk.sync_dir(&journal));
+    let contents = file.sync();
+    let name = disk.sync_dir(&journal);
     contents.await.map_err(|e| sync(&path, e))?;
     name.await.map_err(|e| sync(&journal, e))?;
     file.commit(vec![header.encode()], 0)
@@ -111,7 +113,8 @@ pub(super) async fn recover(
     // From here on the new file is the journal.
     let Retired { free, rewritten } = retire(shared, old)?;
     remove_clean_mark(shared)?;
-    let (retired, unmarked) = (disk.sync_dir(&journal), disk.sync_dir(&shared.layout.root));
+    let retired = disk.sync_dir(&journal);
+    let unmarked = disk.sync_dir(&shared.layout.root);
     if !rewritten.is_empty() {
         disk.sync_files(rewritten)
             .await
@@ -131,10 +134,15 @@ pub(super) async fn recover(
         let remedy = match loss {
             Loss::SharedDirectory(_) => "delete this topic",
             _ => {
-                "it will be replicated again if another node has a complete replica; otherwise stop the node and run `chronik log salvage`"
+                "it will be replicated again if another node has a complete replica; otherwise stop the node and run \
+                 `chronik log salvage`"
             }
         };
-        tracing::error!(event = "log_offline", partition = %key.topic_partition(), "the log is corrupt and offline: {loss}; {remedy}");
+        tracing::error!(
+            event = "log_offline",
+            partition = %key.topic_partition(),
+            "the log is corrupt and offline: {loss}; {remedy}"
+        );
     }
     Ok(recovered)
 }
@@ -302,10 +310,8 @@ fn read_journal(shared: &Shared, progress: &Progress) -> Result<Journal, OpenErr
         .map(|file| file.slot)
         .max()
         .map_or(1, |slot| slot + 1);
-    let (mark, salvages) = (
-        JournalMark::read(disk, &shared.layout.root),
-        shared.options.salvages,
-    );
+    let mark = JournalMark::read(disk, &shared.layout.root);
+    let salvages = shared.options.salvages;
     let is_unreadable =
         |file: &mut JournalFile| salvages && matches!(file.header(), Err(OpenError::File(_)));
     let mut lost_files: Vec<_> = files.extract_if(.., is_unreadable).collect();
@@ -361,7 +367,8 @@ fn prepare_fresh_file(
     slot: u32,
     sequence: u64,
 ) -> Result<FreshFile, OpenError> {
-    let (disk, dir) = (&*shared.env.disk, shared.layout.journal());
+    let disk = &*shared.env.disk;
+    let dir = shared.layout.journal();
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
     let is_copied = !shared.options.salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
     let bytes = new_file_bytes(shared, found, scanned.deleted.len(), is_copied);
@@ -369,9 +376,10 @@ fn prepare_fresh_file(
     let left = shared.options.cleaner_free_bytes_min;
     let needed = bytes + bytes.max(redone_bytes);
     let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
-    let file = match has_space(&dir) && has_space(&shared.layout.root) {
-        true => unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?,
-        false => None,
+    let file = if has_space(&dir) && has_space(&shared.layout.root) {
+        unless_out_of_space(JournalFile::prepare(disk, &dir, slot, bytes))?
+    } else {
+        None
     };
     let keeps_operations = is_copied && file.is_some();
     let file = match file {
@@ -506,7 +514,11 @@ fn log_damage(scanned: &Scanned) {
         );
     }
     if let Some((_, file)) = scanned.live.last().filter(|_| scanned.has_restored_header) {
-        tracing::warn!(event = "journal_header_restored", path = %file.path.display(), "the header of the newest journal file is corrupt; using its copy, so no record is lost");
+        tracing::warn!(
+            event = "journal_header_restored",
+            path = %file.path.display(),
+            "the header of the newest journal file is corrupt; using its copy, so no record is lost"
+        );
     }
 }
 
@@ -538,9 +550,10 @@ fn recover_log(
         &|place| scanned.fetch(place),
         &mut |operation, record| {
             let mut fresh = fresh.lock();
-            match fresh.keeps_operations {
-                true => fresh.add(id, operation, &record),
-                false => Ok(()),
+            if fresh.keeps_operations {
+                fresh.add(id, operation, &record)
+            } else {
+                Ok(())
             }
         },
     )

@@ -153,7 +153,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
     if input.get_u32() != checksum(&bytes[ENTRIES_AT..]) {
         return Err(InvalidSnapshot);
     }
-    let (mut producers, mut seen_entry) = (Producers::default(), None);
+    let mut producers = Producers::default();
+    let mut seen_entry = None;
     let mut previous_id = None;
     for _ in 0..read_count(&mut input, ENTRY_BYTES)? {
         let id = ProducerId::new(input.get_i64());

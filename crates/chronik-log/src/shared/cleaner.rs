@@ -30,7 +30,7 @@ impl<L> CleanerState<L> {
             work: Notify::new(),
             candidates: Mutex::default(),
             exclusive: tokio::sync::Mutex::default(),
-            bandwidth: Mutex::new(ByteRate::new(options.upkeep.cleaner_bytes_per_second)),
+            bandwidth: Mutex::new(ByteRate::new(options.maintenance.cleaner_bytes_per_second)),
         }
     }
 

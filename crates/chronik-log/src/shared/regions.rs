@@ -41,7 +41,8 @@ impl FileRegions {
 
     /// Returns a future that completes when `file` has no more zero-copy reads in flight, or `None` if it has none now.
     pub(crate) fn of(&self, file: &dyn File) -> Option<impl Future<Output = ()> + use<>> {
-        let (file, mut in_flight) = (file.identity()?, self.0.subscribe());
+        let file = file.identity()?;
+        let mut in_flight = self.0.subscribe();
         let has_reads = in_flight.borrow().of_file.contains_key(&file);
         has_reads.then_some(async move {
             // The error is ignored: each ticket holds a sender, so a closed channel also means that no read is in

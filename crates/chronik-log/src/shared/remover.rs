@@ -80,7 +80,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         let disk = &*self.env.disk;
         let from = self.layout.partition(dir_name);
         let renamed = loop {
-            let (high, low) = (self.env.rng.next_u64(), self.env.rng.next_u64());
+            let high = self.env.rng.next_u64();
+            let low = self.env.rng.next_u64();
             let unique = format!(".{high:016x}{low:016x}{suffix}");
             let kept = dir_name.len().min(255 - unique.len());
             let renamed = format!("{}{unique}", &dir_name[..kept]);
@@ -126,7 +127,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
     }
 
     fn remove_directory(&self, dir_name: &str) -> Result<(), FileError> {
-        let (disk, dir) = (&*self.env.disk, self.layout.partition(dir_name));
+        let disk = &*self.env.disk;
+        let dir = self.layout.partition(dir_name);
         let failed = |e| FileError::new("remove", &dir, e);
         for entry in disk.list(&dir).map_err(failed)? {
             match disk.remove_file(&dir.join(entry.name)) {

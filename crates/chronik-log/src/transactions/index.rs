@@ -188,7 +188,8 @@ impl TransactionIndex {
         }
         let failed = |e| FileError::new("write", &self.path, e);
         let file = disk.open(&self.path, OpenMode::CreateOrOpen);
-        let (file, position) = (file.map_err(failed)?, self.written_bytes());
+        let file = file.map_err(failed)?;
+        let position = self.written_bytes();
         if position == 0 {
             file.set_len(0).map_err(failed)?;
         }

@@ -111,7 +111,8 @@ async fn retention_gets_its_checkpoint_during_a_burst() {
     };
     let (manager, log) = grown(&world, config).await;
     load(&log, 60, 10).await;
-    let (now, end) = (Timestamp::from_millis(0), log.offsets().log_end);
+    let now = Timestamp::from_millis(0);
+    let end = log.offsets().log_end;
     assert!(
         log.apply_retention(now, end)
             .await

@@ -329,7 +329,7 @@ fn fill_table(log: &Arc<PartitionLog>, count: usize, written: &mut Records) -> O
 
 fn with_key_map(cleaner_dedupe_bytes: usize) -> LogManagerOptions {
     LogManagerOptions {
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             cleaner_dedupe_bytes,
             ..MaintenanceOptions::default()
         },
@@ -343,7 +343,8 @@ async fn compaction_needs_extra_passes_only_if_the_keys_exceed_sixteen_times_the
         let world = RealWorld::new();
         let (manager, _) = world.open_with(with_key_map(map_bytes)).await;
         let log = create(&manager, Durability::QuorumFsync, compacted());
-        let (mut written, mut from) = (Records::new(), Offset::ZERO);
+        let mut written = Records::new();
+        let mut from = Offset::ZERO;
         // In the second round, some records of the clean part are superseded and others are not.
         for count in [3000, 1500] {
             let closed = fill_table(&log, count, &mut written);
@@ -585,7 +586,7 @@ async fn the_cleaner_starts_automatically_once_enough_is_dirty() {
 async fn a_compaction_keeps_to_its_bytes_per_second() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1000),
             ..MaintenanceOptions::default()
         },
@@ -609,7 +610,8 @@ async fn a_compaction_keeps_to_its_bytes_per_second() {
 /// Reads the log one batch at a time, so that each batch is looked up in an index.
 fn read_each_batch(log: &PartitionLog) -> Bytes {
     let end = log.offsets().log_end;
-    let (mut from, mut out) = (Offset::ZERO, BytesMut::new());
+    let mut from = Offset::ZERO;
+    let mut out = BytesMut::new();
     while from < end {
         let read = log.read(from, 1, end, true).unwrap();
         assert!(read.next_offset > from, "no progress at {from}");
@@ -688,7 +690,8 @@ async fn a_change_of_the_log_during_a_compaction_survives_a_crash() {
 fn readable(log: &PartitionLog) -> Records {
     let offsets = log.offsets();
     let read = log.read(offsets.log_start, 1 << 20, offsets.log_end, true);
-    let (mut bytes, mut from) = (BytesMut::new(), offsets.log_start);
+    let mut bytes = BytesMut::new();
+    let mut from = offsets.log_start;
     let mut read = read.unwrap();
     while read.next_offset > from {
         bytes.extend_from_slice(&read.batches);
@@ -804,7 +807,7 @@ async fn a_read_is_retried_if_a_compaction_replaces_its_segment() {
 async fn a_shutdown_cancels_a_slow_compaction_and_leaves_no_temporary_files() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1000),
             ..MaintenanceOptions::default()
         },

@@ -13,7 +13,8 @@ async fn a_replica_of_a_compacted_log_has_the_same_epoch_end_offsets() {
     let world = RealWorld::new();
     let (manager, _) = world.open_with(manual_cleaner()).await;
     let create = |name| manager.create(key(name, 0), Durability::QuorumFsync, compacted());
-    let (log, copy) = (create("t").unwrap(), create("copy").unwrap());
+    let log = create("t").unwrap();
+    let copy = create("copy").unwrap();
     let epochs = [0, 1, 2].map(LeaderEpoch::new);
     for epoch in epochs {
         log.start_epoch(epoch);
@@ -55,9 +56,10 @@ async fn consumers_are_sent_an_empty_batch_only_alone_at_the_end_of_the_log() {
     let mut batches = Vec::new();
     for (n, has_records) in (0..).zip([true, false, false].repeat(3)) {
         let batch = placed(batch(2, &vec![7; 100 << 10], 5, None), n * 2, 0);
-        batches.extend_from_slice(&match has_records {
-            true => batch,
-            false => without_records(&batch).unwrap(),
+        batches.extend_from_slice(&if has_records {
+            batch
+        } else {
+            without_records(&batch).unwrap()
         });
     }
     log.append_as_follower(NOW, batches.clone().into()).unwrap();

@@ -165,7 +165,8 @@ fn visible(moment: &LogState) -> LogState {
 
 /// Whether `found` matches `moment`, allowing for the records that compaction removes from the compacted log.
 fn agree(partition: usize, moment: &LogState, found: &LogState) -> bool {
-    let (moment, found) = (visible(moment), visible(found));
+    let moment = visible(moment);
+    let found = visible(found);
     let (Some(was), Some(is)) = (&moment, &found) else {
         return moment == found;
     };
@@ -184,7 +185,7 @@ fn agree(partition: usize, moment: &LogState, found: &LogState) -> bool {
 fn tiny() -> LogManagerOptions {
     LogManagerOptions {
         cleaner_enable: false,
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             cleaner_bytes_per_second: None,
             ..MaintenanceOptions::default()
         },
@@ -348,7 +349,8 @@ impl Node {
         let run = self.manager.clean(key.topic_id, key.partition).await;
         // Another task may have triggered the power cut.
         if matches!(run, Ok(Some(_))) && !self.disk.is_stopped() {
-            let (before, after) = (model.now(COMPACTED), observed(&log));
+            let before = model.now(COMPACTED);
+            let after = observed(&log);
             assert!(
                 agree(COMPACTED, &before, &after),
                 "{} became {}",

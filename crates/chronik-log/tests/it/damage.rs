@@ -88,7 +88,8 @@ impl Replica {
 
     async fn repair_piece(&self, from: Offset, other: &Self) {
         let damage = self.log.locate_damage(from).unwrap().unwrap();
-        let (from, upto) = (damage.offsets.start, self.log.repair_end(&damage));
+        let from = damage.offsets.start;
+        let upto = self.log.repair_end(&damage);
         let mut intact = other.log.read_verified(from, 1, upto).unwrap();
         if intact.batches.is_empty() {
             intact.next_offset = upto;
@@ -139,8 +140,10 @@ fn each_batch(log: &PartitionLog) -> Vec<Option<Bytes>> {
 
 #[tokio::test(start_paused = true)]
 async fn every_changed_byte_costs_one_batch_until_it_is_repaired() {
-    let (damaged, intact) = (Replica::plain().await, Replica::plain().await);
-    let (expected, size) = (each_batch(&intact.log), batch_bytes());
+    let damaged = Replica::plain().await;
+    let intact = Replica::plain().await;
+    let expected = each_batch(&intact.log);
+    let size = batch_bytes();
     // The first and last batch of each segment, and batches with and without an index entry.
     for batch in [0, 2, 3, 5, 6, BATCHES - 1] {
         for (byte, mask) in (0..size).flat_map(|byte| [(byte, 0x02), (byte, 0xff)]) {
@@ -194,9 +197,10 @@ async fn replicas_that_were_compacted_differently_repair_each_other() {
             cleaned.manager.checkpoint().await.unwrap();
         }
         cleaned.clean().await;
-        let (damaged, other) = match is_damaged_compacted {
-            true => (cleaned, dirty),
-            false => (dirty, cleaned),
+        let (damaged, other) = if is_damaged_compacted {
+            (cleaned, dirty)
+        } else {
+            (dirty, cleaned)
         };
         let mut segments = damaged.log.segments().into_iter();
         let first = segments.find(|segment| segment.bytes > 0).unwrap();
@@ -238,7 +242,8 @@ async fn replicas_that_were_compacted_differently_repair_each_other() {
 
 #[tokio::test(start_paused = true)]
 async fn batches_of_another_epoch_or_range_are_refused() {
-    let (damaged, intact) = (Replica::plain().await, Replica::plain().await);
+    let damaged = Replica::plain().await;
+    let intact = Replica::plain().await;
     damaged.damage(0, |bytes| bytes[70] ^= 1);
     let damage = damaged.log.locate_damage(Offset::ZERO).unwrap().unwrap();
     let right = intact.log.read_verified(Offset::ZERO, 1, Offset::new(2));
@@ -252,7 +257,8 @@ async fn batches_of_another_epoch_or_range_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_truncation_behind_a_corrupt_header_waits_for_the_repair() {
-    let (damaged, intact) = (Replica::plain().await, Replica::plain().await);
+    let damaged = Replica::plain().await;
+    let intact = Replica::plain().await;
     damaged.damage(12, |bytes| bytes[16] = 9);
     assert!(damaged.log.truncate(Offset::new(16)).await.is_err());
     damaged.repair_from(&intact).await;
@@ -328,7 +334,8 @@ async fn damage_across_the_divergence_point_is_repaired_only_up_to_there() {
         if is_cleaned {
             leader.clean().await;
         }
-        let (zero, to) = (Offset::ZERO, Offset::new(3));
+        let zero = Offset::ZERO;
+        let to = Offset::new(3);
         let first = follower.log.read_verified(zero, 1, to).unwrap().batches;
         follower.damage(0, |bytes| bytes[first.len()..].fill(0));
         for _ in 0..2 {
@@ -433,7 +440,8 @@ async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_thei
             }
             let (manager, report) = replica.world.open_with(manual_cleaner()).await;
             assert_eq!(report.offline, [], "{what}");
-            (replica.log, replica.manager) = (manager.all().remove(0), manager);
+            replica.log = manager.all().remove(0);
+            replica.manager = manager;
             assert!(replica.log.offsets().log_end >= upto, "{what}");
             let replica = replica.restart().await;
             assert_eq!(records_of(&read_all(&replica.log)), expected, "{what}");

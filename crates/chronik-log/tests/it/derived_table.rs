@@ -126,7 +126,8 @@ async fn damage_file(world: &SimWorld, name: &str, damage: Damage, older_snapsho
 }
 
 fn lookups(log: &PartitionLog) -> String {
-    let (end, mut text) = (log.offsets().log_end, String::new());
+    let end = log.offsets().log_end;
+    let mut text = String::new();
     // Backwards, so that no read begins where the last one ended.
     for offset in (0..end.get()).rev().map(Offset::new) {
         let read = log.read(offset, 1, end, true).map(|read| read.next_offset);

@@ -57,9 +57,10 @@ impl Node {
     }
 
     async fn restart(self, is_clean: bool) -> Self {
-        match is_clean {
-            true => self.manager.close().await.unwrap(),
-            false => self.manager.flush().await,
+        if is_clean {
+            self.manager.close().await.unwrap()
+        } else {
+            self.manager.flush().await
         }
         drop((self.manager, self.log));
         self.world.disk.crash_losing_unsynced();
@@ -206,7 +207,8 @@ async fn over_their_budget_the_longest_idle_producers_expire_early_but_none_with
 async fn producers_of_a_log_with_few_do_not_expire_early_because_of_another_log() {
     let node = Node::new().await;
     node.send(1, 0);
-    let (durability, config) = (Durability::QuorumFsync, LogConfig::default());
+    let durability = Durability::QuorumFsync;
+    let config = LogConfig::default();
     let crowded = node
         .manager
         .create(key("u", 0), durability, config)

@@ -125,7 +125,8 @@ async fn the_journal_is_recycled_and_deleted_records_are_freed_without_space() {
         let moved = in_time("a deletion", log.set_log_start(Offset::new(start))).await;
         assert!(moved.unwrap());
     }
-    let (now, end) = (Timestamp::from_millis(0), Offset::new(500));
+    let now = Timestamp::from_millis(0);
+    let end = Offset::new(500);
     let rolled = log.apply_retention(now, end).await.unwrap();
     assert!(rolled.wants_checkpoint);
     manager.checkpoint().await.unwrap();

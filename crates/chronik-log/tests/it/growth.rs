@@ -64,7 +64,8 @@ async fn restart(world: &SimWorld, manager: LogManager) -> (LogManager, Arc<Part
 
 /// One pass of the server's retention task.
 async fn apply_retention(manager: &LogManager, log: &Arc<PartitionLog>) {
-    let (now, end) = (Timestamp::from_millis(NOW), log.offsets().log_end);
+    let now = Timestamp::from_millis(NOW);
+    let end = log.offsets().log_end;
     if log
         .apply_retention(now, end)
         .await
@@ -215,7 +216,8 @@ async fn a_compacted_log_gets_a_large_snapshot_only_when_it_is_worth_compacting(
 async fn a_snapshot_that_a_truncation_may_remove_allows_no_segment_deletion() {
     let (_world, manager, log) = with_many_producers(DURABILITIES[0], segments_of(4000)).await;
     write(&log, 1, &[7; 3900]);
-    let (now, committed) = (Timestamp::from_millis(NOW), log.offsets().log_end);
+    let now = Timestamp::from_millis(NOW);
+    let committed = log.offsets().log_end;
     write(&log, 1, b"uncommitted");
     log.set_log_start(Offset::new(300)).await.unwrap();
     let segments = log.segments().len();
@@ -341,9 +343,10 @@ async fn a_replay_reads_ahead_through_small_batches_and_skips_large_ones() {
         manager.flush().await;
         log.truncate(Offset::new(count - 1)).await.unwrap();
         let ahead = world.disk.counters("*.log").bytes_read_ahead;
-        match is_read_ahead {
-            true => assert!(ahead > log.size_bytes() * 9 / 10, "{ahead}"),
-            false => assert_eq!(ahead, 0),
+        if is_read_ahead {
+            assert!(ahead > log.size_bytes() * 9 / 10, "{ahead}")
+        } else {
+            assert_eq!(ahead, 0)
         }
     }
 }

@@ -202,7 +202,8 @@ async fn five_requests_in_flight_share_one_sync() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let log = manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
-    let (log, sync) = (log.unwrap(), Duration::from_millis(9));
+    let log = log.unwrap();
+    let sync = Duration::from_millis(9);
     world.disk.inject(
         "*",
         Fault::SlowSync {
@@ -210,7 +211,8 @@ async fn five_requests_in_flight_share_one_sync() {
             max: sync,
         },
     );
-    let (mut in_flight, mut before) = (VecDeque::new(), 0);
+    let mut in_flight = VecDeque::new();
+    let mut before = 0;
     for sent in 0..2_500 {
         if sent == 2_000 {
             before = manager.stats().journal_commits;

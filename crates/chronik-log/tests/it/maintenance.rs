@@ -33,7 +33,7 @@ async fn a_running_compaction_reports_its_progress_and_adopts_a_new_rate() {
     let world = SimWorld::new();
     let options = LogManagerOptions {
         cleaner_enable: false,
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             cleaner_bytes_per_second: Some(1),
             ..MaintenanceOptions::default()
         },
@@ -44,7 +44,8 @@ async fn a_running_compaction_reports_its_progress_and_adopts_a_new_rate() {
     manager.checkpoint().await.unwrap();
     let before = log.compaction();
     assert_eq!(before.running, None);
-    let (cleaner, of) = (manager.clone(), log.key().clone());
+    let cleaner = manager.clone();
+    let of = log.key().clone();
     let cleaning = tokio::spawn(async move { cleaner.clean(of.topic_id, of.partition).await });
     tokio::time::sleep(Duration::from_secs(60)).await;
     let running = log.compaction().running.unwrap();
@@ -57,7 +58,7 @@ async fn a_running_compaction_reports_its_progress_and_adopts_a_new_rate() {
     let began = tokio::time::Instant::now();
     manager.set_maintenance(MaintenanceOptions {
         cleaner_bytes_per_second: None,
-        ..manager.upkeep()
+        ..manager.maintenance()
     });
     assert!(cleaning.await.unwrap().unwrap().is_some());
     assert!(began.elapsed() < Duration::from_secs(1));
@@ -67,12 +68,12 @@ async fn a_running_compaction_reports_its_progress_and_adopts_a_new_rate() {
 #[tokio::test(start_paused = true)]
 async fn a_shorter_cleaner_backoff_applies_to_the_current_wait() {
     let world = SimWorld::new();
-    let upkeep = MaintenanceOptions {
+    let maintenance = MaintenanceOptions {
         cleaner_backoff: Duration::from_secs(24 * 3600),
         ..MaintenanceOptions::default()
     };
     let options = LogManagerOptions {
-        upkeep,
+        maintenance,
         ..options()
     };
     let (manager, _) = world.open_with(options).await;
@@ -81,7 +82,7 @@ async fn a_shorter_cleaner_backoff_applies_to_the_current_wait() {
     assert_eq!(log.compaction().last_run, None);
     manager.set_maintenance(MaintenanceOptions {
         cleaner_backoff: Duration::from_secs(1),
-        ..upkeep
+        ..maintenance
     });
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(log.compaction().last_run.is_some());
@@ -99,7 +100,7 @@ async fn an_idle_producer_expires_by_the_current_expiration_setting() {
     assert_eq!(log.producers().len(), 1);
     manager.set_maintenance(MaintenanceOptions {
         producer_expiration_ms: 59_000,
-        ..manager.upkeep()
+        ..manager.maintenance()
     });
     manager.close().await.unwrap();
     assert!(log.producers().is_empty());

@@ -141,7 +141,8 @@ async fn time_to_delete(commit: Duration) -> Duration {
     world.disk.inject("*.journal", slow(commit));
     world.disk.inject("/data", slow(Duration::from_millis(50)));
     let entries = || world.disk.list("/data".as_ref()).unwrap().len();
-    let (began, left) = (Instant::now(), entries() - 40);
+    let began = Instant::now();
+    let left = entries() - 40;
     for log in &logs[1..=40] {
         manager
             .delete(log.key().topic_id, log.key().partition)

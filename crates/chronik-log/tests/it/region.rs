@@ -43,10 +43,12 @@ fn whole_region(log: &PartitionLog) -> Option<FileRegion> {
 async fn a_region_has_the_same_bytes_as_a_regular_read() {
     let sizes = [[10; 600].as_slice(), &[40_000, 1, 3000, 700, 9000]].concat();
     let (_world, _manager, log) = log_of(&sizes.repeat(5)).await;
-    let (end, mut zero_copy_reads) = (log.offsets().log_end, 0);
+    let end = log.offsets().log_end;
+    let mut zero_copy_reads = 0;
     for from in (0..end.get()).step_by(101).map(Offset::new) {
         for (bytes_max, records) in [(70_000, 9000), (200_000, 9000), (ALL, 1301), (ALL, 9000)] {
-            let (mut from, upto) = (from, from.plus(records).min(end));
+            let upto = from.plus(records).min(end);
+            let mut from = from;
             // The second read begins at the file position that the first read has cached.
             for is_first in [true, false] {
                 let region = log.read_zero_copy(from, bytes_max, upto);

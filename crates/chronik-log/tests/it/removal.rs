@@ -64,7 +64,8 @@ fn values_of(log: &PartitionLog, key: &str) -> Vec<Option<String>> {
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_tombstone_stays_until_the_removal_offset_has_passed_it() {
-    let (world, others) = (SimWorld::new(), Arc::new(Replicated));
+    let world = SimWorld::new();
+    let others = Arc::new(Replicated);
     let (manager, _) = world.open_with(manual_cleaner()).await;
     manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
     let log = manager
@@ -171,7 +172,8 @@ fn markers(log: &PartitionLog) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
-    let (world, others) = (SimWorld::new(), Arc::new(Replicated));
+    let world = SimWorld::new();
+    let others = Arc::new(Replicated);
     let (manager, _) = world.open_with(manual_cleaner()).await;
     manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
     let log = manager
@@ -197,16 +199,15 @@ async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
 
 #[tokio::test(start_paused = true)]
 async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_log() {
-    let (world, others) = (SimWorld::new(), Arc::new(Replicated));
+    let world = SimWorld::new();
+    let others = Arc::new(Replicated);
     let (manager, _) = world.open_with(manual_cleaner()).await;
     manager.set_stable_offsets(Arc::<Replicated>::downgrade(&others));
     let source = manager.create(key("source", 0), DURABILITIES[0], LogConfig::default());
-    let (source, log) = (
-        source.unwrap(),
-        manager
-            .create(key("t", 0), DURABILITIES[0], config(0))
-            .unwrap(),
-    );
+    let source = source.unwrap();
+    let log = manager
+        .create(key("t", 0), DURABILITIES[0], config(0))
+        .unwrap();
     roll_and_clean(&manager, &log).await;
     source.reset(log.offsets().log_end).await.unwrap();
     commit(&source, "superseded");
@@ -258,9 +259,10 @@ async fn rebuild(log: &Arc<PartitionLog>, finishes: bool) -> Option<()> {
     let record = ("new".to_owned(), None);
     append(log, keyed(Codec::None, None, &[record])).ok()?;
     log.flush_to_disk().await.ok()?;
-    match finishes {
-        true => log.finish_rebuild().await.ok(),
-        false => log.restore_old_log().await.ok().map(drop),
+    if finishes {
+        log.finish_rebuild().await.ok()
+    } else {
+        log.restore_old_log().await.ok().map(drop)
     }
 }
 

@@ -47,7 +47,8 @@ async fn durable_records_survive_an_unclean_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn a_log_that_becomes_a_stray_keeps_its_records_through_a_power_cut_at_any_point() {
-    let (key, dir) = (key("orders", 0), Path::new(DIR));
+    let key = key("orders", 0);
+    let dir = Path::new(DIR);
     for ops in 1.. {
         let world = SimWorld::new();
         let (manager, _) = world.open().await;
@@ -277,7 +278,8 @@ async fn a_truncation_and_a_reset_survive_a_restart() {
         write(&two, 1, b"after");
     }
     manager.flush().await;
-    let (before_one, before_two) = (read_all(&one), read_all(&two));
+    let before_one = read_all(&one);
+    let before_two = read_all(&two);
     drop((manager, one, two));
 
     let (manager, report) = world.open().await;
@@ -298,11 +300,13 @@ async fn a_truncation_and_a_reset_survive_a_restart() {
 #[tokio::test]
 async fn a_deleted_topic_is_gone_and_its_name_can_be_taken_at_once() {
     let (world, manager, log) = RealWorld::with_log(FSYNC, LogConfig::default()).await;
-    let (old, new) = (key("orders", 0), key_of("orders", 2, 0));
+    let old = key("orders", 0);
+    let new = key_of("orders", 2, 0);
     write(&log, 1, b"old");
     manager.checkpoint().await.unwrap();
     let deletion = tokio::spawn({
-        let (manager, old) = (manager.clone(), old.clone());
+        let manager = manager.clone();
+        let old = old.clone();
         async move { manager.delete(old.topic_id, old.partition).await }
     });
     while manager.get(old.topic_id, old.partition).is_some() {

@@ -132,7 +132,8 @@ async fn deleted_records_free_their_space_without_a_cleanup_policy() {
     for _ in 0..20 {
         append(&log, batch(1, &[7; 900], THEN, None)).unwrap();
     }
-    let (start, end) = (Offset::new(10), log.offsets().log_end);
+    let start = Offset::new(10);
+    let end = log.offsets().log_end;
     log.set_log_start(start).await.unwrap();
     let size = log.size_bytes();
     let wants = Retained {
@@ -169,7 +170,8 @@ async fn local_retention_evicts_whole_segments_and_rolls_a_partly_evicted_active
         });
         written.unwrap();
     }
-    let (size, at) = (log.size_bytes(), Offset::new);
+    let size = log.size_bytes();
+    let at = Offset::new;
     let due = |now, ms, bytes, is_short| {
         log.evictable(after(now), LocalRetention { ms, bytes }, is_short)
     };

@@ -63,7 +63,8 @@ async fn a_truncation_reads_the_same_whatever_the_size_of_the_log() {
         let (manager, _) = world.open_with(frequent_snapshots()).await;
         let log = create(&manager, "t", SEGMENT_BYTES);
         fill(&manager, &log, count).await;
-        let (before, end) = (world.disk.counters("*.log").bytes_read, count - 65);
+        let before = world.disk.counters("*.log").bytes_read;
+        let end = count - 65;
         log.truncate(Offset::new(end.into())).await.unwrap();
         read.push(world.disk.counters("*.log").bytes_read - before);
         assert!(send(&log, 1, end - 5, 900));
@@ -86,12 +87,14 @@ async fn a_truncation_keeps_the_producers_whose_batches_were_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_logs_commit_while_a_truncation_reads_and_a_deletion_ends_it() {
-    let (world, disk) = (RealWorld::new(), Arc::new(PausedDisk::at("snapshot")));
+    let world = RealWorld::new();
+    let disk = Arc::new(PausedDisk::at("snapshot"));
     let env = env(disk.clone());
     let (manager, _) = LogManager::open(&env, world.path(), options())
         .await
         .unwrap();
-    let (log, other) = (create(&manager, "t", 2000), create(&manager, "u", 2000));
+    let log = create(&manager, "t", 2000);
+    let other = create(&manager, "u", 2000);
     fill(&manager, &log, 9).await;
     for (to, is_deleted) in [(7, false), (3, true)] {
         let (reads, resume) = disk.hold_next();

@@ -28,7 +28,8 @@ async fn a_log_caches_its_batches_only_while_it_is_read() {
 
 #[tokio::test(start_paused = true)]
 async fn cached_reads_equal_the_file_through_rolls_truncations_and_overwrites() {
-    let (world, rng) = (SimWorld::new(), Rng::seeded(1));
+    let world = SimWorld::new();
+    let rng = Rng::seeded(1);
     let (manager, _) = world
         .open_with(LogManagerOptions {
             recent_bytes: 16 * 3000,
@@ -61,7 +62,9 @@ async fn cached_reads_equal_the_file_through_rolls_truncations_and_overwrites() 
         if rng.below(20) == 0 {
             log.truncate(back(4)).await.unwrap();
         }
-        let (from, upto, bytes_max) = (back(12), back(3), rng.below(3000) as usize);
+        let from = back(12);
+        let upto = back(3);
+        let bytes_max = rng.below(3000) as usize;
         let Some(cached) = log.read_cached(from, bytes_max, upto) else {
             continue;
         };

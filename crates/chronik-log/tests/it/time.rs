@@ -148,7 +148,8 @@ async fn pausable_log() -> (RealWorld, Arc<PausedDisk>, LogManager, Arc<Partitio
 
 /// Searches by timestamp for a record in the middle of the first segment.
 fn search(log: &Arc<PartitionLog>) -> JoinHandle<Option<(i64, i64)>> {
-    let (log, end) = (Arc::clone(log), log.offsets().log_end);
+    let end = log.offsets().log_end;
+    let log = Arc::clone(log);
     spawn_blocking(move || find(&log, 1200, end))
 }
 

@@ -26,7 +26,8 @@ fn is_fenced<T>(result: Result<T, AppendError>) -> bool {
 async fn a_marker_invalidates_the_guards_of_its_producer_for_good() {
     let node = Node::new(LogConfig::default()).await;
     assert!(is_outside_transaction(node.send((1, 0, 0), None)));
-    let (overtaken, other) = (node.guard(1, 0, V1), node.guard(2, 0, V1));
+    let overtaken = node.guard(1, 0, V1);
+    let other = node.guard(2, 0, V1);
     assert!(is_outside_transaction(node.send((1, 0, 0), other)));
     node.mark(marker(1, 0, Abort, V1)).unwrap();
     let next = node.guard(1, 0, V1);
@@ -142,7 +143,7 @@ async fn a_transaction_is_stable_once_the_high_watermark_has_passed_its_marker()
 #[tokio::test(start_paused = true)]
 async fn a_producer_with_an_open_transaction_never_expires() {
     let options = LogManagerOptions {
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             producer_expiration_ms: 1000,
             ..MaintenanceOptions::default()
         },

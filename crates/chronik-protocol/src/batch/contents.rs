@@ -45,7 +45,9 @@ pub fn inspect_contents(
             stream,
             excerpt: &excerpt,
         };
-        let (key, value, [first, second]) = (fields.next()?, fields.next()?, fields.headers()?);
+        let key = fields.next()?;
+        let value = fields.next()?;
+        let [first, second] = fields.headers()?;
         let stream = &*fields.stream;
         let base_offset = stream.header.base_offset;
         let record = RecordInfo {
@@ -156,7 +158,8 @@ mod tests {
             let headers = names.into_iter().zip(1..).take(usize::from(n % 6));
             let headers: Vec<_> = headers.map(|(key, byte)| header(key, byte)).collect();
             let value = vec![n; usize::from(n) * 131];
-            let (key, value) = ((n % 2 == 1).then_some([n; 3]), (n % 5 > 0).then_some(value));
+            let key = (n % 2 == 1).then_some([n; 3]);
+            let value = (n % 5 > 0).then_some(value);
             let key = key.as_ref().map(|key| &key[..]);
             builder.push(1, key, value.as_deref(), &headers).unwrap();
         }

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_result_above_the_size_limit_or_the_memory_limit_is_refused() {
-        let (batch, plain) = (batch(Codec::Zstd), Codec::None.into());
+        let batch = batch(Codec::Zstd);
+        let plain = Codec::None.into();
         let refused = recompress(&batch, plain, 1_000, CodecLimits::NONE);
         assert!(matches!(
             refused,

@@ -182,10 +182,8 @@ mod tests {
                 let after = retained(&before, &[41, 42], horizon).unwrap();
                 assert!(crc_matches(&after), "{codec:?}");
                 assert_eq!(records(&after), records(&before)[1..3], "{codec:?}");
-                let (old, new) = (
-                    BatchHeader::parse(&before).unwrap(),
-                    BatchHeader::parse(&after).unwrap(),
-                );
+                let old = BatchHeader::parse(&before).unwrap();
+                let new = BatchHeader::parse(&after).unwrap();
                 assert_eq!(new.size(), after.len());
                 assert_eq!(new.delete_horizon(), horizon);
                 assert_eq!((new.count, new.max_timestamp), (2, 999));
@@ -232,10 +230,8 @@ mod tests {
         let after = without_records(&before).unwrap();
         assert_eq!(after.len(), BatchHeader::SIZE);
         assert!(crc_matches(&after));
-        let (old, new) = (
-            BatchHeader::parse(&before).unwrap(),
-            BatchHeader::parse(&after).unwrap(),
-        );
+        let old = BatchHeader::parse(&before).unwrap();
+        let new = BatchHeader::parse(&after).unwrap();
         assert_eq!(new.codec(), Ok(Codec::None));
         assert_eq!((new.count, new.base_timestamp), (0, -1));
         assert_eq!(new.next_offset(), old.next_offset());

@@ -81,19 +81,23 @@ pub(super) fn rewrite(
         .ok_or(BatchError::OverBudget)?;
     let limits = CodecLimits { memory, ..limits };
     let mut compressor = Compressor::new(how, input_bytes, vec![0; RECORDS_AT]).map_err(failed)?;
-    let check_size = |size| match size > size_max {
-        true => Err(BatchError::TooLarge {
-            size,
-            max: size_max,
-        }),
-        false => Ok(()),
+    let check_size = |size| {
+        if size > size_max {
+            Err(BatchError::TooLarge {
+                size,
+                max: size_max,
+            })
+        } else {
+            Ok(())
+        }
     };
     let (count, max_timestamp) = copy(batch, target, limits, &select, |piece, input_memory| {
         compressor.write(piece).map_err(failed)?;
         check_size(compressor.output_bytes())?;
-        match input_memory + compressor.output_bytes() > memory {
-            true => Err(BatchError::OverBudget),
-            false => Ok(()),
+        if input_memory + compressor.output_bytes() > memory {
+            Err(BatchError::OverBudget)
+        } else {
+            Ok(())
         }
     })?;
     if count == 0 {
@@ -124,8 +128,10 @@ fn copy(
     mut write: impl FnMut(&[u8], usize) -> Result<(), BatchError>,
 ) -> Result<(i32, i64), BatchError> {
     let mut stream = RecordStream::new(batch, limits)?;
-    let (mut start, mut fields) = (BytesMut::new(), BytesMut::new());
-    let (mut count, mut max_timestamp) = (0, -1);
+    let mut start = BytesMut::new();
+    let mut fields = BytesMut::new();
+    let mut count = 0;
+    let mut max_timestamp = -1;
     for index in 0..stream.header.count {
         start.clear();
         fields.clear();

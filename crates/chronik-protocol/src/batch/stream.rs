@@ -312,9 +312,10 @@ impl<'a> RecordStream<'a> {
     /// Makes at least one unread byte available.
     #[inline]
     fn fill(&mut self) -> Result<(), RecordProblem> {
-        match self.at < self.chunk.len() {
-            true => Ok(()),
-            false => self.next_chunk(),
+        if self.at < self.chunk.len() {
+            Ok(())
+        } else {
+            self.next_chunk()
         }
     }
 
@@ -326,9 +327,10 @@ impl<'a> RecordStream<'a> {
             Cow::Borrowed(records) => *records = &[],
             Cow::Owned(chunk) => self.failure = self.decompressor.next_chunk(chunk).err(),
         }
-        match self.failure.is_some() || self.chunk.is_empty() {
-            true => Err(RecordProblem::Truncated),
-            false => Ok(()),
+        if self.failure.is_some() || self.chunk.is_empty() {
+            Err(RecordProblem::Truncated)
+        } else {
+            Ok(())
         }
     }
 }

@@ -86,7 +86,11 @@ fn a_batch_encodes_to_the_expected_bytes() {
     let records = [(1000, None, Some(b"v".to_vec()), vec![(b"k".to_vec(), None)])];
     let batch = build(builder, &records);
     let hex: String = batch.iter().map(|byte| format!("{byte:02x}")).collect();
-    expect_test::expect!["00000000000000030000003c00000001028742586500100000000000000000000003e800000000000003e80000000000000009000200000004000000011400000001027602026b01"].assert_eq(&hex);
+    assert_eq!(
+        hex,
+        "00000000000000030000003c00000001028742586500100000000000000000000003e800\
+         000000000003e80000000000000009000200000004000000011400000001027602026b01"
+    );
 }
 
 #[test]

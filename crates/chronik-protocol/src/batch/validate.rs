@@ -109,7 +109,8 @@ pub(super) fn summarize(
 ) -> Result<RecordSummary, BatchError> {
     let mut stream = RecordStream::new(batch, limits)?;
     let base_offset = stream.header.base_offset;
-    let (mut max_timestamp, mut has_sequential_offsets) = (-1, true);
+    let mut max_timestamp = -1;
+    let mut has_sequential_offsets = true;
     for index in 0..stream.header.count {
         let record = read(&mut stream, index).map_err(|problem| stream.error(index, problem))?;
         max_timestamp = record.timestamp.max(max_timestamp);

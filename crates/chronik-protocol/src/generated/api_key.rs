@@ -571,7 +571,7 @@ impl ApiKey {
         }
     }
 
-    /// The newest version that Kafka serves without being told to serve unstable ones.
+    /// The newest version that Kafka serves while unstable versions are disabled.
     pub const fn newest_stable_version(self) -> i16 {
         match self {
             Self::Produce => 13,

@@ -37,6 +37,6 @@ impl Message for ConsumerGroupRegularExpressionKey {
 }
 
 impl ConsumerGroupRegularExpressionKey {
-    /// Stands before the key where it is stored.
+    /// The number that precedes the stored key.
     pub const RECORD_TYPE: i16 = 16;
 }

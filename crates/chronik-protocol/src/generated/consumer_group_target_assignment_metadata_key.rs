@@ -34,6 +34,6 @@ impl Message for ConsumerGroupTargetAssignmentMetadataKey {
 }
 
 impl ConsumerGroupTargetAssignmentMetadataKey {
-    /// Stands before the key where it is stored.
+    /// The number that precedes the stored key.
     pub const RECORD_TYPE: i16 = 6;
 }

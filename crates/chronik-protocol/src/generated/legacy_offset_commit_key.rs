@@ -40,6 +40,6 @@ impl Message for LegacyOffsetCommitKey {
 }
 
 impl LegacyOffsetCommitKey {
-    /// Stands before the key where it is stored.
+    /// The number that precedes the stored key.
     pub const RECORD_TYPE: i16 = 0;
 }

@@ -40,6 +40,6 @@ impl Message for OffsetCommitKey {
 }
 
 impl OffsetCommitKey {
-    /// Stands before the key where it is stored.
+    /// The number that precedes the stored key.
     pub const RECORD_TYPE: i16 = 1;
 }

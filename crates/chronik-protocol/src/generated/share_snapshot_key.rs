@@ -41,6 +41,6 @@ impl Message for ShareSnapshotKey {
 }
 
 impl ShareSnapshotKey {
-    /// Stands before the key where it is stored.
+    /// The number that precedes the stored key.
     pub const RECORD_TYPE: i16 = 0;
 }

@@ -34,6 +34,6 @@ impl Message for TransactionLogKey {
 }
 
 impl TransactionLogKey {
-    /// Stands before the key where it is stored.
+    /// The number that precedes the stored key.
     pub const RECORD_TYPE: i16 = 0;
 }

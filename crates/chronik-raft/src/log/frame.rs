@@ -173,8 +173,10 @@ pub(crate) struct Batch<'a> {
 pub(crate) fn read_batch(bytes: &[u8]) -> Option<Batch<'_>> {
     let header = bytes.get(..BATCH_HEADER_LEN)?;
     let mut r = Reader::new(header);
-    let (magic, number) = (r.u32().ok()?, r.u64().ok()?);
-    let (len, crc) = (r.u32().ok()? as usize, r.u32().ok()?);
+    let magic = r.u32().ok()?;
+    let number = r.u64().ok()?;
+    let len = r.u32().ok()? as usize;
+    let crc = r.u32().ok()?;
     if magic != BATCH_MAGIC {
         return None;
     }

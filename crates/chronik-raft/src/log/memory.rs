@@ -97,7 +97,8 @@ impl Memory {
         let Some(((first, _), (last, _))) = self.entries.front().zip(self.entries.back()) else {
             return;
         };
-        let (first, last) = (first.log_id.index, last.log_id.index);
+        let first = first.log_id.index;
+        let last = last.log_id.index;
         assert_eq!(
             last.checked_sub(first),
             Some(self.entries.len() as u64 - 1),

@@ -178,7 +178,8 @@ async fn a_snapshot_waits_for_disk_space() {
     let opened = SnapshotStore::open(env(&disk, no_exit()), dir()).await;
     let (snapshots, _) = opened.expect("opens");
     fill(&disk);
-    let (meta, image) = (crate::types::SnapshotMeta::default(), vec![7; 100].into());
+    let meta = crate::types::SnapshotMeta::default();
+    let image = vec![7; 100].into();
     let mut saving = std::pin::pin!(snapshots.save(&meta, &image));
     let minute = std::time::Duration::from_secs(60);
     assert!(tokio::time::timeout(minute, &mut saving).await.is_err());

@@ -130,7 +130,8 @@ impl LogWriter {
 
     async fn serve(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         while let Some(command) = commands.recv().await {
-            let (mut gathered, durable) = (PendingBatch::default(), self.state);
+            let mut gathered = PendingBatch::default();
+            let durable = self.state;
             self.gather(command, &mut gathered);
             while let Ok(command) = commands.try_recv() {
                 self.gather(command, &mut gathered);
@@ -348,7 +349,12 @@ impl LogWriter {
             };
             if let Err(error) = self.env.disk.remove_file(&segment.path) {
                 // The segment only takes disk space, and the next start tries again.
-                tracing::warn!(event = "metadata_segment_kept", segment = segment.sequence, %error, "cannot remove a segment of the metadata log");
+                tracing::warn!(
+                    event = "metadata_segment_kept",
+                    segment = segment.sequence,
+                    %error,
+                    "cannot remove a segment of the metadata log"
+                );
                 self.closed.push_front(segment);
                 return;
             }

@@ -102,9 +102,10 @@ impl CatchUpState {
         };
         Self {
             caught_up: self.caught_up.max(seen),
-            goal: match reached(self.goal.1) {
-                true => (now, last),
-                false => self.goal,
+            goal: if reached(self.goal.1) {
+                (now, last)
+            } else {
+                self.goal
             },
         }
     }

@@ -21,7 +21,8 @@ use crate::network::Network;
 use crate::rpc::AppendRequest;
 use crate::types::{LogId, Member};
 
-const CAUSE: &str = "a voter was put back to an older copy of its data directory, and an election without the newest entries followed";
+const CAUSE: &str = "a voter was put back to an older copy of its data directory, and an election without the newest \
+                     entries followed";
 
 /// For how many election timeouts the last report of an unresponsive node can still make this node withhold votes.
 const REPORT_LEASES: u32 = 10;
@@ -102,7 +103,12 @@ impl RaftNode {
             .insert(member.node_id, member)
             != Some(member)
         {
-            tracing::error!(event = "metadata_diverged", %member, "this node and that member have committed different metadata, and refuse each other: {CAUSE}. Choose the history to keep (docs/recovery.md, \"Two histories\")");
+            tracing::error!(
+                event = "metadata_diverged",
+                %member,
+                "this node and that member have committed different metadata, and refuse each other: {CAUSE}. Choose \
+                 the history to keep (docs/recovery.md, \"Two histories\")"
+            );
         }
     }
 
@@ -115,7 +121,8 @@ impl RaftNode {
     ) -> Result<(), RpcError> {
         let applied = self.inner.image.borrow().applied();
         let is_forked = {
-            let (log, leader) = (self.inner.log.memory(), request.vote.leader_id);
+            let log = self.inner.log.memory();
+            let leader = request.vote.leader_id;
             let mut ids = request
                 .prev_log_id
                 .into_iter()
@@ -146,26 +153,31 @@ impl RaftNode {
             return Ok(());
         };
         let last = last.map(|id| LogIndex::new(id.index));
-        let (now, age_max) = (
-            self.inner.env.clock.now(),
-            self.inner.timing.election_max * REPORT_LEASES,
-        );
+        let now = self.inner.env.clock.now();
+        let age_max = self.inner.timing.election_max * REPORT_LEASES;
         let histories = &mut *self.inner.histories.lock();
         let Some((member, theirs, _)) = histories.latest.values().find(|(_, theirs, at)| {
             now.since(*at) < age_max && Some(theirs.end) > last && own.fork(theirs).is_none()
         }) else {
             return Ok(());
         };
-        let (member, end) = (*member, theirs.end);
+        let member = *member;
+        let end = theirs.end;
         if histories.withhold(end, now, self.inner.timing.election_max) {
-            tracing::warn!(event = "vote_withheld", %member, "not voting for a node that lacks metadata which that member has committed. If no controller is elected, the voters are older copies: stop that member, and see \"Two histories\" in docs/recovery.md");
+            tracing::warn!(
+                event = "vote_withheld",
+                %member,
+                "not voting for a node that lacks metadata which that member has committed. If no controller is \
+                 elected, the voters are older copies: stop that member, and see \"Two histories\" in docs/recovery.md"
+            );
         }
         Err(RpcError::DivergedHistory)
     }
 
     /// Requests the voters' histories while this node has no leader. A single node runs no timer for this.
     pub(super) async fn compare_histories(self, network: Network) {
-        let (lease, mut metrics) = (self.inner.timing.election_max, self.inner.raft.metrics());
+        let lease = self.inner.timing.election_max;
+        let mut metrics = self.inner.raft.metrics();
         while !self.inner.stopping.load(Ordering::Acquire) {
             let state = self.metrics();
             if state.members.len() < 2 {
@@ -196,7 +208,10 @@ impl RaftNode {
 
     async fn exit_after_fork(&self, controller: NodeId, fork: LogIndex) {
         let reason = format!(
-            "the metadata in {} differs from that of the controller, node {controller}, after entry {fork}: {CAUSE}. Nothing was deleted, and this directory may have topics and records that the cluster lacks. To go back to them, follow \"Two histories\" in docs/recovery.md. To give them up: Move the data directory aside and restart",
+            "the metadata in {} differs from that of the controller, node {controller}, after entry {fork}: {CAUSE}. \
+             Nothing was deleted, and this directory may have topics and records that the cluster lacks. To go back \
+             to them, follow \"Two histories\" in docs/recovery.md. To give them up: Move the data directory aside \
+             and restart",
             self.inner.dir.display()
         );
         self.inner

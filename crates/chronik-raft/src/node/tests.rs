@@ -237,8 +237,8 @@ async fn a_node_that_lost_acknowledged_entries_exits_with_instructions() {
             to: me,
         };
         let had = rpc::encode_lost_entries(Some(&log_id(1, had)));
-        let answer = node.handle_rpc(RpcKind::LostEntries, envelope.seal(None, &had));
-        tokio::time::timeout(std::time::Duration::from_secs(1), answer)
+        let response = node.handle_rpc(RpcKind::LostEntries, envelope.seal(None, &had));
+        tokio::time::timeout(std::time::Duration::from_secs(1), response)
     };
     assert!(report_loss(last).await.is_ok());
     assert!(exits.lock().unwrap().is_empty());
@@ -302,8 +302,8 @@ impl Transport for Wire {
         Box::pin(async move {
             let gone = || TransportError::Unreachable("the member is unreachable".to_owned());
             let node = node.ok_or_else(gone)?;
-            let answer = node.handle_rpc(kind, message).await;
-            answer.map_err(|error| TransportError::Unreachable(error.to_string()))
+            let response = node.handle_rpc(kind, message).await;
+            response.map_err(|error| TransportError::Unreachable(error.to_string()))
         })
     }
 }
@@ -328,7 +328,8 @@ async fn start_on(wire: &Arc<Wire>, disk: &SimDisk, id: u64) -> RaftNode {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_sole_voter_sends_heartbeats_to_its_learner() {
-    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk()]);
+    let wire = Arc::<Wire>::default();
+    let disks = [disk(), disk()];
     let leader = start_on(&wire, &disks[0], 1).await;
     leader.initialize(alone()).await.expect("initialises");
     write(&leader, 1).await;
@@ -348,7 +349,8 @@ async fn a_restarted_sole_voter_sends_heartbeats_to_its_learner() {
 
 #[tokio::test(start_paused = true)]
 async fn a_learner_gets_purged_entries_as_a_snapshot_in_chunks() {
-    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk()]);
+    let wire = Arc::<Wire>::default();
+    let disks = [disk(), disk()];
     let leader = start_on(&wire, &disks[0], 1).await;
     leader.initialize(alone()).await.expect("initialises");
     write(&leader, 10).await;

@@ -29,12 +29,18 @@ type Metrics = RaftMetrics<TypeConfig>;
 /// Pauses the leader's heartbeats whenever no majority responds. Runs until openraft's core stops.
 pub(super) async fn pause_heartbeats_without_majority(network: Network, raft: Raft) {
     let logged_term = AtomicU64::new(0);
-    while let Some((term, answered)) = until(&raft, leads_others).await {
+    while let Some((term, responded)) = until(&raft, leads_others).await {
         let has_changed =
-            |now: &Metrics| (leads_others(now) != Some((term, answered))).then_some(());
+            |now: &Metrics| (leads_others(now) != Some((term, responded))).then_some(());
         let log_pause = || {
             if logged_term.swap(term, Ordering::Relaxed) != term {
-                tracing::info!(event = "leader_unanswered", term, within = ?network.timing.heartbeat_timeout(), "a majority of the voters did not respond to this quorum leader in time; pausing heartbeats so that they can elect a new leader");
+                tracing::info!(
+                    event = "leader_unanswered",
+                    term,
+                    within = ?network.timing.heartbeat_timeout(),
+                    "a majority of the voters did not respond to this quorum leader in time; pausing heartbeats so \
+                     that they can elect a new leader"
+                );
             }
         };
         let probed = async {
@@ -110,8 +116,8 @@ async fn probe(network: &Network, voter: Member, address: &Address, on_pause: im
 /// The term and the time of a majority's last response, if this node leads other voters.
 fn leads_others(now: &Metrics) -> Option<(u64, Option<InstantOf<TypeConfig>>)> {
     let has_others = now.membership_config.voter_ids().nth(1).is_some();
-    let answered = now.last_quorum_acked.as_deref().copied();
-    (now.state == ServerState::Leader && has_others).then_some((now.current_term, answered))
+    let responded = now.last_quorum_acked.as_deref().copied();
+    (now.state == ServerState::Leader && has_others).then_some((now.current_term, responded))
 }
 
 /// Waits until `check` returns a value. Returns `None` once the core has stopped.

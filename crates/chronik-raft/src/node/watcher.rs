@@ -124,7 +124,8 @@ fn before(now: Instant, elapsed: Duration) -> Instant {
 /// Triggers snapshots by bytes and time. openraft's own trigger counts entries, but metadata entries differ in size by
 /// five orders of magnitude. Runs until the log is closed.
 async fn trigger_snapshots(options: RaftOptions, raft: Raft, mut written: watch::Receiver<u64>) {
-    let (clock, limits) = (options.env.clock.clone(), options.snapshots);
+    let clock = options.env.clock.clone();
+    let limits = options.snapshots;
     let mut covered = 0;
     while written.wait_for(|bytes| *bytes > covered).await.is_ok() {
         let oldest = clock.now();

@@ -69,9 +69,10 @@ impl Parser<'_> {
     }
 
     fn require(&mut self, symbol: &str, expected: &str) -> Parsed<()> {
-        match self.symbol(symbol) {
-            true => Ok(()),
-            false => Err(self.cursor.expected(expected)),
+        if self.symbol(symbol) {
+            Ok(())
+        } else {
+            Err(self.cursor.expected(expected))
         }
     }
 
@@ -114,15 +115,17 @@ impl Parser<'_> {
         }
         let field = Field::parse(&mut self.cursor)?;
         let is_negated = self.keyword("not");
-        let test = match is_negated {
-            true => self.word_test(&field, "`in`, `contains` or `exists`")?,
-            false => self.test(&field)?,
+        let test = if is_negated {
+            self.word_test(&field, "`in`, `contains` or `exists`")?
+        } else {
+            self.test(&field)?
         };
         self.filter.fields.push(field);
         self.filter.tests.push(test);
-        Ok(match is_negated {
-            true => Expression::Not(Box::new(Expression::Condition(index))),
-            false => Expression::Condition(index),
+        Ok(if is_negated {
+            Expression::Not(Box::new(Expression::Condition(index)))
+        } else {
+            Expression::Condition(index)
         })
     }
 

@@ -91,11 +91,12 @@ impl Cache {
             self.outage = Some((failure.clone(), until));
             return failure;
         }
-        let failure = match error.is_not_found() {
-            true => Lookup::Missing(
+        let failure = if error.is_not_found() {
+            Lookup::Missing(
                 format!("the registry has no schema {id} that this user may read").into(),
-            ),
-            false => Lookup::Failed(format!("schema {id}: {error}").into()),
+            )
+        } else {
+            Lookup::Failed(format!("schema {id}: {error}").into())
         };
         self.failures.insert(key, (failure.clone(), until));
         failure
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_oldest_schemas_are_evicted_when_the_cache_is_full() {
-        let (mut cache, now) = (Cache::default(), Duration::ZERO);
+        let mut cache = Cache::default();
+        let now = Duration::ZERO;
         for id in 1..=3 {
             let schema = Schema::parse(Format::Protobuf, "syntax = \"proto3\";", &[]).unwrap();
             cache.insert(key(id), Ok((schema, SCHEMA_BYTES_MAX / 2)), now..now);
@@ -144,7 +146,8 @@ mod tests {
 
     #[test]
     fn an_outage_is_remembered_for_all_ids_and_longer_than_it_took_to_detect() {
-        let (mut cache, start) = (Cache::default(), Duration::ZERO);
+        let mut cache = Cache::default();
+        let start = Duration::ZERO;
         let at = |seconds| start + Duration::from_secs(seconds);
         let outage = RegistryError::Unreachable("timeout".to_owned());
         cache.insert(key(1), Err(outage), start..at(10));

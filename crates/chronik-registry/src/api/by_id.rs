@@ -40,7 +40,9 @@ impl<'a> Call<'a> {
     pub(super) fn schema_by_guid(&self, guid: Guid) -> Result<Outcome, Error> {
         let version = self.best(self.state.with_guid(guid));
         let mut view = self.view(version.ok_or_else(|| self.missing_guid(guid))?)?;
-        (view.subject, view.version, view.id) = (None, None, None);
+        view.subject = None;
+        view.version = None;
+        view.id = None;
         Ok(Outcome::json(&view))
     }
 

@@ -159,7 +159,8 @@ impl Call<'_> {
             self.require_read(&Subject::parse_in(&subject.context, &reference.subject))?;
             let target = self.parser.target(&subject.context, reference)?;
             if !targets.admits(target) {
-                let (name, key) = (&reference.name, &target.key);
+                let name = &reference.name;
+                let key = &target.key;
                 return Err(invalid(format!(
                     "the reference '{name}' names {key}, which is soft-deleted"
                 )));

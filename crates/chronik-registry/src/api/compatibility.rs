@@ -100,7 +100,8 @@ impl Call<'_> {
         config: &Config,
     ) -> Result<Vec<String>, Error> {
         let number = version.key.version;
-        let (old_type, new_type) = (&version.content.schema_type, &new.content.schema_type);
+        let old_type = &version.content.schema_type;
+        let new_type = &new.content.schema_type;
         if old_type != new_type {
             return Ok(vec![format!(
                 "The new schema {CANNOT_READ} version {number}: SCHEMA_TYPE_CHANGED: the \
@@ -115,11 +116,13 @@ impl Call<'_> {
             ))
         })?;
         let policy = config.text("compatibilityPolicy").unwrap_or_default();
-        let check = match policy.eq_ignore_ascii_case("LENIENT") {
-            true => Schema::lenient_incompatibilities,
-            false => Schema::incompatibilities,
+        let check = if policy.eq_ignore_ascii_case("LENIENT") {
+            Schema::lenient_incompatibilities
+        } else {
+            Schema::incompatibilities
         };
-        let (level, old_name) = (config.level(), format!("version {number}"));
+        let level = config.level();
+        let old_name = format!("version {number}");
         let mut messages = Vec::new();
         if level.is_backward() {
             let found = check(&new.schema, &old)?.into_iter().take(MESSAGES_MAX);

@@ -34,9 +34,10 @@ impl Call<'_> {
                 "Subject '{subject}' must be soft deleted before it is deleted permanently."
             )));
         }
-        let mut records = match is_permanent {
-            true => state.remove_versions(versions.iter().rev().map(|version| &version.key)),
-            false => state.soft_delete_subject(&last.key),
+        let mut records = if is_permanent {
+            state.remove_versions(versions.iter().rev().map(|version| &version.key))
+        } else {
+            state.soft_delete_subject(&last.key)
         };
         if is_permanent {
             records.extend(state.remove_settings(subject));
@@ -54,7 +55,8 @@ impl Call<'_> {
         let Some(version) = self.select(subject, selector, Filter::All) else {
             return Err(self.not_found(subject, Filter::All, version_not_found(selector)));
         };
-        let (key, is_permanent) = (&version.key, self.query.flag("permanent"));
+        let key = &version.key;
+        let is_permanent = self.query.flag("permanent");
         if version.is_deleted && !is_permanent {
             return Err(Code::VersionSoftDeleted.with(format!(
                 "The {key} was soft deleted. Set permanent=true to delete it permanently."
@@ -90,9 +92,10 @@ impl Call<'_> {
                 "Context '{name}' is not empty. Delete its subjects permanently first."
             )));
         }
-        let records = match self.state.recorded_contexts().contains(name) {
-            true => self.state.tombstones(&Key::Context(name.clone())),
-            false => Vec::new(),
+        let records = if self.state.recorded_contexts().contains(name) {
+            self.state.tombstones(&Key::Context(name.clone()))
+        } else {
+            Vec::new()
         };
         Ok(Outcome {
             status: 204,
@@ -112,9 +115,10 @@ impl Call<'_> {
         let Some(referrer) = referrers.find(|referrer| filter.admits(referrer)) else {
             return Ok(());
         };
-        let name = match self.may_read(&referrer.key.subject) {
-            true => referrer.key.to_string(),
-            false => "another schema".to_owned(),
+        let name = if self.may_read(&referrer.key.subject) {
+            referrer.key.to_string()
+        } else {
+            "another schema".to_owned()
         };
         let message = format!("The {} is referenced by {name}.", target.key);
         Err(Code::Referenced.with(message))
@@ -123,8 +127,9 @@ impl Call<'_> {
 
 /// The versions that a delete takes into account.
 fn affected(is_permanent: bool) -> Filter {
-    match is_permanent {
-        true => Filter::All,
-        false => Filter::Live,
+    if is_permanent {
+        Filter::All
+    } else {
+        Filter::Live
     }
 }

@@ -108,10 +108,11 @@ fn compare(
     }
     let stored = parser.parse_stored(version).ok()?;
     version.fingerprint.get_or_init(|| Fingerprint::of(&stored));
-    let is_equivalent = match wanted.content.schema_type == JSON {
+    let is_equivalent = if wanted.content.schema_type == JSON {
         // The order of keys is part of a JSON Schema's identity.
-        true => has_same_references && stored.canonical() == wanted.content.text,
-        false => wanted.schema.is_equivalent(&stored),
+        has_same_references && stored.canonical() == wanted.content.text
+    } else {
+        wanted.schema.is_equivalent(&stored)
     };
     if is_equivalent {
         return Some(Match::Equivalent);

@@ -45,9 +45,10 @@ impl Call<'_> {
             self.require_space()?;
         }
         let enters_import = mode == Mode::Import && self.state.mode(scope) != Mode::Import;
-        let mut records = match enters_import && !self.query.flag("force") {
-            true => self.clear_for_import(scope)?,
-            false => Vec::new(),
+        let mut records = if enters_import && !self.query.flag("force") {
+            self.clear_for_import(scope)?
+        } else {
+            Vec::new()
         };
         records.push(Record::mode(scope, mode));
         Ok(respond(mode).after(records))

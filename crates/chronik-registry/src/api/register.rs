@@ -55,9 +55,10 @@ impl Call<'_> {
         if is_complete && let Some(version) = self.registered(subject, &candidate, &body) {
             return self.accept(version, Vec::new());
         }
-        match is_import {
-            true => self.import(subject, candidate.content, &body),
-            false => self.evolve(subject, candidate, &body, &config, is_complete),
+        if is_import {
+            self.import(subject, candidate.content, &body)
+        } else {
+            self.evolve(subject, candidate, &body, &config, is_complete)
         }
     }
 
@@ -208,7 +209,8 @@ impl Call<'_> {
 
     fn add(&self, version: Version) -> Result<Outcome, Error> {
         self.require_space()?;
-        let (state, subject) = (self.state, &version.key.subject);
+        let state = self.state;
+        let subject = &version.key.subject;
         let mut records = Vec::new();
         if !subject.is_in_default_context() && !state.recorded_contexts().contains(&subject.context)
         {
@@ -227,7 +229,9 @@ impl Call<'_> {
 
     fn accept(&self, version: &Version, records: Vec<Record>) -> Result<Outcome, Error> {
         let mut view = self.view(version)?;
-        (view.subject, view.ts, view.deleted) = (None, None, None);
+        view.subject = None;
+        view.ts = None;
+        view.deleted = None;
         Ok(Outcome::json(&view).after(records))
     }
 }

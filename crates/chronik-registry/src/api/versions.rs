@@ -17,9 +17,10 @@ impl<'a> Call<'a> {
         }
         let negates_deleted = self.query.flag("deletedAsNegative");
         self.list(versions, |version| {
-            match version.is_deleted && negates_deleted {
-                true => Ok(version.key.version.saturating_neg()),
-                false => Ok(version.key.version),
+            if version.is_deleted && negates_deleted {
+                Ok(version.key.version.saturating_neg())
+            } else {
+                Ok(version.key.version)
             }
         })
     }
@@ -87,9 +88,10 @@ impl<'a> Call<'a> {
 
     /// Returns the error `within` if the subject exists, and "subject not found" otherwise.
     pub(super) fn not_found(&self, subject: &Subject, filter: Filter, within: Error) -> Error {
-        match self.state.has_subject(subject, filter) {
-            true => within,
-            false => Error::subject_not_found(subject),
+        if self.state.has_subject(subject, filter) {
+            within
+        } else {
+            Error::subject_not_found(subject)
         }
     }
 

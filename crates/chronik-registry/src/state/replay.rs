@@ -57,7 +57,9 @@ impl State {
 
     /// Panics unless the indexes and counters match the stored versions and settings. It reads the whole state.
     pub fn check_invariants(&self) {
-        let (mut by_id, mut by_guid, mut referrers) = (OrdSet::new(), OrdSet::new(), OrdSet::new());
+        let mut by_id = OrdSet::new();
+        let mut by_guid = OrdSet::new();
+        let mut referrers = OrdSet::new();
         let mut bytes = ENTRY_BYTES * self.subjects.len();
         for (subject, versions) in &self.subjects {
             assert!(!versions.all.is_empty(), "a subject has no version");

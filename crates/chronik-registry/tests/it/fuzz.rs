@@ -87,7 +87,8 @@ fn mutate(seed: &str, count: usize, check: fn(&[u8])) {
     for _ in 0..count {
         let mut input: Vec<_> = tokens.iter().map(|token| token.to_vec()).collect();
         for _ in 0..=random_below(2) {
-            let (word, token) = (words[random_below(words.len())], random_below(tokens.len()));
+            let word = words[random_below(words.len())];
+            let token = random_below(tokens.len());
             match random_below(8) {
                 0..=3 => input[word] = tokens[words[random_below(words.len())]].to_vec(),
                 4 | 5 => input[word] = WORDS[random_below(WORDS.len())].into(),

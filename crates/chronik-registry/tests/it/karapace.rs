@@ -44,7 +44,8 @@ fn line(subject: &str, version: i32, value: &str) -> String {
 fn an_unchanged_producer_finds_its_rewritten_schema() {
     for (sent, stored) in pairs() {
         let stored = with(stored, json!({ "id": 7, "version": 1 }));
-        let (mut taken_over, mut imported) = (Registry::default(), Registry::default());
+        let mut taken_over = Registry::default();
+        let mut imported = Registry::default();
         taken_over.append_lines(&line("s", 1, &stored.to_string()));
         imported.set_mode("", "IMPORT").unwrap();
         imported.register("s", stored).unwrap();

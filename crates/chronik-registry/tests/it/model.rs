@@ -149,7 +149,8 @@ fn run(steps: &[Step]) {
         }
         let versions = registry.get(ALL_VERSIONS).unwrap();
         for version in versions.as_array().unwrap() {
-            let (subject, id) = (version["subject"].as_str().unwrap(), &version["id"]);
+            let subject = version["subject"].as_str().unwrap();
+            let id = &version["id"];
             let key = (subject.starts_with(':'), id.as_i64().unwrap());
             let first = seen.entry(key).or_insert_with(|| version["schema"].clone());
             let by_id = registry

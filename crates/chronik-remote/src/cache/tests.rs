@@ -25,9 +25,10 @@ fn at(millis: u64) -> Instant {
 /// Loads a part of ten offsets and 1 MiB. Returns whether it was admitted.
 fn load(cache: &mut Cache<()>, key: PartKey, now: Instant) -> bool {
     let is_admitted = cache.admit(key, key.offset.plus(10), MIB, now);
-    match is_admitted {
-        true => cache.on_loaded(key, (), now),
-        false => cache.remove(key),
+    if is_admitted {
+        cache.on_loaded(key, (), now)
+    } else {
+        cache.remove(key)
     }
     is_admitted
 }

@@ -235,7 +235,8 @@ fn a_new_generation_keeps_the_evicted_part_of_a_chunk_also_within_a_page() {
         if is_paged {
             stored.on_page_stored(page.entry(1).unwrap());
         }
-        let (version, log) = (Version::after(None, 2, NOW, 7), log(13, 30));
+        let version = Version::after(None, 2, NOW, 7);
+        let log = log(13, 30);
         let epoch_at = |_| Some(LeaderEpoch::new(3));
         let resumed = Draft::resume(version, stored.manifest(), &log, epoch_at, NOW);
         let Resumed::Uncut(mut draft, offset) = resumed else {

@@ -125,7 +125,8 @@ fn a_replica_without_the_store_keeps_the_records_but_not_the_deleted_ones() {
     }
     let view = &mut evictor.leader.view;
     let start = Offset::new(4);
-    (view.trim_wanted, view.pending_trim) = (start, Some(start));
+    view.trim_wanted = start;
+    view.pending_trim = Some(start);
     let check = evictor.next_check().unwrap();
     assert_eq!(evictor.finish(&check, blocked()), None);
     evictor.leader.check(false);

@@ -111,9 +111,10 @@ impl PartitionSweep {
     #[must_use]
     pub const fn end(&self, horizon: Timestamp) -> SweepEnd {
         let next = self.next;
-        match self.is_partial {
-            true => SweepEnd::Postponed,
-            false => SweepEnd::Done { horizon, next },
+        if self.is_partial {
+            SweepEnd::Postponed
+        } else {
+            SweepEnd::Done { horizon, next }
         }
     }
 

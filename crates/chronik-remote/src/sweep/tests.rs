@@ -11,7 +11,8 @@ use crate::tests::{PARTITION, archive, group, open, time, version};
 use crate::{Backup, CatalogTopic, ChunkBuilder, Generation, Page, Snapshot};
 
 async fn sweep(archive: &Archive, horizon: i64) -> Sweep {
-    let (time, now) = (time(horizon), time(horizon + 100));
+    let now = time(horizon + 100);
+    let time = time(horizon);
     archive.mark(time, 1).await.unwrap();
     Sweep::after_mark(archive, Horizon { time, now })
 }

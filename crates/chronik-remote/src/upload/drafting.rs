@@ -48,7 +48,8 @@ impl Upload {
         }
         let position = draft.position();
         if position >= view.last_stable_offset {
-            (self.progress.is_at_end, self.grown) = (true, 0);
+            self.progress.is_at_end = true;
+            self.grown = 0;
         }
         self.note_reached(view.sample());
         if let Some(publication) = self.publish_if_due(view) {
@@ -95,7 +96,8 @@ impl Upload {
             draft.set_tiered(false, log);
         }
         if draft.follow(log) {
-            (self.progress, self.replacement) = (Progress::default(), None);
+            self.progress = Progress::default();
+            self.replacement = None;
         }
         self.replace_if_due(view);
         let draft = self.state.draft_mut();
@@ -132,8 +134,10 @@ impl Upload {
         }
         self.withdraw_published();
         self.effects.push(Effect::Repairing(offset));
-        (self.progress, self.replacement) = (Progress::default(), None);
-        (self.covered, self.wants_manifest) = (None, true);
+        self.progress = Progress::default();
+        self.replacement = None;
+        self.covered = None;
+        self.wants_manifest = true;
         self.backlog_end = view.high_watermark;
     }
 
@@ -212,7 +216,8 @@ impl Upload {
         }
         self.wants_manifest &= !is_done;
         self.may_publish_part = false;
-        (self.progress.has_read, self.progress.has_published) = (false, true);
+        self.progress.has_read = false;
+        self.progress.has_published = true;
         let hold = self.removal_hold();
         self.effects.push(Effect::HoldRemoval(hold));
     }

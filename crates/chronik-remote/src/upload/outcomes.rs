@@ -113,11 +113,13 @@ impl Upload {
         draft.advance(&stored.chunks, stored.position);
         let chunks = stored.chunks.iter();
         (self.claim.unpublished).extend(chunks.clone().map(|chunk| chunk.suffix));
-        self.grown = match stored.is_at_end {
-            true => 0,
-            false => (self.grown).saturating_sub(chunks.map(|chunk| chunk.bytes).sum()),
+        self.grown = if stored.is_at_end {
+            0
+        } else {
+            (self.grown).saturating_sub(chunks.map(|chunk| chunk.bytes).sum())
         };
-        (self.progress.is_at_end, self.progress.has_read) = (stored.is_at_end, true);
+        self.progress.is_at_end = stored.is_at_end;
+        self.progress.has_read = true;
         self.note_reached(stored.sample);
         let full = self.settings.sizes.chunk_bytes;
         if self.chunk_bytes == full {
@@ -130,7 +132,8 @@ impl Upload {
 
     fn on_published(&mut self, view: &PartitionView, publication: Publication, version: Version) {
         let manifest = publication.manifest;
-        (self.newest, self.stored_permits_eviction) = (Some(version), manifest.may_have_evicted);
+        self.newest = Some(version);
+        self.stored_permits_eviction = manifest.may_have_evicted;
         if matches!(self.state, State::Corrupt(_)) {
             self.state = State::Stored(manifest, None);
             return;

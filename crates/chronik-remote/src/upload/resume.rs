@@ -53,7 +53,8 @@ impl Upload {
             self.effects.push(Effect::Longer(manifest.end()));
         }
         if self.covered.is_none() && manifest.covered > Timestamp::default() {
-            (self.covered, self.whole_at) = (Some(manifest.covered), manifest.covered);
+            self.covered = Some(manifest.covered);
+            self.whole_at = manifest.covered;
         }
         if let Resumed::Continued(draft) | Resumed::Diverged(draft) | Resumed::Uncut(draft, _) =
             &resumed
@@ -99,12 +100,11 @@ impl Upload {
         };
         let manifest = Arc::new(stored.manifest);
         self.stored_permits_eviction = manifest.may_have_evicted;
-        self.state = match stored.is_corrupt {
-            true => {
-                tiered::check_fallback(view, &manifest, stored.newest)?;
-                State::Corrupt(manifest)
-            }
-            false => State::Stored(manifest, None),
+        self.state = if stored.is_corrupt {
+            tiered::check_fallback(view, &manifest, stored.newest)?;
+            State::Corrupt(manifest)
+        } else {
+            State::Stored(manifest, None)
         };
         self.newest = Some(stored.newest);
         Ok(())

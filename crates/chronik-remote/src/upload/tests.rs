@@ -78,7 +78,9 @@ impl Leader {
         let view = &mut self.view;
         let end = Offset::new(end);
         view.log.bytes += (end.get() - view.log.end.get()).cast_unsigned() * OFFSET_BYTES;
-        (view.log.end, view.high_watermark, view.last_stable_offset) = (end, end, end);
+        view.log.end = end;
+        view.high_watermark = end;
+        view.last_stable_offset = end;
     }
 
     pub(crate) fn pass(&mut self, seconds: u64) {
@@ -169,7 +171,8 @@ impl Leader {
     /// Simulates a compaction of the first `end` offsets, after which the log has the size of `left` offsets.
     pub(crate) fn compact(&mut self, end: i64, left: u64) {
         let log = &mut self.view.log;
-        (log.cleaned, log.bytes) = (Offset::new(end), left * OFFSET_BYTES);
+        log.cleaned = Offset::new(end);
+        log.bytes = left * OFFSET_BYTES;
         log.compactions = log.compactions.map(|count| count + 1);
     }
 }
@@ -233,7 +236,8 @@ fn a_trim_is_published_before_the_pending_chunks_are_uploaded() {
     assert!(matches!(leader.next(), Some(Step::StoreChunks(_))));
     assert!(!leader.upload.is_overtaken(&leader.view));
     let start = Offset::new(4);
-    (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
+    leader.view.trim_wanted = start;
+    leader.view.pending_trim = Some(start);
     assert!(leader.upload.is_overtaken(&leader.view));
     (leader.upload).on_step_ended(&leader.view, Track::Main, Err(Failure::Overtaken));
     assert!(
@@ -276,7 +280,8 @@ fn a_formerly_compacted_log_is_uploaded_anew_before_it_may_be_evicted() {
         leader.append_to(20);
         leader.round();
         leader.view.log.is_compacted = false;
-        (leader.view.tiering, leader.view.log.compactions) = (TieringState::Active, None);
+        leader.view.tiering = TieringState::Active;
+        leader.view.log.compactions = None;
         assert_eq!(leader.round(), "");
         leader.view.log.compactions = Some(0);
         leader.compact(20, left);
@@ -313,7 +318,8 @@ fn a_trim_does_not_wait_for_the_new_upload_of_a_formerly_compacted_log() {
     leader.compact(20, 15);
     let start = Offset::new(4);
     leader.view.tiering = TieringState::Active;
-    (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
+    leader.view.trim_wanted = start;
+    leader.view.pending_trim = Some(start);
     assert_eq!(leader.check(false), "manifest 4..20");
     assert!(leader.upload.published().is_some());
 }
@@ -352,14 +358,16 @@ fn a_new_upload_that_keeps_failing_stops_holding_the_tombstones() {
 #[test]
 fn a_store_that_lacks_evicted_records_stops_the_upload_until_they_are_trimmed() {
     let mut leader = Leader::tiered(10);
-    (leader.view.log.start, leader.stored) = (Offset::new(10), None);
+    leader.view.log.start = Offset::new(10);
+    leader.stored = None;
     leader.upload.forget_store();
     leader.append_to(12);
     assert_eq!(leader.round(), "read");
     let error = leader.upload.error().unwrap();
     assert!(error.starts_with("the store lacks the evicted offsets 0 to 9"));
     let start = Offset::new(10);
-    (leader.view.trim_wanted, leader.view.pending_trim) = (start, Some(start));
+    leader.view.trim_wanted = start;
+    leader.view.pending_trim = Some(start);
     assert!(leader.check(false).ends_with("manifest 10..12 tiered"));
     assert_eq!(leader.upload.error(), None);
 }
@@ -372,7 +380,8 @@ fn a_new_generation_has_the_records_that_another_replica_may_have_evicted() {
     leader.view.log.start = Offset::new(2);
     leader.upload = Upload::new(SETTINGS, &leader.view);
     // A trim makes a manifest due at once.
-    (leader.view.trim_wanted, leader.view.pending_trim) = (Offset::new(1), Some(Offset::new(1)));
+    leader.view.trim_wanted = Offset::new(1);
+    leader.view.pending_trim = Some(Offset::new(1));
     assert_eq!(leader.round(), "read, chunk 2..10, manifest 1..10 tiered");
 }
 

@@ -106,7 +106,8 @@ fn the_high_watermark_follows_the_leaders_up_to_the_log_end_offset() {
 
 #[test]
 fn the_leaders_log_start_offset_is_applied_even_if_the_append_fails() {
-    let (mut follower, log) = (Follower::new(epoch(4), None, at(0)), Log(0, &[(1, 0)], 5));
+    let mut follower = Follower::new(epoch(4), None, at(0));
+    let log = Log(0, &[(1, 0)], 5);
     let deleted = LeaderFetchResponse {
         log_start: Some(at(3)),
         ..DATA

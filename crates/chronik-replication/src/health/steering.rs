@@ -299,8 +299,8 @@ mod tests {
     const LIBRDKAFKA: &str = "confluent-kafka-python";
     const FRANZ_GO: &str = "kgo";
 
-    /// The seconds after the cut-off at which a client loses its connection. It sends `request` and a lookup every second,
-    /// and reconnects at once.
+    /// The seconds after the cut-off at which a client loses its connection. It sends `request` and a lookup every
+    /// second, and reconnects at once.
     fn closes(
         software: &str,
         others: Others,

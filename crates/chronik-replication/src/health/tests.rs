@@ -338,7 +338,7 @@ fn consumer_load_excuses_neither_a_single_stalled_link_nor_a_permanent_stall() {
 
 #[test]
 fn a_busy_node_steps_aside_only_for_a_failure_that_lasts() {
-    let failing_for = |millis| {
+    let failing_for = |millis: u64| {
         changes(3, |from, to, at| match (from, to) {
             (1, 1) => Readers(5_000_000),
             _ => when(to == 1 && (1000..1000 + millis).contains(&at), Failure),

@@ -57,15 +57,15 @@ impl WaitHistory {
         }
     }
 
-    /// Summarizes the samples. A fault is lasting once stalls add up to `patience` within a span of 1.6 times
-    /// `patience`.
-    pub fn summary(&self, now: Instant, patience: Duration) -> Waits {
+    /// Summarizes the samples. A fault is lasting once stalls add up to `wait_limit` within a span of 1.6 times
+    /// `wait_limit`.
+    pub fn summary(&self, now: Instant, wait_limit: Duration) -> Waits {
         let is_current = self.has_current_stall(now);
-        let span = patience * 8 / 5;
+        let span = wait_limit * 8 / 5;
         Waits {
             recent: Window {
                 mean_ms: self.mean_ms(now, span),
-                is_stalled: is_current && self.stalled(now, span, span) >= patience,
+                is_stalled: is_current && self.stalled(now, span, span) >= wait_limit,
             },
             minute: Window {
                 mean_ms: self.mean_ms(now, MINUTE),

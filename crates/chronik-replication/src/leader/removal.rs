@@ -55,7 +55,8 @@ impl Leader {
         };
         for at in 0..self.followers.len() {
             let node = self.followers[at].node;
-            let (is_counted, is_in_sync) = (self.counts_on(node), self.may_be_in_sync(node));
+            let is_counted = self.counts_on(node);
+            let is_in_sync = self.may_be_in_sync(node);
             let follower = &mut self.followers[at];
             if is_counted {
                 follower.active_at = now;

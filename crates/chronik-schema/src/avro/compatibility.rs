@@ -96,8 +96,10 @@ impl<'a> Checker<'a> {
     }
 
     fn compare(&mut self, reader_id: Id, writer_id: Id) -> Result<bool, Invalid> {
-        let (readers, writers) = (self.readers, self.writers);
-        let (reader, writer) = (&readers[reader_id], &writers[writer_id]);
+        let readers = self.readers;
+        let writers = self.writers;
+        let reader = &readers[reader_id];
+        let writer = &writers[writer_id];
         Ok(match (&reader.kind, &writer.kind) {
             (_, Kind::Union(branches)) => {
                 let mut verdict = true;
@@ -134,7 +136,8 @@ impl<'a> Checker<'a> {
     }
 
     fn any_branch(&mut self, id: Id, branches: &[Id], writer_id: Id) -> Result<bool, Invalid> {
-        let (readers, writer) = (self.readers, &self.writers[writer_id]);
+        let readers = self.readers;
+        let writer = &self.writers[writer_id];
         let candidates = self.candidates(id, branches, writer)?;
         if candidates.is_empty() {
             return Ok(self.report("MISSING_UNION_BRANCH", || {
@@ -145,7 +148,8 @@ impl<'a> Checker<'a> {
                 )
             }));
         }
-        let (findings, failures) = (self.findings.len(), self.failures.len());
+        let findings = self.findings.len();
+        let failures = self.failures.len();
         for candidate in candidates {
             // Only the findings of the last candidate remain, and only if it fails too.
             let dropped = self.findings.drain(findings..);
@@ -210,12 +214,13 @@ impl<'a> Checker<'a> {
             || (named.aliases.contains(written) && is_effective(named, written));
         Ok(is_match
             || self.report("NAME_MISMATCH", || {
-                let fix = match is_effective(named, written) {
-                    true => format!(
+                let fix = if is_effective(named, written) {
+                    format!(
                         "keep the name, or add \"{:.200}\" to the reader's aliases",
                         written.full()
-                    ),
-                    false => "keep the name".to_owned(),
+                    )
+                } else {
+                    "keep the name".to_owned()
                 };
                 format!(
                     "the reader's {reader} is named differently from the writer's {writer}; {fix}"

@@ -27,7 +27,8 @@ pub(super) fn are_equal(
         if is_identical || !seen.insert(pair) {
             continue;
         }
-        let (left, right) = (&left_types[pair.0], &right_types[pair.1]);
+        let left = &left_types[pair.0];
+        let right = &right_types[pair.1];
         let is_equal = left.full_name() == right.full_name()
             && left.properties == right.properties
             && have_equal_structure(&left.kind, &right.kind, &mut pending)

@@ -14,7 +14,8 @@ pub(super) fn parse(text: &str) -> Result<Json, Invalid> {
 /// Replaces comments with spaces, so that an error keeps its line and column.
 fn blank_comments(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let comment_end = match rest.as_bytes() {
@@ -62,9 +63,12 @@ pub(super) fn floating<T: LowerExp + std::fmt::Display>(value: T) -> Json {
     let Some((digits, exponent)) = scientific.split_once('e') else {
         return Json::String(scientific.replace("inf", "Infinity"));
     };
-    let with_point = |digits: &str| match digits.contains('.') {
-        true => digits.to_owned(),
-        false => format!("{digits}.0"),
+    let with_point = |digits: &str| {
+        if digits.contains('.') {
+            digits.to_owned()
+        } else {
+            format!("{digits}.0")
+        }
     };
     Json::Number(match exponent.parse() {
         Ok(-3..=6) => with_point(&value.to_string()),

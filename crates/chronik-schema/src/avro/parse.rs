@@ -88,7 +88,8 @@ impl Parser {
         let root = self.any_type(&java_json::parse(text)?, Scope::default())?;
         let root = self.link(first, root)?;
         for (one, other) in mem::take(&mut self.repeated) {
-            let (left, right) = ((&self.types, one), (&self.types, other));
+            let left = (&self.types, one);
+            let right = (&self.types, other);
             if !equality::are_equal(left, right, Annotations::Ignored, &mut self.budget)? {
                 let name = self.types[one].full_name();
                 return Err(self.invalid(format!("'{name:.200}' has two different definitions")));

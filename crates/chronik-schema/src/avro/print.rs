@@ -172,9 +172,10 @@ impl<'a> Printer<'a> {
     }
 
     fn properties(&self, object: &mut Properties, properties: &Properties) {
-        object.extend(match self.is_normalizing {
-            true => sorted_members(properties),
-            false => properties.clone(),
+        object.extend(if self.is_normalizing {
+            sorted_members(properties)
+        } else {
+            properties.clone()
         });
     }
 }
@@ -185,9 +186,10 @@ fn relative<'a>(name: &'a Name, namespace: Option<&str>) -> &'a str {
     let simple = name.simple();
     let is_keyword = Kind::primitive(simple).is_some()
         || ["record", "enum", "array", "map", "union", "fixed"].contains(&simple);
-    match name.namespace() == namespace && !is_keyword {
-        true => simple,
-        false => name.full(),
+    if name.namespace() == namespace && !is_keyword {
+        simple
+    } else {
+        name.full()
     }
 }
 

@@ -117,9 +117,11 @@ fn format_uuid(bytes: [u8; 16]) -> String {
 
 /// Parses a UUID. Hyphens are optional, because some serializers omit them.
 fn parse_uuid(text: &str) -> Option<[u8; 16]> {
-    let (mut value, mut count) = (0_u128, 0_usize);
+    let mut value = 0_u128;
+    let mut count = 0_usize;
     for c in text.chars().filter(|c| *c != '-') {
-        (value, count) = (value << 4 | u128::from(c.to_digit(16)?), count + 1);
+        value = value << 4 | u128::from(c.to_digit(16)?);
+        count += 1;
     }
     (count == 32).then(|| value.to_be_bytes())
 }

@@ -16,8 +16,10 @@ pub(super) fn format(temporal: Temporal, value: i64) -> Option<String> {
             (fraction_digits, "")
         }
     };
-    let (unit, width) = (10_i64.pow(digits), digits as usize);
-    let (seconds, fraction) = (value.div_euclid(unit), value.rem_euclid(unit));
+    let unit = 10_i64.pow(digits);
+    let width = digits as usize;
+    let seconds = value.div_euclid(unit);
+    let fraction = value.rem_euclid(unit);
     let moment = at(seconds)?;
     let time = format!("{}.{fraction:0width$}{zone}", moment.time());
     match temporal {
@@ -89,7 +91,8 @@ pub(super) fn format_duration(bytes: &[u8]) -> Option<String> {
         return None;
     };
     let [months, days, millis] = [*months, *days, *millis].map(u32::from_le_bytes);
-    let (seconds, millis) = (millis / 1000, millis % 1000);
+    let seconds = millis / 1000;
+    let millis = millis % 1000;
     Some(format!("P{months}M{days}DT{seconds}.{millis:03}S"))
 }
 

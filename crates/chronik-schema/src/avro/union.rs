@@ -66,7 +66,8 @@ pub(super) fn choose(
         let is_null = matches!(shape, Shape::Scalar(Json::Null));
         return Ok(Some(Choice::Bare(if is_null { 1 - index } else { index })));
     }
-    let (steps, mut loose) = (shape.steps(), None);
+    let steps = shape.steps();
+    let mut loose = None;
     for (index, id) in branches.iter().enumerate() {
         spend(budget, steps)?;
         let fit = match (&types[*id].kind, shape) {

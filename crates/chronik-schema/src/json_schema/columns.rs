@@ -41,9 +41,10 @@ fn unless_null(graph: &Graph, id: Id, walk: &mut Walk) -> Option<ColumnType> {
             Shape::Enum(values) | Shape::Const(values) => of_constants(values)?,
             Shape::Combined(combinator, parts) => {
                 let parts = parts.iter().filter_map(|id| unless_null(graph, *id, walk));
-                match combinator.needs_all() {
-                    true => of_all(parts.collect())?,
-                    false => parts.reduce(of_either)?,
+                if combinator.needs_all() {
+                    of_all(parts.collect())?
+                } else {
+                    parts.reduce(of_either)?
                 }
             }
             Shape::String(_)
@@ -76,17 +77,20 @@ fn of_constants(values: &Values) -> Option<ColumnType> {
 
 fn of_either(one: ColumnType, other: ColumnType) -> ColumnType {
     let is_number = |of: &ColumnType| matches!(of, ColumnType::Long | ColumnType::Double);
-    match one == other {
-        true => one,
-        false if is_number(&one) && is_number(&other) => ColumnType::Double,
-        false => ColumnType::Json,
+    if one == other {
+        one
+    } else if is_number(&one) && is_number(&other) {
+        ColumnType::Double
+    } else {
+        ColumnType::Json
     }
 }
 
 /// Merges the properties of all parts into one record. If no part has properties, returns the first part that has a
 /// specific type.
 fn of_all(parts: Vec<ColumnType>) -> Option<ColumnType> {
-    let (mut fields, mut first) = (IndexMap::new(), None);
+    let mut fields = IndexMap::new();
+    let mut first = None;
     for part in parts {
         let ColumnType::Record(more) = part else {
             first = first
@@ -104,13 +108,14 @@ fn of_all(parts: Vec<ColumnType>) -> Option<ColumnType> {
             }
         }
     }
-    match fields.is_empty() {
-        true => first,
-        false => Some(ColumnType::Record(
+    if fields.is_empty() {
+        first
+    } else {
+        Some(ColumnType::Record(
             fields
                 .into_iter()
                 .map(|(name, kind)| ColumnField::named(&name, kind))
                 .collect(),
-        )),
+        ))
     }
 }

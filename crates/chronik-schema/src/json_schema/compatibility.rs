@@ -174,7 +174,8 @@ impl Comparison<'_> {
             self.reverse();
         }
         self.current = index;
-        let (reads, writes) = (self.reader.shape(reader), self.writer.shape(writer));
+        let reads = self.reader.shape(reader);
+        let writes = self.writer.shape(writer);
         self.budget.spend_many(steps(reads) + steps(writes))?;
         match (reads, writes) {
             (Shape::Any | Shape::Literal(true), _) | (_, Shape::Literal(false)) => {}
@@ -276,8 +277,10 @@ impl Comparison<'_> {
 
     /// Returns the index of a pair. A new pair is queued to be checked.
     fn index(&mut self, reader: Id, writer: Id) -> Result<usize, Invalid> {
-        let (reader, writer) = (self.reader.target(reader), self.writer.target(writer));
-        let (is_reversed, next) = (self.is_reversed, self.pairs.len());
+        let reader = self.reader.target(reader);
+        let writer = self.writer.target(writer);
+        let is_reversed = self.is_reversed;
+        let next = self.pairs.len();
         let index = *self
             .indexes
             .entry((is_reversed, reader, writer))
@@ -317,14 +320,16 @@ impl Comparison<'_> {
     ) -> Result<bool, Invalid> {
         let accepts = self.accepts(reader, writer)?;
         if !accepts {
-            let (path, pair) = (path(), self.index(reader, writer)?);
+            let path = path();
+            let pair = self.index(reader, writer)?;
             self.findings.push(Finding::Nested { path, pair });
         }
         Ok(accepts)
     }
 
     fn broken(&mut self, rule: &'static str, path: impl Into<String>, message: impl Into<String>) {
-        let (path, message) = (path.into(), message.into());
+        let path = path.into();
+        let message = message.into();
         self.findings.push(Finding::Broken(Incompatibility {
             rule,
             path,

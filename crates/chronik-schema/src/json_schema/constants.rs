@@ -19,7 +19,8 @@ pub(super) fn split(
     combinator: Combinator,
     branches: &[Id],
 ) -> (BTreeSet<String>, Vec<Id>) {
-    let (mut keys, mut others) = (BTreeSet::new(), Vec::new());
+    let mut keys = BTreeSet::new();
+    let mut others = Vec::new();
     for &id in branches {
         // Only single values are merged. A long `enum` is already a lookup, and many lists of branches may refer to it.
         let own = only_value(graph, id).filter(|_| branches.len() >= BRANCHES_MIN);

@@ -29,12 +29,15 @@ pub(super) fn parse(payload: &[u8]) -> Result<Value, Invalid> {
     let mut parser = serde_json::Deserializer::from_str(text(payload)?);
     let value = Reader(&mut 0).deserialize(&mut parser);
     let value = value.and_then(|value| parser.end().map(|()| value));
-    value.map_err(|cause| match cause.is_data() {
-        true => Invalid::new(format!(
-            "the payload has too many values to validate in {} MiB of memory",
-            MEMORY_BYTES_MAX >> 20
-        )),
-        false => Invalid::new(format!("invalid JSON: {cause}")),
+    value.map_err(|cause| {
+        if cause.is_data() {
+            Invalid::new(format!(
+                "the payload has too many values to validate in {} MiB of memory",
+                MEMORY_BYTES_MAX >> 20
+            ))
+        } else {
+            Invalid::new(format!("invalid JSON: {cause}"))
+        }
     })
 }
 

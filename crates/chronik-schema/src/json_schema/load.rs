@@ -157,7 +157,10 @@ impl<'a> Loader<'a> {
             };
             let target = target.ok_or_else(|| {
                 let reference = quote(reference);
-                self.error(format!("the {keyword} {reference} names nothing in the schema or in its declared references"))
+                self.error(format!(
+                    "the {keyword} {reference} names nothing in the schema or in its declared \
+                                    references"
+                ))
             })?;
             parts.push(Shape::Reference(
                 self.enqueue(target, Step::Reference(reference))?,
@@ -204,7 +207,10 @@ impl<'a> Loader<'a> {
             "object" => Shape::Object(self.objects(is_typed)?.into()),
             _ => {
                 let name = quote(name);
-                return Err(self.error(format!("the type {name} is none of null, boolean, string, number, integer, array and object")));
+                return Err(self.error(format!(
+                    "the type {name} is none of null, boolean, string, number, integer, \
+                    array and object"
+                )));
             }
         })
     }
@@ -254,7 +260,8 @@ impl<'a> Loader<'a> {
     }
 
     fn numbers(&self, is_typed: bool, is_integer: bool) -> Result<Numbers, Invalid> {
-        let (min, max) = ("exclusiveMinimum", "exclusiveMaximum");
+        let min = "exclusiveMinimum";
+        let max = "exclusiveMaximum";
         let (exclusive, excludes_limits) = match self.draft() {
             Draft::V4 => (
                 Range {
@@ -391,7 +398,8 @@ impl<'a> Loader<'a> {
     }
 
     fn range(&self, min: &str, max: &str) -> Result<Range, Invalid> {
-        let (min, max) = (self.number(min)?, self.number(max)?);
+        let min = self.number(min)?;
+        let max = self.number(max)?;
         Ok(Range { min, max })
     }
 
@@ -454,7 +462,8 @@ impl<'a> Loader<'a> {
         if let Some(id) = self.known.get(&std::ptr::from_ref(at.json)) {
             return Ok(*id);
         }
-        let (id, parent) = (self.add(Shape::Any)?, self.current);
+        let id = self.add(Shape::Any)?;
+        let parent = self.current;
         self.known.insert(at.json, id);
         self.sources.push(Source {
             at,
@@ -505,7 +514,8 @@ impl<'a> Loader<'a> {
     }
 
     fn error(&self, cause: impl std::fmt::Display) -> Invalid {
-        let (mut source, mut path) = (&self.sources[self.current], String::new());
+        let mut source = &self.sources[self.current];
+        let mut path = String::new();
         loop {
             path = match source.step {
                 Step::Reference(start) => {

@@ -15,7 +15,8 @@ pub(super) fn match_branches(
     let mut owners = vec![None; right_count];
     for (left, &right) in guesses.iter().enumerate() {
         if owners.get(right) == Some(&None) && fits(left, right)? {
-            (partners[left], owners[right]) = (Some(right), Some(left));
+            partners[left] = Some(right);
+            owners[right] = Some(left);
         }
     }
     let mut free: VecDeque<_> = (0..right_count)

@@ -39,7 +39,8 @@ const FOLDED_CLASSES_MAX: usize = 128;
 pub(super) const PATTERNS_MAX: usize = 2000;
 
 /// The message for a pattern that does not compile.
-pub(super) const UNSUPPORTED: &str = "is too large, or has syntax that the linear-time engine lacks, such as a backreference or look-around";
+pub(super) const UNSUPPORTED: &str = "is too large, or has syntax that the linear-time engine lacks, such as a \
+                                      backreference or look-around";
 
 /// The structure of a pattern, derived from its brackets and quantifiers.
 pub(super) struct Outline {
@@ -52,10 +53,14 @@ pub(super) struct Outline {
 
 /// Scans the structure of a pattern. Fails for unbalanced brackets that no regex dialect accepts.
 pub(super) fn outline(pattern: &str) -> Result<Outline, &'static str> {
-    let (mut group_ends, mut has_outer_alternatives) = (Vec::new(), false);
+    let mut group_ends = Vec::new();
+    let mut has_outer_alternatives = false;
     // The state counts of the enclosing groups, of the current group, and of the current group's last element.
-    let (mut outer, mut states, mut last) = (Vec::new(), 0_usize, 0_usize);
-    let (mut rest, mut choices) = (pattern, 0);
+    let mut outer = Vec::new();
+    let mut states = 0_usize;
+    let mut last = 0_usize;
+    let mut rest = pattern;
+    let mut choices = 0;
     while let Some(c) = rest.chars().next() {
         rest = &rest[c.len_utf8()..];
         let mut element = 1;
@@ -82,7 +87,8 @@ pub(super) fn outline(pattern: &str) -> Result<Outline, &'static str> {
             _ => {}
         }
         choices += usize::from(matches!(c, '{' | '|' | '*' | '+' | '?'));
-        (states, last) = (states.saturating_add(element), element);
+        states = states.saturating_add(element);
+        last = element;
     }
     if !outer.is_empty() {
         return Err("has a '(' without a ')'");
@@ -125,7 +131,8 @@ fn split(pattern: &str) -> Vec<(String, bool)> {
     let outline = outline(pattern).ok();
     let outline =
         outline.filter(|outline| pattern.starts_with('^') && !outline.has_outer_alternatives);
-    let (mut parts, mut start) = (Vec::new(), 1);
+    let mut parts = Vec::new();
+    let mut start = 1;
     let ends = outline.map_or_else(Vec::new, |outline| outline.group_ends);
     for end in ends.into_iter().take(LOOK_AHEADS_MAX) {
         let group = &pattern[start..end - 1];
@@ -197,7 +204,8 @@ impl Engine {
     pub(super) fn compile(&mut self, text: &str) -> Option<Pattern> {
         let texts = split(text);
         let bytes_max = self.compiled_bytes_max / texts.len();
-        let (mut parts, mut states) = (Vec::new(), 0_usize);
+        let mut parts = Vec::new();
+        let mut states = 0_usize;
         for (text, must_match) in texts {
             let hir = self.parse(&text)?;
             states = states.saturating_add(live_states(&hir).min(states_of(&text)));

@@ -85,7 +85,8 @@ impl<'a> Resolver<'a> {
         let mut resolver = Self::default();
         resolver.add_document(root, uri::from_str("/").ok(), Draft::V7);
         let Resource { base, draft, .. } = &resolver.resources[0];
-        let (base, draft) = (base.clone(), *draft);
+        let base = base.clone();
+        let draft = *draft;
         for (name, json) in imports {
             let resource = resolver.resources.len();
             let uri = join(base.as_ref(), name);

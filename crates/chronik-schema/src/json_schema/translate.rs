@@ -52,8 +52,10 @@ pub(super) struct Definition {
 pub(super) fn translate(graph: &Graph) -> Result<Translation, Invalid> {
     let patterns = compile_patterns(graph)?;
     let root = graph.target(ROOT);
-    let (mut queue, mut indexes) = (vec![root], BTreeMap::from([(root, 0)]));
-    let (mut entries, mut definitions) = (Map::new(), Vec::new());
+    let mut queue = vec![root];
+    let mut indexes = BTreeMap::from([(root, 0)]);
+    let mut entries = Map::new();
+    let mut definitions = Vec::new();
     while let Some(&id) = queue.get(definitions.len()) {
         if queue.len() > DEFINITIONS_MAX {
             return Err(Invalid::new(format!(
@@ -94,7 +96,8 @@ pub(super) struct Patterns {
 }
 
 fn compile_patterns(graph: &Graph) -> Result<Patterns, Invalid> {
-    let (mut of_strings, mut of_names) = (BTreeSet::new(), BTreeSet::new());
+    let mut of_strings = BTreeSet::new();
+    let mut of_names = BTreeSet::new();
     for node in &graph.nodes {
         match &node.shape {
             Shape::String(strings) => of_strings.extend(&strings.pattern),
@@ -219,9 +222,10 @@ impl Entry<'_> {
             self.cost.steps += 1;
             list.push(check(Check::Among(constants)));
         }
-        let mut schema = match list.is_empty() {
-            true => failure,
-            false => json!({"if": {keyword: list}, "else": failure}),
+        let mut schema = if list.is_empty() {
+            failure
+        } else {
+            json!({"if": {keyword: list}, "else": failure})
         };
         // With this form, an invalid nullable value gets the specific error of the non-null branch.
         if let Some(other) = nullable {
@@ -250,7 +254,8 @@ impl Entry<'_> {
     }
 
     fn numbers(&mut self, numbers: &Numbers) -> Result<(), Invalid> {
-        let (inclusive, exclusive) = (&numbers.inclusive, &numbers.exclusive);
+        let inclusive = &numbers.inclusive;
+        let exclusive = &numbers.exclusive;
         let [min, max] = ["exclusiveMinimum", "exclusiveMaximum"];
         let [excludes_min, excludes_max] = numbers.excludes_limits;
         for (keyword, bound) in [

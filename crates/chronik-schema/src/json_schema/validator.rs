@@ -43,12 +43,13 @@ impl<'i> Keyword<'i> for Matches {
     }
 
     fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
-        match self.is_valid(instance) {
-            true => Ok(()),
-            false => Err(ValidationError::custom(format!(
+        if self.is_valid(instance) {
+            Ok(())
+        } else {
+            Err(ValidationError::custom(format!(
                 "the value does not match {}",
                 quote(&self.1)
-            ))),
+            )))
         }
     }
 }
@@ -123,17 +124,16 @@ fn check_in_place(definitions: &[Definition]) -> Result<(), Invalid> {
     let mut measures: Vec<Option<(usize, usize)>> = vec![None; definitions.len()];
     for index in order {
         let definition = &definitions[index];
-        let (mut depth, mut size) = (1, 1 + definition.width);
+        let mut depth = 1;
+        let mut size = 1 + definition.width;
         for target in &definition.in_place {
             let (target_depth, target_size) = measures[*target].ok_or_else(|| {
                 Invalid::new(
                     "a $ref leads back to its own schema without entering a property or an item",
                 )
             })?;
-            (depth, size) = (
-                depth.max(target_depth + 1),
-                size.saturating_add(target_size),
-            );
+            depth = depth.max(target_depth + 1);
+            size = size.saturating_add(target_size);
         }
         if depth > DEPTH_MAX {
             return Err(Invalid::new(format!(
@@ -182,7 +182,9 @@ fn post_order<'a, I: Iterator<Item = &'a usize>>(
     count: usize,
     targets: impl Fn(usize) -> I,
 ) -> Vec<usize> {
-    let (mut order, mut is_seen, mut stack) = (Vec::new(), vec![false; count], Vec::new());
+    let mut order = Vec::new();
+    let mut is_seen = vec![false; count];
+    let mut stack = Vec::new();
     for start in 0..count {
         let mut next = Some(start);
         while let Some(index) = next.take() {

@@ -218,7 +218,8 @@ impl<'a> Comparison<'a> {
         let different = "these types are encoded differently";
         match (Encoding::of(reader), Encoding::of(writer)) {
             (Encoding::Message, Encoding::Message) | (Encoding::Group, Encoding::Group) => {
-                let (read, written) = (self.reader.find(reader), self.writer.find(writer));
+                let read = self.reader.find(reader);
+                let written = self.writer.find(writer);
                 let is_same_name = match (read.1, written.1) {
                     (Some(_), Some(_)) => read.0 == written.0,
                     _ => type_text(reader) == type_text(writer),

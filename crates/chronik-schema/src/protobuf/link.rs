@@ -114,7 +114,8 @@ impl Symbols {
         let index = self.enter(scope, name)?;
         let symbol = &mut self.0[index];
         if symbol.kind.is_none() {
-            (symbol.kind, symbol.builtin) = (Some(kind), builtin);
+            symbol.kind = Some(kind);
+            symbol.builtin = builtin;
         }
         Ok(index)
     }

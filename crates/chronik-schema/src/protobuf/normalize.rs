@@ -210,7 +210,8 @@ fn restore_maps(message: &mut Message, entries: Entries) {
         if let (Some(Label::Repeated), Type::Named(name)) = (field.label, &field.ty)
             && let Some((entry_name, map)) = maps.get_key_value(&*name.full)
         {
-            (field.label, field.ty) = (None, map.clone());
+            field.label = None;
+            field.ty = map.clone();
             restored.insert(entry_name);
         }
     }

@@ -58,9 +58,10 @@ impl Codec<'_> {
         message: usize,
         walk: &mut Walk,
     ) -> Result<ColumnType, Invalid> {
-        match message < self.layout.messages.len() {
-            true => Ok(columns::of_message(self.layout, message, walk)),
-            false => Err(Invalid::new("the schema has no such message")),
+        if message < self.layout.messages.len() {
+            Ok(columns::of_message(self.layout, message, walk))
+        } else {
+            Err(Invalid::new("the schema has no such message"))
         }
     }
 

@@ -155,7 +155,8 @@ fn strings_keep_their_bytes() {
 
 #[test]
 fn a_descriptor_of_protoc_matches_its_text() {
-    let (text, descriptor) = (schema(ORDER), schema(&entry_last()));
+    let text = schema(ORDER);
+    let descriptor = schema(&entry_last());
     assert!(descriptor.canonical().contains("option map_entry = true;"));
     assert!(descriptor.is_equivalent(&text) && text.is_equivalent(&descriptor));
     assert!(schema(descriptor.canonical()).is_equivalent(&text));
@@ -432,7 +433,8 @@ fn an_editions_descriptor_is_stored_as_equivalent_proto2_or_proto3() {
     let text = proto3("message M { int32 a = 1; repeated int32 b = 2; map<string, M> c = 3; }");
     let edition = |edition, features: &[(usize, [u8; 2])]| {
         descriptor_of(&text, |file| {
-            (file.syntax, file.edition) = (Some("editions".to_owned()), Some(edition));
+            file.syntax = Some("editions".to_owned());
+            file.edition = Some(edition);
             for (field, feature) in features {
                 file.messages[0].fields[*field].options =
                     Some([&[0xaa, 1, 2], &feature[..]].concat());
@@ -441,8 +443,10 @@ fn an_editions_descriptor_is_stored_as_equivalent_proto2_or_proto3() {
     };
     for (features, expected) in [
         (&[][..], proto3("message M { optional int32 a = 1; repeated int32 b = 2; map<string, M> c = 3; }")),
-        (&[(0, [8, 2]), (1, [24, 2])], proto3("message M { int32 a = 1; repeated int32 b = 2 [packed = false]; map<string, M> c = 3; }")),
-        (&[(0, [8, 3])], "message M { required int32 a = 1; repeated int32 b = 2 [packed = true]; map<string, M> c = 3; }".to_owned()),
+        (&[(0, [8, 2]), (1, [24, 2])], proto3("message M { int32 a = 1; repeated int32 b = 2 [packed = false]; \
+            map<string, M> c = 3; }")),
+        (&[(0, [8, 3])], "message M { required int32 a = 1; repeated int32 b = 2 [packed = true]; map<string, M> c \
+                          = 3; }".to_owned()),
     ] {
         let stored = schema(&edition(1000, features));
         assert!(stored.is_equivalent(&schema(&expected)), "{stored:?}");

@@ -22,7 +22,8 @@ use super::option_text;
 use super::tokens::{Token, Tokens};
 use crate::Invalid;
 
-const NO_EDITIONS: &str = "Protobuf editions are not supported as text: send the FileDescriptorProto in base64, or use proto2 or proto3";
+const NO_EDITIONS: &str = "Protobuf editions are not supported as text: send the FileDescriptorProto in base64, or \
+                           use proto2 or proto3";
 
 pub(super) fn parse(source: &str) -> Result<File, Invalid> {
     // CR counts as a line end only if most lines end with it. Otherwise a stray CR stays part of its comment, as in
@@ -62,7 +63,8 @@ fn mask(source: &str) -> Result<String, Invalid> {
         return Err(Invalid::new(NO_EDITIONS));
     }
     let mut is_in_syntax = first == Token::Word("syntax");
-    let (mut is_in_ranges, mut is_in_reserved_numbers) = (false, false);
+    let mut is_in_ranges = false;
+    let mut is_in_reserved_numbers = false;
     let mut previous_at = 0;
     let mut previous = Token::End;
     let mut name_bytes = 0;
@@ -100,7 +102,8 @@ fn mask(source: &str) -> Result<String, Invalid> {
         if name_bytes > NAME_BYTES_MAX + "repeated".len() {
             return Err(tokens.error(&format!("a name has more than {NAME_BYTES_MAX} bytes")));
         }
-        (previous, previous_at) = (token, span.start);
+        previous = token;
+        previous_at = span.start;
     }
 }
 

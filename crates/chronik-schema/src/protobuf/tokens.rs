@@ -96,7 +96,8 @@ impl<'a> Tokens<'a> {
         let right = self.rest().lines().next().unwrap_or_default();
         let left = left.chars().skip(column.saturating_sub(40));
         let near: String = left.chain(right.chars().take(40)).collect();
-        let (column, near) = (column + 1, near.trim());
+        let column = column + 1;
+        let near = near.trim();
         Invalid::new(format!(
             "{cause} (line {line}, column {column}, near `{near}`)"
         ))

@@ -117,10 +117,8 @@ pub(super) fn add_signed_groups(
 /// removed.
 pub(super) fn has_all_groups(config: &OidcConfig, info: &Value, signed: &Value) -> bool {
     let read = |claims| groups::read(claims, groups_claim(config, claims)?).ok();
-    let (known, signed) = (
-        read(info).unwrap_or(Groups::None),
-        read(signed).unwrap_or(Groups::None),
-    );
+    let known = read(info).unwrap_or(Groups::None);
+    let signed = read(signed).unwrap_or(Groups::None);
     signed
         .principals()
         .iter()

@@ -36,9 +36,14 @@ impl Oidc {
             || algorithms()
                 .all(|name| provider.lacks("id_token_signing_alg_values_supported", name))
         {
-            return Err("the provider signs ID tokens with no public key; give it or the client a signing key".to_owned());
+            return Err(
+                "the provider signs ID tokens with no public key; give it or the client a \
+                        signing key"
+                    .to_owned(),
+            );
         }
-        let (claim, dialect) = (self.config.name_claim.as_str(), provider.dialect());
+        let claim = self.config.name_claim.as_str();
+        let dialect = provider.dialect();
         if claim == "email" && dialect == Dialect::Entra {
             return Err(
                 "Entra ID verifies no email address; set chronik.oidc.name.claim=oid".to_owned(),
@@ -66,7 +71,8 @@ impl Oidc {
                 tokio::time::timeout(REQUEST_MAX / 3, provider.refusal_of_login(&url)).await
         {
             return Err(format!(
-                "the provider's login page responds with {error}; the client must allow the redirect URI {} and the scopes {}, or set chronik.oidc.scope",
+                "the provider's login page responds with {error}; the client must allow the redirect URI {} and the \
+                 scopes {}, or set chronik.oidc.scope",
                 self.redirect_uri(&secret),
                 self.scope(&provider)
             ));
@@ -101,12 +107,19 @@ impl Oidc {
         let dialect = probed.as_ref().ok().map(Provider::dialect);
         let mut found = match probed {
             Ok(provider) => {
-                let (own, mut found) = (provider.issuer(), self.missing_claims(&provider, acls));
+                let own = provider.issuer();
+                let mut found = self.missing_claims(&provider, acls);
                 if issuers
                     .iter()
                     .any(|issuer| *issuer != own && is_same_issuer(issuer, own))
                 {
-                    found.push(("oidc_incomplete", format!("a listener refuses every token; sasl.oauthbearer.expected.issuer must be exactly {own}")));
+                    found.push((
+                        "oidc_incomplete",
+                        format!(
+                            "a listener refuses every token; \
+                        sasl.oauthbearer.expected.issuer must be exactly {own}"
+                        ),
+                    ));
                 }
                 found
             }
@@ -124,7 +137,9 @@ impl Oidc {
             && claim == "sub"
             && matches!(dialect, Some(Dialect::Entra | Dialect::Okta));
         if has_two_names && !denied.is_empty() {
-            found.push(("escapable_deny", "the provider can give a person another sub on a listener than in the console; choose a chronik.oidc.name.claim that is equal in both, such as Entra ID's oid".to_owned()));
+            found.push(("escapable_deny", "the provider can give a person another sub on a listener than in the \
+                                           console; choose a chronik.oidc.name.claim that is equal in both, such as \
+                                           Entra ID's oid".to_owned()));
         }
         if dialect == Some(Dialect::Okta) && self.logins.lock().any_had_100_groups {
             found.push((
@@ -134,7 +149,11 @@ impl Oidc {
             ));
         }
         if CHANGEABLE_CLAIMS.contains(&claim) && !denied.is_empty() {
-            found.push(("escapable_deny", format!("a new {claim} ends the DENY for {}; deny a group, or choose a chronik.oidc.name.claim that cannot change", some_of(denied))));
+            found.push(("escapable_deny", format!(
+                "a new {claim} ends the DENY for {}; deny a group, or choose a chronik.oidc.name.claim that cannot \
+                 change",
+                some_of(denied)
+            )));
         }
         let of_everyone = acls
             .iter()
@@ -142,31 +161,54 @@ impl Oidc {
         let broad =
             some_of(of_everyone.filter(|acl| dialect == Some(Dialect::Google) || is_broad(acl)));
         if !broad.is_empty() {
-            found.push(("oidc_broad_rights", format!("every account that the provider admits, which with Google can be anyone, has these rights; give them to groups or to named accounts: {broad}")));
+            found.push((
+                "oidc_broad_rights",
+                format!(
+                    "every account that the provider admits, which with Google can \
+                be anyone, has these rights; give them to groups or to named accounts: {broad}"
+                ),
+            ));
         }
         found
     }
 
     fn missing_claims(&self, provider: &Provider, acls: &Acls) -> Vec<Finding> {
-        let (claim, logins) = (self.config.name_claim.as_str(), *self.logins.lock());
+        let claim = self.config.name_claim.as_str();
+        let logins = *self.logins.lock();
         let mut messages = Vec::new();
         match logins.refusal {
-_ if logins.any_succeeded => {}
-Some(error) => messages.push(format!("no single sign-on has succeeded since this node's start, and an ID token was refused: {error}")),
-None if claim == "preferred_username" && provider.lacks("claims_supported", claim) => messages.push(format!("the provider does not list the claim {claim}; choose another chronik.oidc.name.claim")),
-None => {}
-}
+            _ if logins.any_succeeded => {}
+            Some(error) => messages.push(format!(
+                "no single sign-on has succeeded since this node's start, and an ID token was \
+                                      refused: {error}"
+            )),
+            None if claim == "preferred_username" && provider.lacks("claims_supported", claim) => {
+                messages.push(format!(
+                    "the \
+    provider does not list the claim {claim}; choose another chronik.oidc.name.claim"
+                ))
+            }
+            None => {}
+        }
         if logins.was_unrenewable {
-            messages.push("the latest single sign-on got no refresh token, so sessions end within nine minutes; allow the client refresh tokens".to_owned());
+            messages.push("the latest single sign-on got no refresh token, so sessions end within nine minutes; \
+                           allow the client refresh tokens".to_owned());
         }
         if self.config.console_url.is_empty() && !logins.any_succeeded {
-            messages.push("the redirect URI and the scopes were not tried; set chronik.oidc.console.url, or log in at this node first".to_owned());
+            messages.push("the redirect URI and the scopes were not tried; set chronik.oidc.console.url, or log in \
+                           at this node first".to_owned());
         }
         let needs_groups = acls.iter().any(Acl::is_of_group) && !logins.any_had_groups;
         if needs_groups && (logins.any_succeeded || provider.dialect() == Dialect::Google) {
-            messages.push(format!("no single sign-on has had the claim {} since this node's start, so people get the DENY of every group and the ALLOW of none; unless those people are in no group, check chronik.oidc.groups.claim and the provider", self.config.groups_claim));
+            messages.push(format!(
+                "no single sign-on has had the claim {} since this node's start, so people get the DENY of every \
+                 group and the ALLOW of none; unless those people are in no group, check chronik.oidc.groups.claim \
+                 and the provider",
+                self.config.groups_claim
+            ));
         }
-        let (usual, own) = (provider.scope(None), self.scope(provider));
+        let usual = provider.scope(None);
+        let own = self.scope(provider);
         let needs = [
             ("offline_access", true, "a refresh token"),
             ("groups", needs_groups, "groups"),
@@ -221,7 +263,9 @@ pub fn escape_as_user(acls: &Acls, has_groups: bool) -> Option<Finding> {
             .filter(|acl| denies_people(acl))
             .filter(is_escapable),
     );
-    (!escapable.is_empty()).then(|| ("escapable_deny", format!("a token of another client or scope has the rights of User:* or of its groups without these DENYs; deny a group instead of an account, and take those rights from User:*: {escapable}")))
+    (!escapable.is_empty()).then(|| ("escapable_deny", format!("a token of another client or scope has the rights of \
+        User:* or of its groups without these DENYs; deny a group instead of an account, and take those rights from \
+        User:*: {escapable}")))
 }
 
 fn denies_people(acl: &Acl) -> bool {

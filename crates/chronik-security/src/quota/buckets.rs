@@ -58,7 +58,8 @@ impl<K: Key, V: Default> Buckets<K, V> {
         let age_max = GENERATION_AGE_MAX.max(self.window.length());
         if self.young_bytes >= GENERATION_BYTES_MAX || now.since(self.young_since) >= age_max {
             self.old = std::mem::take(&mut self.young);
-            (self.young_bytes, self.young_since) = (0, now);
+            self.young_bytes = 0;
+            self.young_since = now;
         }
         let empty = || Bucket {
             limit,

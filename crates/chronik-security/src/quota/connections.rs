@@ -157,7 +157,8 @@ impl ConnectionGate {
             .borrow()
             .client_quotas()
             .connection_rate(address)?;
-        let (window, mut table) = (self.quotas.windows.rates, self.quotas.addresses.lock());
+        let window = self.quotas.windows.rates;
+        let mut table = self.quotas.addresses.lock();
         let now = self.quotas.clock.now();
         let rate = table.get(now, address, limit);
         let throttle = rate.add(now, 1.0, limit, window).min(window.sample);
@@ -251,7 +252,14 @@ impl ConnectionGate {
         }
         *logged = Some(now);
         drop(state);
-        tracing::warn!(target: "chronik_server::security::quota::connections", event = "connection_limit_reached", limit = limit.name(), listener = %self.listener, %address, "closing or delaying new client connections: a limit is reached");
+        tracing::warn!(
+            target: "chronik_server::security::quota::connections",
+            event = "connection_limit_reached",
+            limit = limit.name(),
+            listener = %self.listener,
+            %address,
+            "closing or delaying new client connections: a limit is reached"
+        );
     }
 }
 

@@ -135,7 +135,9 @@ mod tests {
     #[test]
     fn a_client_that_obeys_its_throttle_averages_the_limit() {
         for request in [0.016 * MB, 0.1 * MB, MB] {
-            let (mut rate, mut now, mut sent) = (SampledRate::default(), at(0), 0.0);
+            let mut rate = SampledRate::default();
+            let mut now = at(0);
+            let mut sent = 0.0;
             while now < at(600_000) {
                 let throttle = rate.add(now, request, MB, WINDOW);
                 now = now + throttle + Duration::from_millis(1);

@@ -62,7 +62,8 @@ impl RequestQuota {
         } else {
             principal.name()
         };
-        let (user, client_id) = (truncated(user), truncated(client_id));
+        let user = truncated(user);
+        let client_id = truncated(client_id);
         let limits = configured.resolve(&user, &client_id);
         limits.iter().any(Option::is_some).then(|| Self {
             quotas: Arc::clone(quotas),
@@ -76,7 +77,8 @@ impl RequestQuota {
 
     /// Records a Produce request, which is processed even if it exceeds the quota.
     pub fn record_produce(&self) {
-        let (key, window) = (QuotaKey::ProducerByteRate, self.quotas.windows.rates);
+        let key = QuotaKey::ProducerByteRate;
+        let window = self.quotas.windows.rates;
         let throttle = self.update(key, &self.quotas.produce, |rate, now, limit| {
             rate.add(now, self.request_bytes as f64, limit, window)
         });
@@ -86,7 +88,8 @@ impl RequestQuota {
     /// The most bytes that a Fetch may read now, or `None` if the client is over its quota and gets
     /// an empty response.
     pub fn admit_fetch(&self) -> Option<usize> {
-        let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
+        let key = QuotaKey::ConsumerByteRate;
+        let window = self.quotas.windows.rates;
         let measured = self.update(key, &self.quotas.fetch, |rate, now, limit| {
             rate.expire_if_within_limit(now, limit, window);
             // A small remainder is rounded up, so that it does not turn into many tiny responses.
@@ -107,7 +110,8 @@ impl RequestQuota {
     /// Whether a live consumer's Fetch may read its whole backlog without being throttled. Consumers that are catching
     /// up are then throttled for longer.
     pub fn admit_live_fetch(&self, backlog_bytes: usize) -> bool {
-        let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
+        let key = QuotaKey::ConsumerByteRate;
+        let window = self.quotas.windows.rates;
         let remaining = self.update(key, &self.quotas.live_fetch, |rate, now, limit| {
             rate.expire_if_within_limit(now, limit * LIVE_SHARE, window);
             rate.remaining(now, limit * LIVE_SHARE, window)
@@ -122,7 +126,8 @@ impl RequestQuota {
 
     /// Records a Fetch response.
     pub fn record_fetch(&self, bytes: usize) {
-        let (key, window) = (QuotaKey::ConsumerByteRate, self.quotas.windows.rates);
+        let key = QuotaKey::ConsumerByteRate;
+        let window = self.quotas.windows.rates;
         let throttle = self.update(key, &self.quotas.fetch, |rate, now, limit| {
             rate.expire_if_within_limit(now, limit, window);
             rate.record(now, bytes as f64, window);
@@ -214,7 +219,8 @@ impl RequestQuota {
             let mut state = self.state.lock();
             Some(std::mem::take(&mut state.thread_time)).filter(|_| !state.is_time_exempt)
         };
-        let (key, window) = (QuotaKey::RequestPercentage, self.quotas.windows.rates);
+        let key = QuotaKey::RequestPercentage;
+        let window = self.quotas.windows.rates;
         let throttle = time.and_then(|time| {
             self.update(key, &self.quotas.request_time, |rate, now, limit| {
                 let percent_seconds = time.as_secs_f64() * 100.0;
@@ -332,7 +338,8 @@ mod tests {
         let clock = Clock::simulated(Timestamp::from_millis(0));
         let quotas = Arc::new(Quotas::new(clock, windows));
         move |user, client_id| {
-            let (configured, principal) = (image.client_quotas(), Principal::user(user));
+            let configured = image.client_quotas();
+            let principal = Principal::user(user);
             RequestQuota::new(&quotas, configured, &principal, client_id, 1500).unwrap()
         }
     }
@@ -370,7 +377,8 @@ mod tests {
     async fn a_consumer_averages_its_quota_whatever_the_size_of_a_batch() {
         for batch in [100, 3000, 6000, 25_000] {
             let request = requests(&[(QuotaKey::ConsumerByteRate, 1000.0)]);
-            let (started, mut fetched) = (tokio::time::Instant::now(), 0);
+            let started = tokio::time::Instant::now();
+            let mut fetched = 0;
             while started.elapsed() < Duration::from_secs(600) {
                 let quota = request("a", "x");
                 if let Some(bytes_max) = quota.admit_fetch() {
@@ -390,7 +398,8 @@ mod tests {
         let request = requests(&[(QuotaKey::ConsumerByteRate, 1000.0)]);
         let mut fetched = 0;
         for _ in 0..6000 {
-            let (replay, live) = (request("a", "x"), request("a", "x"));
+            let replay = request("a", "x");
+            let live = request("a", "x");
             assert!(!replay.admit_live_fetch(1 << 20));
             if let Some(bytes) = replay.admit_fetch() {
                 replay.record_fetch(bytes);

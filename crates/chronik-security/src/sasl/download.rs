@@ -45,7 +45,8 @@ impl Location {
     pub async fn read(&self, disk: &Arc<dyn Disk>) -> Result<Vec<u8>, String> {
         match self {
             Self::File(path) => {
-                let (disk, path) = (Arc::clone(disk), path.clone());
+                let disk = Arc::clone(disk);
+                let path = path.clone();
                 let read = task::blocking(move || read_file(&*disk, &path));
                 let read = tokio::time::timeout(READ_MAX, read).await;
                 read.map_err(|_| "reading the file timed out")?

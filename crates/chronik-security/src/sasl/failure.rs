@@ -124,10 +124,12 @@ impl fmt::Display for Failure {
                 "too many password checks are waiting"
             }
             Self::Unavailable(Unavailable::GroupsNotEnabled) => {
-                "groups need level 18 of chronik.version; this node is starting, or `chronik cluster upgrade` has not run"
+                "groups need level 18 of chronik.version; this node is starting, or `chronik cluster upgrade` has \
+                 not run"
             }
             Self::Unavailable(Unavailable::SingleSignOnNotEnabled) => {
-                "single sign-on needs level 19 of chronik.version; this node is starting, or `chronik cluster upgrade` has not run"
+                "single sign-on needs level 19 of chronik.version; this node is starting, or `chronik cluster \
+                 upgrade` has not run"
             }
             Self::Unavailable(Unavailable::NoSigningKeys) => {
                 "the token's key is unknown and the JWKS cannot be fetched"

@@ -90,7 +90,8 @@ impl Jwks {
 
     /// Fetches the key set until the task is aborted.
     pub async fn refresh(self: Arc<Self>, listener: String) {
-        let (clock, config) = (&self.env.clock, &self.config);
+        let clock = &self.env.clock;
+        let config = &self.config;
         let mut backoff = config.backoff;
         loop {
             let began = clock.now();
@@ -98,7 +99,13 @@ impl Jwks {
             match self.fetch().await {
                 Ok(keys) => {
                     if before.is_failing || keys.count() != before.keys.count() {
-                        tracing::info!(target: "chronik_server::security::sasl::jwks", event = "jwks_loaded", %listener, keys = keys.count(), "loaded the signing keys for OAUTHBEARER");
+                        tracing::info!(
+                            target: "chronik_server::security::sasl::jwks",
+                            event = "jwks_loaded",
+                            %listener,
+                            keys = keys.count(),
+                            "loaded the signing keys for OAUTHBEARER"
+                        );
                     }
                     self.state.send_replace(State {
                         keys: Arc::new(keys),
@@ -113,7 +120,15 @@ impl Jwks {
                 }
                 Err(error) => {
                     if !before.is_failing {
-                        tracing::warn!(target: "chronik_server::security::sasl::jwks", event = "jwks_failed", %listener, %error, keys = before.keys.count(), "cannot fetch the signing keys for OAUTHBEARER; retrying, and using the known keys meanwhile");
+                        tracing::warn!(
+                            target: "chronik_server::security::sasl::jwks",
+                            event = "jwks_failed",
+                            %listener,
+                            %error,
+                            keys = before.keys.count(),
+                            "cannot fetch the signing keys for OAUTHBEARER; retrying, and using the known keys \
+                             meanwhile"
+                        );
                     }
                     self.state.send_modify(|state| state.is_failing = true);
                     tokio::time::sleep(backoff).await;

@@ -91,7 +91,8 @@ impl fmt::Display for TokenError {
                 "chronik.oidc.name.claim is email, and the provider has not verified the address"
             }
             Self::LocalUser => {
-                "it has the name of a super user or of a user with a password; if it is an application's, add the name to chronik.oidc.application.users"
+                "it has the name of a super user or of a user with a password; if it is an application's, add the \
+                 name to chronik.oidc.application.users"
             }
             Self::Expired => "it has expired",
             Self::NotYetValid => "it is not valid yet",
@@ -154,7 +155,8 @@ impl KeySet {
         if token.len() > TOKEN_BYTES_MAX || header.len() > HEADER_BYTES_MAX {
             return Err(TokenError::Malformed);
         }
-        let (header, signature) = (json_of(header)?, decode(signature));
+        let header = json_of(header)?;
+        let signature = decode(signature);
         let signature = signature.filter(|_| header.get("crit").is_none());
         let signature = signature.ok_or(TokenError::Malformed)?;
         let algorithm = header["alg"].as_str().unwrap_or_default();
@@ -251,11 +253,9 @@ fn check_claims(claims: Value, config: &OAuthConfig, now: Timestamp) -> Result<C
         let millis = seconds.as_f64().map(|seconds| (seconds * 1000.0) as i64);
         millis.ok_or(TokenError::Malformed)
     };
-    let (now, skew, expiry) = (
-        now.as_millis(),
-        config.clock_skew_ms,
-        millis(&claims["exp"])?,
-    );
+    let now = now.as_millis();
+    let skew = config.clock_skew_ms;
+    let expiry = millis(&claims["exp"])?;
     if expiry.saturating_add(skew) <= now {
         return Err(TokenError::Expired);
     }

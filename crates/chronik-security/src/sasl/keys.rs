@@ -111,7 +111,8 @@ pub fn derive(
 /// [`derive()`] for both mechanisms, with new salts.
 pub(super) fn derive_new(password: &[u8]) -> ScramCredentials {
     ScramMechanism::ALL.map(|mechanism| {
-        let (salt, iterations) = (random_text(), ScramCredential::ITERATIONS_MIN);
+        let salt = random_text();
+        let iterations = ScramCredential::ITERATIONS_MIN;
         derive(mechanism, password, salt.as_bytes(), iterations)
     })
 }
@@ -203,7 +204,8 @@ mod tests {
     #[test]
     fn a_decoy_is_stable_depends_on_the_key_and_resembles_the_stored_credentials() {
         let decoy = |stored, user| credential_or_decoy(stored, user, SHA256);
-        let (binary, other_key) = (stored("k", &[200; 40], 8192), stored("l", &[200; 40], 8192));
+        let binary = stored("k", &[200; 40], 8192);
+        let other_key = stored("l", &[200; 40], 8192);
         let bob = decoy(&binary, "bob");
         assert_eq!((bob.salt.0.len(), bob.iterations), (40, 8192));
         assert!(!bob.salt.0.is_ascii());

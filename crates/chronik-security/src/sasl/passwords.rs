@@ -94,12 +94,14 @@ impl PasswordChecker {
             return Ok(mechanism);
         }
         self.clock.sleep_until(*worker).await;
-        let (clock, owned) = (self.clock.clone(), password.to_owned());
+        let clock = self.clock.clone();
+        let owned = password.to_owned();
         // The closure owns the lock, so the limit holds even if the connection ends.
         let matched = task::blocking(move || {
             let started = clock.now();
             let matched = candidates.into_iter().find(|(mechanism, stored)| {
-                let (salt, count) = (&stored.salt.0, stored.iterations);
+                let salt = &stored.salt.0;
+                let count = stored.iterations;
                 let derived = keys::derive(*mechanism, owned.as_bytes(), salt, count);
                 keys::is_equal(&derived.stored_key.0, &stored.stored_key.0)
             });
@@ -180,8 +182,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_remembered_password_stops_working_when_it_is_changed() {
-        let (checker, address) = (PasswordChecker::new(Clock::real()), [10, 0, 0, 1].into());
-        let (old, new) = (with_password("old"), with_password("new"));
+        let checker = PasswordChecker::new(Clock::real());
+        let address = [10, 0, 0, 1].into();
+        let old = with_password("old");
+        let new = with_password("new");
         assert_eq!(
             checker
                 .check(&old, &[SHA512], address, "alice", "old")
@@ -204,8 +208,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_fills_only_its_own_queue_and_does_not_delay_a_known_password() {
-        let (checker, stored) = (PasswordChecker::new(Clock::real()), with_password("right"));
-        let (flooder, other) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+        let checker = PasswordChecker::new(Clock::real());
+        let stored = with_password("right");
+        let flooder = [10, 0, 0, 1].into();
+        let other = [10, 0, 0, 2].into();
         let check =
             |address, password| checker.check(&stored, &[SHA512], address, "alice", password);
         assert_eq!(check(flooder, "right").await, Ok(SHA512));

@@ -100,7 +100,8 @@ impl Challenge {
         if !is_bound || !is_fresh {
             return Err(Failure::Malformed);
         }
-        let (mechanism, stored_key) = (self.mechanism, &self.credential.stored_key.0);
+        let mechanism = self.mechanism;
+        let stored_key = &self.credential.stored_key.0;
         let signed = format!("{},{},{without_proof}", self.first.bare, self.message);
         let signature = hmac(mechanism, stored_key, signed.as_bytes());
         if proof.len() != signature.len() {

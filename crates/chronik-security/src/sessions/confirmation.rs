@@ -180,7 +180,8 @@ impl Confirmation {
         {
             self.step = Step::Idle;
         }
-        (*renewal, self.failed) = (reported, (!has_succeeded).then_some(now));
+        *renewal = reported;
+        self.failed = (!has_succeeded).then_some(now);
         if has_succeeded {
             self.confirmed = now;
         }

@@ -26,7 +26,8 @@ enum Rule {
 impl PrincipalMapping {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let is_separator = |c: char| c == ',' || c.is_whitespace();
-        let (mut rules, mut rest) = (Vec::new(), text.trim_start_matches(is_separator));
+        let mut rules = Vec::new();
+        let mut rest = text.trim_start_matches(is_separator);
         while !rest.is_empty() {
             let invalid =
                 || format!("{rest:?} does not begin with DEFAULT or RULE:PATTERN/REPLACEMENT/");
@@ -47,9 +48,10 @@ impl PrincipalMapping {
             rules.push(rule);
             rest = after.trim_start_matches(is_separator);
         }
-        match rules.is_empty() {
-            true => Err("must have at least one rule, such as DEFAULT".to_owned()),
-            false => Ok(Self(rules)),
+        if rules.is_empty() {
+            Err("must have at least one rule, such as DEFAULT".to_owned())
+        } else {
+            Ok(Self(rules))
         }
     }
 
@@ -115,7 +117,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 /// Expands a replacement in Java's syntax. `$` consumes the longest run of digits that is a group's number, and is
 /// literal if there is none.
 fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let (mut name, mut chars) = (String::new(), replacement.chars());
+    let mut name = String::new();
+    let mut chars = replacement.chars();
     while let Some(c) = chars.next() {
         let rest = chars.as_str();
         let numbered = (1..=rest.len()).map_while(|length| {

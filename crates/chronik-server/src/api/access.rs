@@ -183,7 +183,8 @@ impl Context {
             }
         };
         if self.node.config.authorizer.is_some() {
-            let (acls, used) = (image.acls(), (self.api_key, self.version, topic.id));
+            let acls = image.acls();
+            let used = (self.api_key, self.version, topic.id);
             let allowed = &self.connection.allowed_topics;
             if self.allowing_groups.is_some() {
                 self.authorize_topic(topic.name.as_str())?;

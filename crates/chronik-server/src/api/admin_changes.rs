@@ -26,7 +26,8 @@ impl Context {
             return self.submit_unless_stranded(None, request, timeout_ms).await;
         }
         // The task is detached, because the change itself may close the connection by deleting the client's user.
-        let (context, request) = (self.clone(), request.into_request());
+        let context = self.clone();
+        let request = request.into_request();
         let submitted = async move { context.submit_audited(request, timeout_ms).await };
         task::detached(submitted).await.map(R::response)
     }
@@ -94,7 +95,8 @@ impl Context {
     /// Writes a change to the audit log. `change` must not contain a secret.
     pub(crate) fn audit_change(&self, change: &str, outcome: Result<(), ErrorCode>) {
         if self.is_audited() {
-            let (request, outcome) = (self.api_key.name(), outcome.err());
+            let request = self.api_key.name();
+            let outcome = outcome.err();
             let outcome = outcome.map_or("ok", ErrorCode::name);
             let groups = self
                 .allowing_groups

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn an_entry_counts_only_for_its_acls_principal_api_and_topic() {
-        let (mut acls, alice) = (Arc::default(), Principal::user("alice"));
+        let mut acls = Arc::default();
+        let alice = Principal::user("alice");
         let mut allowed = AllowedTopics::default();
         allowed.insert(&acls, &alice, produce(1));
         assert!(allowed.contains(&acls, &alice, produce(1)));
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn the_number_of_entries_is_bounded() {
-        let (acls, alice) = (Arc::default(), Principal::user("alice"));
+        let acls = Arc::default();
+        let alice = Principal::user("alice");
         let mut allowed = AllowedTopics::default();
         (0..=255).for_each(|topic| allowed.insert(&acls, &alice, produce(topic)));
         assert_eq!(allowed.uses.len(), TOPICS_MAX);
@@ -99,10 +101,8 @@ mod tests {
 
     #[test]
     fn a_member_of_groups_is_checked_once_for_each_of_many_topics() {
-        let (acls, member) = (
-            Arc::default(),
-            Principal::user("a").with_groups(Groups::named(["g"])),
-        );
+        let acls = Arc::default();
+        let member = Principal::user("a").with_groups(Groups::named(["g"]));
         let mut allowed = AllowedTopics::default();
         (0..=255)
             .rev()

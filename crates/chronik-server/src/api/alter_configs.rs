@@ -53,13 +53,14 @@ impl Handler for AlterConfigs {
     }
 }
 
-fn change(context: &Context, asked: &AlterConfigsResource) -> Result<Change, ApiError> {
-    let (kind, name) = (asked.resource_type, &asked.resource_name);
+fn change(context: &Context, requested: &AlterConfigsResource) -> Result<Change, ApiError> {
+    let kind = requested.resource_type;
+    let name = &requested.resource_name;
     authorize(context, AclOperation::AlterConfigs, kind, name)?;
     let own = context.node.config.node_id;
     match resource(kind, name, own)? {
         Resource::Stored(resource) => {
-            let set = asked.configs.iter().map(|config| {
+            let set = requested.configs.iter().map(|config| {
                 let value = config.value.as_ref().map(ToString::to_string);
                 (config.name.to_string(), AlterConfigOp::Set(value))
             });
@@ -71,18 +72,18 @@ fn change(context: &Context, asked: &AlterConfigsResource) -> Result<Change, Api
         }
         Resource::Loggers => Err(invalid(format!(
             "Unknown resource type {}",
-            asked.resource_type
+            requested.resource_type
         ))),
     }
 }
 
 fn respond(
-    asked: AlterConfigsResource,
+    requested: AlterConfigsResource,
     outcome: Result<(), ApiError>,
 ) -> AlterConfigsResourceResponse {
     let mut response = AlterConfigsResourceResponse {
-        resource_type: asked.resource_type,
-        resource_name: asked.resource_name,
+        resource_type: requested.resource_type,
+        resource_name: requested.resource_name,
         error_message: None,
         ..AlterConfigsResourceResponse::default()
     };

@@ -32,11 +32,14 @@ impl Handler for AlterPartitionReassignments {
         request: AlterPartitionReassignmentsRequest,
     ) -> Handled<AlterPartitionReassignmentsResponse> {
         let may_change_factor = request.allow_replication_factor_change;
-        let asked = chronik_controller::AlterPartitionReassignments {
+        let requested = chronik_controller::AlterPartitionReassignments {
             topics: request.topics.iter().map(read).collect(),
             may_change_factor,
         };
-        let result = context.submit(asked, request.timeout_ms).await.flatten();
+        let result = context
+            .submit(requested, request.timeout_ms)
+            .await
+            .flatten();
         response(&request, result).into()
     }
 }

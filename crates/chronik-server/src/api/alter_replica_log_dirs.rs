@@ -33,9 +33,12 @@ impl Handler for AlterReplicaLogDirs {
         request: AlterReplicaLogDirsRequest,
     ) -> Handled<AlterReplicaLogDirsResponse> {
         let own = context.node.data_dir_text();
-        let check = |path: &str, topic: &str, partition| match path == own {
-            true => find(&context, topic, partition),
-            false => ErrorCode::LogDirNotFound,
+        let check = |path: &str, topic: &str, partition| {
+            if path == own {
+                find(&context, topic, partition)
+            } else {
+                ErrorCode::LogDirNotFound
+            }
         };
         respond(&request, check).into()
     }

@@ -39,7 +39,12 @@ impl Handler for ApiVersions {
                 request.client_software_name.to_string(),
                 request.client_software_version.to_string(),
             );
-            tracing::debug!(event = "client_software", peer = %context.connection.peer, name = software.0, version = software.1);
+            tracing::debug!(
+                event = "client_software",
+                peer = %context.connection.peer,
+                name = software.0,
+                version = software.1
+            );
             let _ = context.connection.software.set(software);
         }
         let image = context.node.image();

@@ -158,7 +158,14 @@ impl Context {
                 .unwrap_or_else(|| code.name().to_owned()),
         };
         if activity.note_fault(fault, Subject::Topic(partition.topic.to_string()), &reason) {
-            tracing::info!(event = "batch_refused", partition = %partition.name(), client = activity.identity().to_string(), error = code.name(), reason, "refused a producer's batch");
+            tracing::info!(
+                event = "batch_refused",
+                partition = %partition.name(),
+                client = activity.identity().to_string(),
+                error = code.name(),
+                reason,
+                "refused a producer's batch"
+            );
         }
     }
 

@@ -30,7 +30,8 @@ impl Handler for GetTelemetrySubscriptions {
             id if id.is_zero() => node.env.rng.uuid(),
             id => id,
         };
-        let (client, metrics) = (client(&context, instance_id), &node.client_metrics);
+        let client = client(&context, instance_id);
+        let metrics = &node.client_metrics;
         let subscription = metrics.subscriptions(&node.image()).of(&client);
         let response = match metrics.subscribe(node.env.clock.now(), &client, &subscription) {
             Ok(()) => GetTelemetrySubscriptionsResponse {
@@ -59,7 +60,8 @@ impl Handler for PushTelemetry {
     const ACCESS: Access<Self::Request> = Access::OPEN;
 
     async fn handle(context: Context, request: Self::Request) -> Handled<PushTelemetryResponse> {
-        let (node, client) = (&context.node, client(&context, request.client_instance_id));
+        let node = &context.node;
+        let client = client(&context, request.client_instance_id);
         let metrics = &node.client_metrics;
         let subscription = metrics.subscriptions(&node.image()).of(&client);
         let push = Push {

@@ -294,7 +294,7 @@ async fn decide(
     if resources.is_empty() {
         return BTreeMap::new();
     }
-    let asked: Vec<ConfigResource> = resources
+    let requested: Vec<ConfigResource> = resources
         .iter()
         .map(|alteration| alteration.resource.clone())
         .collect();
@@ -304,7 +304,7 @@ async fn decide(
     };
     match context.submit(request, TIMEOUT_MS).await {
         Ok(results) => results.into_iter().collect_btree(),
-        Err(error) => asked
+        Err(error) => requested
             .into_iter()
             .map(|resource| (resource, Err(error.clone())))
             .collect_btree(),

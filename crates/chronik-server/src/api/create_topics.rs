@@ -97,7 +97,8 @@ pub(super) fn split_denied<'a, I, T>(
     items: &'a [I],
     name: impl Fn(&I) -> &Str,
 ) -> (Vec<&'a I>, Results<T>) {
-    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    let mut allowed = Vec::new();
+    let mut denied = Vec::new();
     for item in items {
         match context.authorize_topic(name(item)) {
             Ok(()) => allowed.push(item),

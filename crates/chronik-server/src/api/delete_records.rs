@@ -53,8 +53,8 @@ impl Handler for DeleteRecords {
         let timeout = u64::try_from(request.timeout_ms).unwrap_or(0);
         let deadline = now + Duration::from_millis(timeout);
         let image = context.node.image();
-        let asked = by_partition(request.topics).into_iter();
-        let checked: Vec<_> = asked
+        let requested = by_partition(request.topics).into_iter();
+        let checked: Vec<_> = requested
             .map(|(place, offset)| (check(&context, &image, &place, offset), place))
             .collect();
         let mut deletions = Deletions::new();
@@ -124,7 +124,8 @@ fn by_partition(topics: Vec<DeleteRecordsTopic>) -> BTreeMap<NamedPartition, i64
     let partitions = topics.into_iter().flat_map(|topic| {
         let name = topic.name;
         let partitions = topic.partitions.into_iter();
-        partitions.map(move |asked| ((name.clone(), asked.partition_index), asked.offset))
+        partitions
+            .map(move |requested| ((name.clone(), requested.partition_index), requested.offset))
     });
     partitions.collect_btree()
 }
@@ -198,15 +199,24 @@ async fn synced(context: &Context, begun: &[StartedDeletion], deadline: Instant)
         return true;
     }
     let (topics, partitions) = moved(begun);
-    let (node, peer) = (&context.node, context.connection.peer);
-    let (replicas, client) = (Arc::clone(&node.replicas), context.client_id.clone());
+    let node = &context.node;
+    let peer = context.connection.peer;
+    let replicas = Arc::clone(&node.replicas);
+    let client = context.client_id.clone();
     // The sync task keeps the request's reservation, so that timed-out requests still count against the memory budget
     // while the disk hangs.
     let memory = Arc::clone(&context.memory);
     let syncing = task::spawn_owner(&node.env.exit, "DeleteRecords sync", async move {
         replicas.logs().flush().await;
         if partitions > 0 {
-            tracing::info!(event = "records_deleted", topics, partitions, client = client.as_deref(), %peer, "records deleted");
+            tracing::info!(
+                event = "records_deleted",
+                topics,
+                partitions,
+                client = client.as_deref(),
+                %peer,
+                "records deleted"
+            );
         }
         drop(memory);
     });

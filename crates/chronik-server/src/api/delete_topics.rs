@@ -34,7 +34,8 @@ impl Handler for DeleteTopics {
             read.map_err(|message| refused.push(refuse(topic, message)))
                 .ok()
         });
-        let (mut allowed, mut results) = (Vec::new(), Vec::new());
+        let mut allowed = Vec::new();
+        let mut results = Vec::new();
         for topic in by_name.chain(by_state) {
             match authorize(&context, &topic) {
                 Ok(()) => allowed.push(topic),

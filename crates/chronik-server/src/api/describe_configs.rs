@@ -53,7 +53,8 @@ impl Handler for DescribeConfigs {
         };
         let mut results = Results::new(&context, &entries, &request.resources);
         results.extend_while(|frame| frame.wire_bytes() < SMALL_RESPONSE_BYTES);
-        let (budget, env) = (&context.node.budgets.replies, &context.node.env);
+        let budget = &context.node.budgets.replies;
+        let env = &context.node.env;
         let mut held = None;
         for bytes in [budget.total() / 16, budget.total() / 4 * 3] {
             if results.is_complete() {
@@ -122,12 +123,13 @@ impl<'a> Results<'a> {
 
     /// Describes resources for as long as `has_space` holds.
     fn extend_while(&mut self, has_space: impl Fn(&FrameBuilder) -> bool) {
-        while let Some(asked) = self.rest.first()
+        while let Some(requested) = self.rest.first()
             && self.frame.as_ref().is_ok_and(&has_space)
         {
             let own = self.context.node.config.node_id;
-            let wanted = Wanted::new(asked.configuration_keys.as_deref());
-            let (kind, name) = (asked.resource_type, &asked.resource_name);
+            let wanted = Wanted::new(requested.configuration_keys.as_deref());
+            let kind = requested.resource_type;
+            let name = &requested.resource_name;
             let found = authorize(self.context, AclOperation::DescribeConfigs, kind, name)
                 .and_then(|()| described(kind, name, own))
                 .and_then(|resource| describe(self.context, self.entries, &resource, &wanted));
@@ -163,10 +165,10 @@ impl<'a> Results<'a> {
 
     /// Adds the result of the next resource.
     fn push(&mut self, found: Found) {
-        let (Some(asked), Ok(frame)) = (self.rest.split_off_first(), &mut self.frame) else {
+        let (Some(requested), Ok(frame)) = (self.rest.split_off_first(), &mut self.frame) else {
             return;
         };
-        let result = result(asked, found);
+        let result = result(requested, found);
         if let Err(error) = frame.push(&result) {
             self.frame = Err(error);
         }
@@ -204,10 +206,10 @@ fn describe(
     })
 }
 
-fn result(asked: &DescribeConfigsResource, found: Found) -> DescribeConfigsResult {
+fn result(requested: &DescribeConfigsResource, found: Found) -> DescribeConfigsResult {
     let mut result = DescribeConfigsResult {
-        resource_type: asked.resource_type,
-        resource_name: asked.resource_name.clone(),
+        resource_type: requested.resource_type,
+        resource_name: requested.resource_name.clone(),
         ..DescribeConfigsResult::default()
     };
     match found {

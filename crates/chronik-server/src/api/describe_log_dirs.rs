@@ -44,7 +44,7 @@ impl Handler for DescribeLogDirs {
                 partition_size: bytes(partition.size_bytes()),
                 offset_lag: 0,
                 is_future_key: false,
-                upkeep: (request.include_upkeep).then(|| upkeep(partition.cleanup_status())),
+                upkeep: (request.include_upkeep).then(|| cleanup_of(partition.cleanup_status())),
             };
             let topic = partition.topic.to_string();
             topics.entry(topic).or_default().push(described);
@@ -78,7 +78,8 @@ fn requested_partitions(node: &Broker, request: &DescribeLogDirsRequest) -> Vec<
     let Some(topics) = &request.topics else {
         return node.replicas.all();
     };
-    let (image, mut held) = (node.image(), BTreeMap::new());
+    let image = node.image();
+    let mut held = BTreeMap::new();
     for requested in topics {
         let Some(topic) = image.topic(&requested.topic) else {
             continue;
@@ -95,7 +96,7 @@ fn bytes(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn upkeep(status: CleanupStatus) -> PartitionUpkeep {
+fn cleanup_of(status: CleanupStatus) -> PartitionUpkeep {
     let mut reported = PartitionUpkeep::default();
     if let Some(compaction) = status.compaction {
         reported.compacted_up_to = compaction.cleaned_offset.get();
@@ -117,8 +118,8 @@ fn upkeep(status: CleanupStatus) -> PartitionUpkeep {
         reported.next_deletion_after_bytes = next.after_bytes.map_or(-1, bytes);
     }
     if let Some((remote_bytes, local_start)) = status.remote {
-        (reported.remote_bytes, reported.local_start_offset) =
-            (bytes(remote_bytes), local_start.get());
+        reported.remote_bytes = bytes(remote_bytes);
+        reported.local_start_offset = local_start.get();
     }
     reported
 }

@@ -39,20 +39,23 @@ impl Handler for DescribeOperations {
         context: Context,
         request: DescribeOperationsRequest,
     ) -> Handled<DescribeOperationsResponse> {
-        let scope = match request.include_moves {
-            true => Scope::Moving,
-            false => Scope::None,
+        let scope = if request.include_moves {
+            Scope::Moving
+        } else {
+            Scope::None
         };
         let survey = Survey::take(&context.node, scope).await;
-        let (image, config) = (&*survey.image, &*context.node.config);
+        let image = &*survey.image;
+        let config = &*context.node.config;
         let settings = BrokerSettings { image, config };
         let mut moves = moves(&survey);
         let nodes = nodes(&context, &survey, &moves);
         moves.retain(|_| request.include_moves);
         DescribeOperationsResponse {
-            error_code: match survey.is_current {
-                true => ErrorCode::None.code(),
-                false => ErrorCode::NotController.code(),
+            error_code: if survey.is_current {
+                ErrorCode::None.code()
+            } else {
+                ErrorCode::NotController.code()
             },
             error_message: None,
             feature_level: image.feature(ChronikVersion::NAME).unwrap_or(0),
@@ -81,7 +84,8 @@ impl Handler for DescribeOperations {
 }
 
 fn moves(survey: &Survey) -> Vec<DescribedMove> {
-    let (image, mut moves) = (&survey.image, Vec::new());
+    let image = &survey.image;
+    let mut moves = Vec::new();
     for topic in image.topics() {
         for (id, state) in topic.partitions() {
             let cause = match image.planned_move(topic.id, id) {
@@ -153,7 +157,8 @@ fn nodes(context: &Context, survey: &Survey, moves: &[DescribedMove]) -> Vec<Ope
 
 /// Why a node's drain or removal does not proceed.
 fn drain_stall(survey: &Survey, node: NodeId, moves: &[DescribedMove]) -> Option<String> {
-    let (image, intent) = (&survey.image, survey.image.node_intent(node));
+    let image = &survey.image;
+    let intent = survey.image.node_intent(node);
     if intent.takes_replicas() {
         return None;
     }

@@ -38,7 +38,8 @@ impl Handler for DescribeProducers {
 }
 
 fn describe(context: &Context, request: DescribeProducersRequest) -> DescribeProducersResponse {
-    let (image, mut seen) = (context.node.image(), BTreeSet::new());
+    let image = context.node.image();
+    let mut seen = BTreeSet::new();
     let topics = request.topics.into_iter().map(|mut topic| {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
         let id = found.map(|topic| topic.id);

@@ -51,7 +51,7 @@ impl Handler for DescribeQuorum {
         request: DescribeQuorumRequest,
     ) -> Handled<DescribeQuorumResponse> {
         let node = &context.node;
-        let mut response = if asks_for_the_log(&request) {
+        let mut response = if requests_metadata_log(&request) {
             match node.quorum.describe().await {
                 Some(mut quorum) => {
                     // A removed node is hidden: it stays a Raft learner for a moment only so that it receives the
@@ -93,7 +93,7 @@ impl Handler for DescribeQuorum {
     }
 }
 
-fn asks_for_the_log(request: &DescribeQuorumRequest) -> bool {
+fn requests_metadata_log(request: &DescribeQuorumRequest) -> bool {
     match &request.topics[..] {
         [topic] if topic.topic_name.as_str() == TOPIC => {
             matches!(&topic.partitions[..], [partition] if partition.partition_index == 0)
@@ -244,7 +244,8 @@ fn image_of(node: &Broker) -> NodeImage {
 /// The current and future voters: the nodes that an operator has added, and the nodes in this node's `chronik.voters`,
 /// which become voters unless an operator has decided otherwise.
 fn intended_voters(node: &Broker) -> Vec<i32> {
-    let (image, config) = (node.image(), &node.config);
+    let image = node.image();
+    let config = &node.config;
     let has_offers = config.join.is_empty() && image.has_level(ChronikVersion::Operations);
     let listed = config.voters.iter().map(|voter| voter.node_id);
     let listed = listed.filter(|id| {
@@ -300,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_request_must_name_only_the_metadata_partition() {
-        assert!(asks_for_the_log(&request(&[(TOPIC, &[0])])));
+        assert!(requests_metadata_log(&request(&[(TOPIC, &[0])])));
         for other in [
             request(&[]),
             request(&[(TOPIC, &[1])]),
@@ -308,7 +309,7 @@ mod tests {
             request(&[("t", &[0])]),
             request(&[(TOPIC, &[0]), ("t", &[0])]),
         ] {
-            assert!(!asks_for_the_log(&other), "{other:?}");
+            assert!(!requests_metadata_log(&other), "{other:?}");
         }
     }
 

@@ -25,7 +25,8 @@ impl Handler for DescribeTables {
     const ACCESS: Access<Request> = Access::IN_HANDLER;
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
-        let (node, mut response) = (&context.node, Response::default());
+        let node = &context.node;
+        let mut response = Response::default();
         if request.topics.is_some() || request.commit_now {
             // The client may have turned a table on through another node.
             node.wait_for_read_barrier().await;
@@ -43,7 +44,8 @@ impl Handler for DescribeTables {
             let Some(settings) = image.table(topic) else {
                 continue;
             };
-            let (name, writer) = (topic.name.as_str(), image.table_writer(topic));
+            let name = topic.name.as_str();
+            let writer = image.table_writer(topic);
             response.tables.push(DescribedTable {
                 name: name.into(),
                 writer_id: writer.map_or(-1, NodeId::get),

@@ -104,9 +104,9 @@ impl Handler for DescribeTopicPartitions {
 }
 
 fn illegal_cursor(request: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let asked = request.topics.iter();
+    let requested = request.topics.iter();
     DescribeTopicPartitionsResponse {
-        topics: asked
+        topics: requested
             .map(|topic| DescribeTopicPartitionsResponseTopic {
                 error_code: ErrorCode::InvalidRequest.code(),
                 name: Some(topic.name.clone()),
@@ -167,9 +167,10 @@ fn describe(
                         .filter(|node| !image.is_active(**node))
                         .map(|node| node.get())
                         .collect(),
-                    min_isr: match with_min_isr {
-                        true => min_isr(image, topic, state),
-                        false => -1,
+                    min_isr: if with_min_isr {
+                        min_isr(image, topic, state)
+                    } else {
+                        -1
                     },
                 }
             })

@@ -231,10 +231,8 @@ fn history(context: &Context, since_ms: i64) -> History {
         .diagnostics
         .events
         .read(|events| events.since(since_ms));
-    let (all, is_admin) = (
-        events.len(),
-        context.may(AclOperation::Alter, Resource::CLUSTER),
-    );
+    let all = events.len();
+    let is_admin = context.may(AclOperation::Alter, Resource::CLUSTER);
     events.retain(|event| {
         event.subjects().map_or(is_admin, |subjects| {
             subjects.iter().all(|subject| may_see(context, subject))

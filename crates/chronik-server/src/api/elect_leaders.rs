@@ -106,7 +106,9 @@ async fn submit(
 
 /// Splits the partitions into parts that the controller accepts, keeping their order.
 fn split(topics: &[TopicPartitions]) -> Vec<Part> {
-    let (mut parts, mut part, mut count) = (Vec::new(), Part::new(), 0);
+    let mut parts = Vec::new();
+    let mut part = Part::new();
+    let mut count = 0;
     for topic in topics {
         if topic.partitions.is_empty() {
             part.push((topic.topic.to_string(), Vec::new()));
@@ -133,8 +135,8 @@ fn failed(
     error: &ApiError,
 ) -> ElectLeadersResponse {
     let topics = request.topic_partitions.as_deref().unwrap_or_default();
-    let asked: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-    let text = message(error.message.clone()).filter(|_| asked <= TEXTS_MAX);
+    let requested: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    let text = message(error.message.clone()).filter(|_| requested <= TEXTS_MAX);
     let result = |id: &i32| PartitionResult {
         partition_id: *id,
         error_code: error.code.code(),

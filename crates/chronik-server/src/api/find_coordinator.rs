@@ -102,7 +102,12 @@ async fn prepare(context: &Context, key_type: i8) {
         }
         TRANSACTION => {
             if let Err(error) = node.wait_for_level(Capability::Transactions).await {
-                tracing::warn!(event = "transactions_unsupported", peer = %context.connection.peer, %error, "rejected a request for a transaction coordinator");
+                tracing::warn!(
+                    event = "transactions_unsupported",
+                    peer = %context.connection.peer,
+                    %error,
+                    "rejected a request for a transaction coordinator"
+                );
             } else if node.image().topic(TRANSACTION_STATE).is_none() {
                 node.auto_create(None, &[TRANSACTION_STATE]).await;
             } else {

@@ -35,7 +35,8 @@ impl Handler for FlushBackup {
             }
             .into();
         }
-        let (remote, image) = (&context.node.remote, context.node.image());
+        let remote = &context.node.remote;
+        let image = context.node.image();
         if !remote.has_store() {
             return Response::default().into();
         }

@@ -53,7 +53,11 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
 
 /// Like [`ask`], but for a request that may be parked for minutes. Its frame and memory reservation are freed once the
 /// shard has handled it.
-async fn ask_and_park(context: Context, group: &str, request: Request) -> Result<Reply, ErrorCode> {
+async fn submit_and_park(
+    context: Context,
+    group: &str,
+    request: Request,
+) -> Result<Reply, ErrorCode> {
     context.authorize_group(group)?;
     let image = context.node.image();
     let groups = Arc::clone(&context.node.groups);
@@ -78,7 +82,8 @@ pub(super) async fn check_protocol(
     context: &Context,
     protocol: GroupProtocol,
 ) -> Result<(), Refusal> {
-    let (node, name) = (&context.node, protocol.name());
+    let node = &context.node;
+    let name = protocol.name();
     let refuse = |message: String| Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
     if is_served(context, protocol) {
         return Ok(());

@@ -46,19 +46,20 @@ impl Handler for ImportBatches {
         node.replicas.logs().wait_for_journal_space().await;
         let now = node.env.clock.now();
         let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let (mut allowance, eviction_deadline) =
-            (Allowance::new(now), now + deadline.since(now) / 2);
+        let mut allowance = Allowance::new(now);
+        let eviction_deadline = now + deadline.since(now) / 2;
         // A partition that waits for eviction does not delay the other partitions of the request.
-        let (asked, clock) = (&request.partitions, &node.env.clock);
-        let mut begun: Vec<_> = asked.iter().map(|_| None).collect();
+        let requested = &request.partitions;
+        let clock = &node.env.clock;
+        let mut begun: Vec<_> = requested.iter().map(|_| None).collect();
         loop {
-            for (asked, begun) in asked
+            for (requested, begun) in requested
                 .iter()
                 .zip(&mut begun)
                 .filter(|(_, begun)| begun.is_none())
             {
                 consume_budget().await;
-                *begun = begin(&node, asked, &mut allowance).await.transpose();
+                *begun = begin(&node, requested, &mut allowance).await.transpose();
             }
             if begun.iter().all(Option::is_some) || clock.now() >= eviction_deadline {
                 break;
@@ -98,14 +99,14 @@ struct PendingImport {
 /// for eviction.
 async fn begin(
     node: &Broker,
-    asked: &ImportedPartition,
+    requested: &ImportedPartition,
     allowance: &mut Allowance,
 ) -> Result<Option<PendingImport>, Failure> {
-    let id = PartitionId::new(asked.partition_index);
-    let partition = node.partition(TopicId::new(asked.topic_id), id);
+    let id = PartitionId::new(requested.partition_index);
+    let partition = node.partition(TopicId::new(requested.topic_id), id);
     let partition = partition.map_err(|error| Failure::bare(of_partition(&error)))?;
-    let records = asked.records.clone().unwrap_or_default();
-    let expected = asked.expected_end_offset;
+    let records = requested.records.clone().unwrap_or_default();
+    let expected = requested.expected_end_offset;
     if expected < 0 && !records.is_empty() {
         let text = "batches need the end offset that they follow";
         return Err(Failure::with(ErrorCode::InvalidRequest, text));
@@ -124,7 +125,7 @@ async fn begin(
             (validate_imported(&records, expected, codecs, allowance).await).map_err(invalid)?
         }
     };
-    let source_start = Offset::new(asked.log_start_offset.max(0));
+    let source_start = Offset::new(requested.log_start_offset.max(0));
     node.cold_reads.note_write(node.env.clock.now());
     let append = partition.append_imported(|leader_epoch| AppendImported {
         now,
@@ -168,7 +169,8 @@ async fn finish(
     deadline: Instant,
 ) -> Vec<ImportResult> {
     let clock = &node.env.clock;
-    let (mut results, mut moved) = (Vec::with_capacity(begun.len()), Vec::new());
+    let mut results = Vec::with_capacity(begun.len());
+    let mut moved = Vec::new();
     for begun in begun {
         let done = async {
             let begun = begun?;

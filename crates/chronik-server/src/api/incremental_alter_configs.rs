@@ -56,22 +56,31 @@ impl Handler for IncrementalAlterConfigs {
     }
 }
 
-fn change(context: &Context, asked: &AlterConfigsResource) -> Result<Change, ApiError> {
-    let (kind, name) = (asked.resource_type, &asked.resource_name);
+fn change(context: &Context, requested: &AlterConfigsResource) -> Result<Change, ApiError> {
+    let kind = requested.resource_type;
+    let name = &requested.resource_name;
     authorize(context, AclOperation::AlterConfigs, kind, name)?;
     let own = context.node.config.node_id;
     match resource(kind, name, own)? {
         Resource::Stored(resource) => Ok(Change::Stored(ConfigAlteration {
             resource,
-            ops: asked.configs.iter().map(op).collect::<Result<_, _>>()?,
+            ops: requested.configs.iter().map(op).collect::<Result<_, _>>()?,
             replace: false,
         })),
         Resource::Loggers => {
             let mut seen = BTreeSet::new();
-            if !asked.configs.iter().all(|config| seen.insert(&config.name)) {
+            if !requested
+                .configs
+                .iter()
+                .all(|config| seen.insert(&config.name))
+            {
                 return Err(invalid("Error due to duplicate config keys"));
             }
-            let wanted = asked.configs.iter().map(level).collect::<Result<_, _>>()?;
+            let wanted = requested
+                .configs
+                .iter()
+                .map(level)
+                .collect::<Result<_, _>>()?;
             let changes = validate_levels(&*context.node.log_levels, wanted)?;
             Ok(Change::Loggers(changes))
         }
@@ -109,12 +118,12 @@ fn not_for_loggers(op: &str) -> ApiError {
 }
 
 fn respond(
-    asked: AlterConfigsResource,
+    requested: AlterConfigsResource,
     outcome: Result<(), ApiError>,
 ) -> AlterConfigsResourceResponse {
     let mut response = AlterConfigsResourceResponse {
-        resource_type: asked.resource_type,
-        resource_name: asked.resource_name,
+        resource_type: requested.resource_type,
+        resource_name: requested.resource_name,
         error_message: None,
         ..AlterConfigsResourceResponse::default()
     };

@@ -74,7 +74,13 @@ async fn init_transactional(
         (id, epoch) => Some(producer(id, epoch)),
     };
     if let Err(error) = context.node.wait_for_level(Capability::Transactions).await {
-        tracing::warn!(event = "transactions_refused", peer = %context.connection.peer, transactional_id = id.as_str(), %error, "refused a transactional producer");
+        tracing::warn!(
+            event = "transactions_refused",
+            peer = %context.connection.peer,
+            transactional_id = id.as_str(),
+            %error,
+            "refused a transactional producer"
+        );
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let init = Operation::Init {

@@ -35,15 +35,15 @@ impl Handler for ListConfigResources {
         context: Context,
         request: ListConfigResourcesRequest,
     ) -> Handled<ListConfigResourcesResponse> {
-        let asked = &request.resource_types;
+        let requested = &request.resource_types;
         let mut response = ListConfigResourcesResponse::default();
-        if asked.iter().any(|kind| !ALL.contains(kind)) {
+        if requested.iter().any(|kind| !ALL.contains(kind)) {
             response.error_code = ErrorCode::UnsupportedVersion.code();
             return response.into();
         }
         let kinds = ALL.into_iter().filter(|kind| match context.version {
             0 => *kind == CLIENT_METRICS,
-            _ => asked.is_empty() || asked.contains(kind),
+            _ => requested.is_empty() || requested.contains(kind),
         });
         response.config_resources = kinds.flat_map(|kind| names(&context, kind)).collect();
         response.into()

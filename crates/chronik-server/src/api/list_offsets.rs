@@ -62,32 +62,31 @@ impl Handler for ListOffsets {
 
 /// Builds the response from this node's current image.
 async fn build_response(context: &Context, request: &ListOffsetsRequest) -> ListOffsetsResponse {
-    let (asked, isolation) = (
-        &request.topics,
-        IsolationLevel::from_id(request.isolation_level),
-    );
+    let requested = &request.topics;
+    let isolation = IsolationLevel::from_id(request.isolation_level);
     let image = context.node.image();
     let deadline = search_deadline(context.node.env.clock.now());
-    let mut duplicates = duplicates(asked);
-    let (mut lookups, mut at_once) = (Vec::new(), 1);
-    for topic in asked {
+    let mut duplicates = duplicates(requested);
+    let mut lookups = Vec::new();
+    let mut at_once = 1;
+    for topic in requested {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
         if found.is_ok_and(|topic| image.has_tiering(&topic.name)) {
             at_once = PARTITIONS_AT_ONCE;
         }
         let id = found.map(|topic| topic.id);
-        for asked in &topic.partitions {
-            let place = (topic.name.clone(), asked.partition_index);
-            let is_answered = duplicates.get_mut(&place);
-            let is_answered = is_answered.map(|has_result| std::mem::replace(has_result, true));
-            if is_answered != Some(true) {
+        for requested in &topic.partitions {
+            let place = (topic.name.clone(), requested.partition_index);
+            let has_response = duplicates.get_mut(&place);
+            let has_response = has_response.map(|has_result| std::mem::replace(has_result, true));
+            if has_response != Some(true) {
                 let number = lookups.len();
                 lookups.push(async move {
-                    let found = match is_answered {
+                    let found = match has_response {
                         Some(_) => Err(ErrorCode::InvalidRequest),
-                        None => Box::pin(find(context, id, asked, (isolation, deadline))).await,
+                        None => Box::pin(find(context, id, requested, (isolation, deadline))).await,
                     };
-                    let response = respond(context.version, asked.partition_index, found);
+                    let response = respond(context.version, requested.partition_index, found);
                     (number, &topic.name, response)
                 });
             }
@@ -173,11 +172,11 @@ fn is_supported(timestamp: i64, version: i16) -> bool {
 async fn find(
     context: &Context,
     topic: Result<TopicId, ErrorCode>,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     (isolation, deadline): (Option<IsolationLevel>, Instant),
 ) -> Result<Option<Found>, ErrorCode> {
     let is_denied = topic == Err(ErrorCode::TopicAuthorizationFailed);
-    if !is_denied && !is_supported(asked.timestamp, context.version) {
+    if !is_denied && !is_supported(requested.timestamp, context.version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
     if topic == Err(ErrorCode::UnknownTopicOrPartition) && context.may_lack_topics() {
@@ -185,13 +184,13 @@ async fn find(
     }
     let topic = topic?;
     let isolation = isolation.ok_or(ErrorCode::InvalidRequest)?;
-    let number = PartitionId::new(asked.partition_index);
+    let number = PartitionId::new(requested.partition_index);
     let held = context.node.partition(topic, number);
     let held = held.map_err(|error| of_partition(&error))?;
     look_up(
         &context.node.remote,
         &held,
-        asked,
+        requested,
         (isolation, deadline),
         context.version,
     )
@@ -201,12 +200,12 @@ async fn find(
 async fn look_up(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     (isolation, deadline): (IsolationLevel, Instant),
     version: i16,
 ) -> Result<Option<Found>, ErrorCode> {
-    let current =
-        (asked.current_leader_epoch >= 0).then(|| LeaderEpoch::new(asked.current_leader_epoch));
+    let current = (requested.current_leader_epoch >= 0)
+        .then(|| LeaderEpoch::new(requested.current_leader_epoch));
     let positions = partition
         .positions(current)
         .map_err(|error| of_partition(&error))?;
@@ -219,7 +218,7 @@ async fn look_up(
             epoch,
         }))
     };
-    let found = match asked.timestamp {
+    let found = match requested.timestamp {
         LATEST if positions.has_caught_up => Ok(Some(Found::at(end, Some(positions.leader_epoch)))),
         LATEST => Ok(None),
         EARLIEST => {
@@ -232,7 +231,7 @@ async fn look_up(
             positions.log_start,
         ))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            let found = tiered(remote, partition, positions, asked.timestamp, deadline).await?;
+            let found = tiered(remote, partition, positions, requested.timestamp, deadline).await?;
             return Ok(found.filter(|found| found.offset < end));
         }
         MAX_TIMESTAMP => search(TimeQuery::Greatest).await,
@@ -252,12 +251,12 @@ const fn not_caught_up_error(version: i16) -> ErrorCode {
     }
 }
 
-/// Returns the last offset in the store, or the first offset that is not uploaded yet, depending on `asked`.
+/// Returns the last offset in the store, or the first offset that is not uploaded yet, depending on `requested`.
 async fn tiered(
     remote: &Arc<Remote>,
     partition: &Arc<Partition>,
     positions: Positions,
-    asked: i64,
+    requested: i64,
     deadline: Instant,
 ) -> Result<Option<Found>, ErrorCode> {
     if partition.tiering().is_none() {
@@ -269,7 +268,7 @@ async fn tiered(
         None => Some(Box::pin(remote.await_manifest(partition, deadline)).await?),
     };
     let last = manifest.and_then(|manifest| manifest.entries().next_back().copied());
-    Ok(match asked {
+    Ok(match requested {
         LATEST_TIERED => last.map(|entry| Found::at(entry.end.plus(-1), Some(entry.last_epoch))),
         _ => {
             let pending = last.map_or(positions.log_start, |entry| {
@@ -331,8 +330,8 @@ mod tests {
                 })
                 .collect(),
         };
-        let asked = [topic("a", &[0, 1]), topic("b", &[1]), topic("a", &[2, 1])];
-        let found = duplicates(&asked);
+        let requested = [topic("a", &[0, 1]), topic("b", &[1]), topic("a", &[2, 1])];
+        let found = duplicates(&requested);
         assert_eq!(found.into_keys().collect::<Vec<_>>(), [("a".into(), 1)]);
     }
 }

@@ -47,11 +47,11 @@ fn build_response(
             .topics()
             .filter_map(|topic| ongoing(topic, topic.partitions()))
             .collect(),
-        Some(asked) => asked
+        Some(requested) => requested
             .iter()
-            .filter_map(|asked| {
-                let topic = image.topic(&asked.name)?;
-                let ids = asked
+            .filter_map(|requested| {
+                let topic = image.topic(&requested.name)?;
+                let ids = requested
                     .partition_indexes
                     .iter()
                     .copied()
@@ -186,12 +186,12 @@ mod tests {
     #[test]
     fn a_replaced_replica_is_listed_together_with_its_replacement() {
         let mut image = grown();
-        let asked = PartitionReassignment {
+        let requested = PartitionReassignment {
             partition: PartitionId::new(1),
             replicas: Some(vec![TWO]),
         };
         let request = AlterPartitionReassignments {
-            topics: vec![("__consumer_offsets".to_owned(), vec![asked])],
+            topics: vec![("__consumer_offsets".to_owned(), vec![requested])],
             may_change_factor: false,
         };
         decide(

@@ -39,23 +39,27 @@ impl Handler for Metadata {
             None => true,
             Some(topics) => context.version == 0 && topics.is_empty(),
         };
-        let asked = request.topics.unwrap_or_default();
-        if context.version < 12 && !asked.iter().all(is_by_name) {
-            return refuse(asked).into();
+        let requested = request.topics.unwrap_or_default();
+        if context.version < 12 && !requested.iter().all(is_by_name) {
+            return refuse(requested).into();
         }
-        let asked = wanted(asked);
+        let requested = wanted(requested);
         let may_create = context.node.config.auto_create_topics
             && (context.version < 4 || request.allow_auto_topic_creation);
-        let uncreatable = match may_create && !wants_all {
-            true => create_missing(&context, &asked).await,
-            false => BTreeSet::new(),
+        let uncreatable = if may_create && !wants_all {
+            create_missing(&context, &requested).await
+        } else {
+            BTreeSet::new()
         };
         let node = &context.node;
-        node.wait_for_leader_elections(|image| match wants_all {
-            true => context.visible_topics(image).collect(),
-            false => (asked.iter().map(key_of))
-                .filter_map(|key| context.visible_topic(image, key))
-                .collect(),
+        node.wait_for_leader_elections(|image| {
+            if wants_all {
+                context.visible_topics(image).collect()
+            } else {
+                (requested.iter().map(key_of))
+                    .filter_map(|key| context.visible_topic(image, key))
+                    .collect()
+            }
         })
         .await;
         // Read the stage before the image, so that if the stage is ready, the image shows this node as unfenced.
@@ -67,9 +71,9 @@ impl Handler for Metadata {
                 .map(|topic| describe(&image, topic))
                 .collect()
         } else {
-            asked
+            requested
                 .into_iter()
-                .map(|asked| topic_response(&context, &image, &uncreatable, asked))
+                .map(|requested| topic_response(&context, &image, &uncreatable, requested))
                 .collect()
         };
         if request.include_topic_authorized_operations {
@@ -110,9 +114,11 @@ impl Handler for Metadata {
     }
 }
 
-fn key_of(asked: &MetadataRequestTopic) -> TopicKey<'_> {
-    let name = asked.name.as_ref();
-    name.map_or(TopicKey::Id(asked.topic_id), |name| TopicKey::Name(name))
+fn key_of(requested: &MetadataRequestTopic) -> TopicKey<'_> {
+    let name = requested.name.as_ref();
+    name.map_or(TopicKey::Id(requested.topic_id), |name| {
+        TopicKey::Name(name)
+    })
 }
 
 /// Before v12 a topic must be requested by name, although v10 and v11 already have a field for the id.
@@ -120,8 +126,8 @@ fn is_by_name(topic: &MetadataRequestTopic) -> bool {
     topic.name.is_some() && topic.topic_id.is_zero()
 }
 
-fn refuse(asked: Vec<MetadataRequestTopic>) -> MetadataResponse {
-    let topics = asked.into_iter().map(|topic| MetadataResponseTopic {
+fn refuse(requested: Vec<MetadataRequestTopic>) -> MetadataResponse {
+    let topics = requested.into_iter().map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
         // Before v12 the name of a topic in a response is never null.
         name: Some(topic.name.unwrap_or_default()),
@@ -135,22 +141,22 @@ fn refuse(asked: Vec<MetadataRequestTopic>) -> MetadataResponse {
 }
 
 /// Removes duplicate topics. If any topic has an id, keeps only the topics with ids, and drops their names.
-fn wanted(mut asked: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
-    if asked.iter().any(|topic| !topic.topic_id.is_zero()) {
-        asked.retain(|topic| !topic.topic_id.is_zero());
-        for topic in &mut asked {
+fn wanted(mut requested: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+    if requested.iter().any(|topic| !topic.topic_id.is_zero()) {
+        requested.retain(|topic| !topic.topic_id.is_zero());
+        for topic in &mut requested {
             topic.name = None;
         }
     }
     let mut seen = BTreeSet::new();
-    asked.retain(|topic| seen.insert((TopicId::new(topic.topic_id), topic.name.clone())));
-    asked
+    requested.retain(|topic| seen.insert((TopicId::new(topic.topic_id), topic.name.clone())));
+    requested
 }
 
 /// Creates the named topics that do not exist, and returns those that the client may not create.
-async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BTreeSet<Str> {
+async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -> BTreeSet<Str> {
     let image = context.node.image();
-    let missing = asked
+    let missing = requested
         .iter()
         .filter_map(|topic| topic.name.as_ref())
         .filter(|name| {
@@ -180,10 +186,10 @@ fn topic_response(
     context: &Context,
     image: &MetadataImage,
     uncreatable: &BTreeSet<Str>,
-    asked: MetadataRequestTopic,
+    requested: MetadataRequestTopic,
 ) -> MetadataResponseTopic {
-    let name = asked.name.as_ref();
-    let code = match (context.resolve_topic(image, key_of(&asked)), name) {
+    let name = requested.name.as_ref();
+    let code = match (context.resolve_topic(image, key_of(&requested)), name) {
         (Ok(topic), _) => return describe(image, topic),
         (Err(ErrorCode::UnknownTopicOrPartition), Some(name)) if uncreatable.contains(name) => {
             ErrorCode::TopicAuthorizationFailed
@@ -198,8 +204,8 @@ fn topic_response(
     };
     MetadataResponseTopic {
         error_code: code.code(),
-        name: asked.name,
-        topic_id: asked.topic_id,
+        name: requested.name,
+        topic_id: requested.topic_id,
         ..MetadataResponseTopic::default()
     }
 }

@@ -40,7 +40,12 @@ impl Handler for OffsetForLeaderEpoch {
                 partitions: topic
                     .partitions
                     .iter()
-                    .map(|asked| respond(asked, look_up(&context, id, imported.as_ref(), asked)))
+                    .map(|requested| {
+                        respond(
+                            requested,
+                            look_up(&context, id, imported.as_ref(), requested),
+                        )
+                    })
                     .collect(),
                 topic: topic.topic,
             }
@@ -59,35 +64,35 @@ fn look_up(
     context: &Context,
     topic: Result<TopicId, ErrorCode>,
     imported: Option<&Imported>,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     let topic = topic?;
     let code = |error| of_partition(&error);
     let partition = context
         .node
-        .partition(topic, PartitionId::new(asked.partition))
+        .partition(topic, PartitionId::new(requested.partition))
         .map_err(code)?;
-    let current =
-        (asked.current_leader_epoch >= 0).then(|| LeaderEpoch::new(asked.current_leader_epoch));
+    let current = (requested.current_leader_epoch >= 0)
+        .then(|| LeaderEpoch::new(requested.current_leader_epoch));
     let positions = partition.positions(current).map_err(code)?;
-    let epoch = LeaderEpoch::new(asked.leader_epoch);
+    let epoch = LeaderEpoch::new(requested.leader_epoch);
     if epoch == positions.leader_epoch {
         return Ok(Some((epoch, positions.high_watermark)));
     }
     let found = partition.epoch_end(epoch);
     let floor =
-        imported.map(|imported| imported.end(asked.partition, positions.high_watermark.get()));
+        imported.map(|imported| imported.end(requested.partition, positions.high_watermark.get()));
     let floor =
         floor.filter(|floor| epoch.get() >= 0 && found.is_none_or(|(_, end)| end.get() < *floor));
     Ok(floor.map(|end| (epoch, Offset::new(end))).or(found))
 }
 
 fn respond(
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
     found: Result<Option<(LeaderEpoch, Offset)>, ErrorCode>,
 ) -> EpochEndOffset {
     let mut response = EpochEndOffset {
-        partition: asked.partition,
+        partition: requested.partition,
         leader_epoch: -1,
         end_offset: -1,
         ..EpochEndOffset::default()

@@ -26,7 +26,8 @@ impl Handler for OperateCluster {
         context: Context,
         request: OperateClusterRequest,
     ) -> Handled<OperateClusterResponse> {
-        let (dry_run, timeout_ms) = (request.validate_only, request.timeout_ms);
+        let dry_run = request.validate_only;
+        let timeout_ms = request.timeout_ms;
         let plan = match operation(&request) {
             Some(operation) => context.operate(operation, dry_run, timeout_ms).await,
             None => {
@@ -39,7 +40,8 @@ impl Handler for OperateCluster {
 }
 
 fn operation(request: &OperateClusterRequest) -> Option<Operation> {
-    let (node, topics) = (NodeId::new(request.node_id), request.topics.iter());
+    let node = NodeId::new(request.node_id);
+    let topics = request.topics.iter();
     // The name is truncated, because it is copied for each of its partitions, and no topic can have a longer name
     // anyway.
     let name = |topic: &OperatedTopic| topic.name.chars().take(250).collect::<String>();

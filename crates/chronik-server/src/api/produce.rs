@@ -207,7 +207,7 @@ fn leader_now(
 /// Adds the leader hint, from version 10 (KIP-951).
 fn hint(
     version: i16,
-    answer: &mut PartitionProduceResponse,
+    response: &mut PartitionProduceResponse,
     leader: Option<CurrentLeader>,
     hints: &mut BTreeSet<NodeId>,
 ) {
@@ -215,7 +215,7 @@ fn hint(
         && let Some(leader) = leader
         && let Some(node) = leader.node
     {
-        answer.current_leader = LeaderIdAndEpoch {
+        response.current_leader = LeaderIdAndEpoch {
             leader_id: node.get(),
             leader_epoch: leader.epoch.get(),
         };

@@ -36,8 +36,10 @@ impl Handler for AddRaftVoter {
         context: Context,
         request: AddRaftVoterRequest,
     ) -> Handled<AddRaftVoterResponse> {
-        let (node, voter) = (&context.node, NodeId::new(request.voter_id));
-        let (cluster, directory) = (request.cluster_id.as_ref(), request.voter_directory_id);
+        let node = &context.node;
+        let voter = NodeId::new(request.voter_id);
+        let cluster = request.cluster_id.as_ref();
+        let directory = request.voter_directory_id;
         let refusal = match check(node, cluster, voter, directory, ErrorCode::InvalidRequest) {
             Ok(()) => {
                 let added = context.operate(Operation::AddVoter(voter), false, request.timeout_ms);
@@ -70,8 +72,10 @@ impl Handler for RemoveRaftVoter {
         context: Context,
         request: RemoveRaftVoterRequest,
     ) -> Handled<RemoveRaftVoterResponse> {
-        let (node, voter) = (&context.node, NodeId::new(request.voter_id));
-        let (cluster, directory) = (request.cluster_id.as_ref(), request.voter_directory_id);
+        let node = &context.node;
+        let voter = NodeId::new(request.voter_id);
+        let cluster = request.cluster_id.as_ref();
+        let directory = request.voter_directory_id;
         let refusal = match check(node, cluster, voter, directory, ErrorCode::VoterNotFound) {
             Ok(()) => {
                 let removed =

@@ -40,7 +40,8 @@ impl Handler for RecoverQuorum {
         request: RecoverQuorumRequest,
     ) -> Handled<RecoverQuorumResponse> {
         let node = &context.node;
-        let (recovery, is_dry_run) = (Arc::clone(&node.recovery), request.validate_only);
+        let recovery = Arc::clone(&node.recovery);
+        let is_dry_run = request.validate_only;
         // A client that disconnects must not stop a recovery halfway.
         let result = task::detached(async move { recovery.run(is_dry_run).await }).await;
         if !is_dry_run {
@@ -60,7 +61,8 @@ impl Handler for RecoverQuorum {
         if let Some(index) = result.ok().and_then(|outcome| outcome.recorded_at)
             && (tokio::time::timeout(timeout, until_serving(node, index)).await).is_err()
         {
-            let text = "the recovery is recorded, but this node does not serve yet; check `chronik cluster status`, and recover again if another survivor has failed";
+            let text = "the recovery is recorded, but this node does not serve yet; check `chronik cluster status`, \
+                        and recover again if another survivor has failed";
             response.error_code = ErrorCode::RequestTimedOut.code();
             response.error_message = Some(text.into());
         }
@@ -136,22 +138,26 @@ const fn reason(risk: PartitionRisk) -> &'static str {
 
 fn warnings(outcome: &Outcome) -> Vec<String> {
     let mut warnings = vec![
-        "metadata changes that the lost voters made without this node are lost, and so are records that they acknowledged without a survivor in the ISR".to_owned(),
+        "metadata changes that the lost voters made without this node are lost, and so are records that they \
+         acknowledged without a survivor in the ISR".to_owned(),
     ];
     let below = outcome.plan.below_min_isr;
     if below > 0 {
         warnings.push(format!(
-            "{below} partitions have fewer surviving replicas than min.insync.replicas, and reject writes with acks=all until the lost nodes are replaced or that setting is lowered"
+            "{below} partitions have fewer surviving replicas than min.insync.replicas, and reject writes with \
+             acks=all until the lost nodes are replaced or that setting is lowered"
         ));
     }
     for observer in &outcome.silent_observers {
         warnings.push(format!(
-            "observer {} does not respond and is fenced until it returns; its metadata log may be longer, so start it first if you can",
+            "observer {} does not respond and is fenced until it returns; its metadata log may be longer, so start \
+             it first if you can",
             observer.node_id
         ));
     }
     if outcome.plan.raises_level {
-        warnings.push("chronik.version is raised to 2, so no node can run an older version afterwards; a lost voter with an older version is refused but does not exit, so keep it stopped".to_owned());
+        warnings.push("chronik.version is raised to 2, so no node can run an older version afterwards; a lost voter \
+                       with an older version is refused but does not exit, so keep it stopped".to_owned());
     }
     warnings
 }

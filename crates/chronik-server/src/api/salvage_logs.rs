@@ -67,7 +67,8 @@ async fn salvage(
     partition: &Partition,
     response: &mut Response,
 ) -> Result<(), String> {
-    let (node, (topic_id, index)) = (&context.node, partition.key());
+    let node = &context.node;
+    let (topic_id, index) = partition.key();
     let ranges = unless_busy(context, || partition.survey_damage()).await?;
     let deadline = node.env.clock.now() + REPAIR_WAIT_MAX;
     while partition
@@ -115,7 +116,8 @@ async fn salvage(
         if let Some(intact) = intact {
             range.shorten(intact);
         }
-        let (start, end) = (range.offsets.start, range.offsets.end);
+        let start = range.offsets.start;
+        let end = range.offsets.end;
         let Some(finding) = partition
             .corrupt_ranges()
             .into_iter()
@@ -226,7 +228,13 @@ async fn unless_busy<T, F: Future<Output = Result<T, LogError>>>(
     loop {
         match attempt().await {
             Err(LogError::Busy) if clock.now() < deadline => tokio::time::sleep(PAUSE).await,
-            Err(LogError::NotFound) => return Err("the log is offline or deleted; for an offline one, stop the node and run `chronik log salvage`".to_owned()),
+            Err(LogError::NotFound) => {
+                return Err(
+                    "the log is offline or deleted; for an offline one, stop the node \
+                and run `chronik log salvage`"
+                        .to_owned(),
+                );
+            }
             result => return result.map_err(|error| error.to_string()),
         }
     }

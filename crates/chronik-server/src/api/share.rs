@@ -56,12 +56,13 @@ struct Unsaved {
 /// A partition has one result, so a request may name it only once.
 fn check_distinct(mut keys: impl Iterator<Item = PartitionKey>) -> Result<(), Refusal> {
     let mut seen = BTreeSet::new();
-    match keys.all(|key| seen.insert(key)) {
-        true => Ok(()),
-        false => Err(Refusal::new(
+    if keys.all(|key| seen.insert(key)) {
+        Ok(())
+    } else {
+        Err(Refusal::new(
             ErrorCode::InvalidRequest,
             "The request names a partition twice.",
-        )),
+        ))
     }
 }
 
@@ -97,7 +98,8 @@ impl<'a> Exchange<'a> {
         added: &[PartitionKey],
         forgotten: &[PartitionKey],
     ) -> Result<Vec<(PartitionKey, bool)>, ErrorCode> {
-        let (group, member) = (&self.group.id, &self.member);
+        let group = &self.group.id;
+        let member = &self.member;
         let request = SessionRequest {
             group,
             member,
@@ -113,7 +115,8 @@ impl<'a> Exchange<'a> {
 
     /// False once the member has closed its session, or has moved it to another connection.
     fn has_session(&self) -> bool {
-        let (context, ids) = (self.context, (&self.group.id, &self.member));
+        let context = self.context;
+        let ids = (&self.group.id, &self.member);
         context
             .node
             .shares
@@ -125,7 +128,8 @@ impl<'a> Exchange<'a> {
         &self,
         (topic, index): PartitionKey,
     ) -> Result<Arc<Partition>, (ErrorCode, Option<CurrentLeader>)> {
-        let (context, node) = (self.context, &self.context.node);
+        let context = self.context;
+        let node = &self.context.node;
         let image = node.image();
         context
             .resolve_topic(&image, TopicKey::Id(topic.get()))
@@ -138,7 +142,8 @@ impl<'a> Exchange<'a> {
 
     /// Applies a partition's acknowledgements. `may_renew` is whether the request is marked as a renewal.
     fn acknowledge(&mut self, key: PartitionKey, all: &[Acknowledgement], may_renew: bool) {
-        let (node, resolved) = (&self.context.node, self.resolve(key));
+        let node = &self.context.node;
+        let resolved = self.resolve(key);
         let result = self.results.entry(key).or_default();
         let applied = Acknowledgement::validate(all, may_renew).and_then(|()| {
             resolved.map_err(|(code, leader)| {
@@ -188,7 +193,8 @@ impl<'a> Exchange<'a> {
     /// Stores the partitions that the request has changed. If that fails, acknowledgements get an error, although they
     /// may still take effect, and acquisitions are cancelled.
     async fn save(&mut self) {
-        let (node, unsaved) = (&self.context.node, std::mem::take(&mut self.unsaved));
+        let node = &self.context.node;
+        let unsaved = std::mem::take(&mut self.unsaved);
         let partitions: Vec<_> = unsaved
             .values()
             .map(|unsaved| Arc::clone(&unsaved.partition))
@@ -224,7 +230,8 @@ impl<'a> Exchange<'a> {
             .collect();
         nodes.sort_unstable();
         nodes.dedup();
-        let (node, listener) = (&self.context.node, &self.context.connection.listener);
+        let node = &self.context.node;
+        let listener = &self.context.connection.listener;
         let image = node.image();
         nodes
             .into_iter()

@@ -157,7 +157,8 @@ impl Context {
     /// The controller id to advertise. Any broker can forward requests to the real controller unless it is cut off, so
     /// a node that is cut off names another broker instead of itself.
     pub(super) fn controller_hint(&self, image: &MetadataImage) -> Option<NodeId> {
-        let (me, hint) = (self.node.config.node_id, self.node.controller_hint(image));
+        let me = self.node.config.node_id;
+        let hint = self.node.controller_hint(image);
         if hint != Some(me) || !self.is_cut_off() {
             return hint;
         }

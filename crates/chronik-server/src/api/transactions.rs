@@ -43,9 +43,10 @@ pub(super) async fn update_producer(
     operation: Operation,
 ) -> Result<Producer, ErrorCode> {
     let node = &context.node;
-    let owner = match node.image().has_level(ChronikVersion::Maintenance) {
-        true => Owner::of(&context.principal),
-        false => Owner::default(),
+    let owner = if node.image().has_level(ChronikVersion::Maintenance) {
+        Owner::of(&context.principal)
+    } else {
+        Owner::default()
     };
     let mut request = ProducerRequest {
         transactional_id,

@@ -31,15 +31,16 @@ impl Handler for UnregisterController {
             .voters()
             .iter()
             .any(|voter| voter.node_id == id);
-        respond(match is_voter {
-            true => ApiError::new(
+        respond(if is_voter {
+            ApiError::new(
                 ErrorCode::InvalidRequest,
                 format!("Node {id} is a voter. Remove it with `chronik cluster remove-node`."),
-            ),
-            false => ApiError::new(
+            )
+        } else {
+            ApiError::new(
                 ErrorCode::ControllerIdNotRegistered,
                 format!("Controller ID {id} is not currently registered."),
-            ),
+            )
         })
         .into()
     }

@@ -61,9 +61,10 @@ async fn write(context: &Context, requested: &[WritableTxnMarker]) -> Vec<Writab
             audit(context, marker, partition, code);
             written.insert((partition.topic.as_str(), partition.partition.get()), code);
         }
-        let unwritten = match has_producer(requested) {
-            true => ErrorCode::UnknownTopicOrPartition,
-            false => ErrorCode::InvalidRequest,
+        let unwritten = if has_producer(requested) {
+            ErrorCode::UnknownTopicOrPartition
+        } else {
+            ErrorCode::InvalidRequest
         };
         result(requested, |topic, index| {
             written.get(&(topic, index)).copied().unwrap_or(unwritten)

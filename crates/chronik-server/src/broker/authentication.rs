@@ -278,14 +278,16 @@ impl Broker {
     /// Checks that the cluster supports single sign-on, because an older node would give an `Oidc:` principal the
     /// permissions of `User:*`.
     pub(crate) fn check_single_sign_on_level(&self) -> Result<(), Failure> {
-        match self.image().has_level(ChronikVersion::SingleSignOn) {
-            true => Ok(()),
-            false => Err(Failure::Unavailable(Unavailable::SingleSignOnNotEnabled)),
+        if self.image().has_level(ChronikVersion::SingleSignOn) {
+            Ok(())
+        } else {
+            Err(Failure::Unavailable(Unavailable::SingleSignOnNotEnabled))
         }
     }
 
     fn has_password(&self, user: &str) -> bool {
-        let (sasl, image) = (&self.config.sasl, self.image());
+        let sasl = &self.config.sasl;
+        let image = self.image();
         sasl.listeners
             .values()
             .any(|listener| listener.plain_users.contains_key(user))
@@ -360,7 +362,8 @@ impl Broker {
         mechanism: ScramMechanism,
         first: ClientFirst,
     ) -> (Challenge, Option<Identity>) {
-        let (stored, name) = (&snapshot.stored, &first.user);
+        let stored = &snapshot.stored;
+        let name = &first.user;
         let (credential, identity) = if first.is_token {
             // A token that another secret key signed is no longer valid.
             let config = self.config.sasl.tokens.as_ref();

@@ -93,7 +93,8 @@ impl Broker {
     /// Whether the caller may write to at least one topic.
     pub(crate) fn may_write_any_topic(&self, caller: Caller<'_>) -> bool {
         self.config.authorizer.as_ref().is_none_or(|config| {
-            let (image, principal) = (self.image(), caller.principal);
+            let image = self.image();
+            let principal = caller.principal;
             (self.is_unrestricted(principal) || self.has_current_acls(&image))
                 && authorize_any_topic_write(config, image.acls(), principal, caller.peer.ip())
         })
@@ -138,7 +139,8 @@ impl Broker {
             tracing::warn!(
                 event = "acls_not_enforced",
                 acls,
-                "ACLs and super.users have no effect on this node, so every client has full access; set authorizer.class.name"
+                "ACLs and super.users have no effect on this node, so every client has full access; set \
+                 authorizer.class.name"
             );
         }
     }
@@ -165,12 +167,11 @@ impl Broker {
             // The table writer may read and describe every topic, and nothing else; ACLs do not apply to it.
             // Enabling a table requires Read on its topic.
             let reads = matches!(operation, AclOperation::Read | AclOperation::Describe);
-            return Some(
-                match reads && resource.resource_type == ResourceType::Topic {
-                    true => Ruling::SuperUser,
-                    false => Ruling::NoMatchingAcl,
-                },
-            );
+            return Some(if reads && resource.resource_type == ResourceType::Topic {
+                Ruling::SuperUser
+            } else {
+                Ruling::NoMatchingAcl
+            });
         }
         let ruling = authorize(config, image.acls(), action);
         let is_final = ruling == Ruling::SuperUser || self.has_current_acls(image);

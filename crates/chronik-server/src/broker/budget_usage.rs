@@ -70,7 +70,8 @@ impl Broker {
     }
 
     async fn coordinator_budgets(&self) -> Vec<BudgetUsage> {
-        let (ids, groups) = (self.transactions.memory(), self.groups.memory());
+        let ids = self.transactions.memory();
+        let groups = self.groups.memory();
         let mut all = vec![
             BudgetUsage::new(
                 ("transaction_memory", ids.used(), ids.max()),
@@ -88,14 +89,14 @@ impl Broker {
     }
 
     fn connection_budgets(&self) -> [BudgetUsage; 5] {
-        let (image, slots) = (self.image(), &self.budgets.connection_slots.regular);
-        let (pool, shares) = (&self.budgets.connections, &self.budgets.share_sessions);
+        let image = self.image();
+        let slots = &self.budgets.connection_slots.regular;
+        let pool = &self.budgets.connections;
+        let shares = &self.budgets.share_sessions;
         let max = self.in_force(&image).broker("max.connections");
         let max = max.and_then(|max| max.text.trim().parse().ok());
-        let (open, sessions) = (
-            self.security.quotas.connection_count(),
-            self.fetch_sessions.count(),
-        );
+        let open = self.security.quotas.connection_count();
+        let sessions = self.fetch_sessions.count();
         [
             BudgetUsage::new(
                 ("connection_memory", slots.used(), slots.total()),
@@ -123,7 +124,8 @@ impl Broker {
 
     /// The metadata limits. Only the controller reports those that apply to the whole cluster.
     fn metadata_budgets(&self) -> Vec<BudgetUsage> {
-        let (image, config) = (self.image(), &self.config);
+        let image = self.image();
+        let config = &self.config;
         let replicas = image.replica_count(config.node_id);
         let mut all = vec![BudgetUsage::new(
             ("partitions", replicas, config.partitions_per_node_max),
@@ -148,7 +150,8 @@ impl Broker {
             used: needed,
             limit: available.max(1),
             is_critical: true,
-            remedy: "grow the volume, or delete the -stale directory that the node's log names (rebuild_lacks_space) while the other replicas of that partition are in sync",
+            remedy: "grow the volume, or delete the -stale directory that the node's log names (rebuild_lacks_space) \
+                     while the other replicas of that partition are in sync",
         })
     }
 

@@ -89,7 +89,8 @@ impl FetchSessions {
         version: i16,
         request: &FetchRequest,
     ) -> Result<StartedFetch, ErrorCode> {
-        let (id, uses_ids) = (request.session_id, version >= 13);
+        let id = request.session_id;
+        let uses_ids = version >= 13;
         if request.session_epoch > 0 {
             let mut set = self.advance(now, uses_ids, request)?;
             set.update(&request.topics, &request.forgotten_topics_data);

@@ -515,7 +515,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_partition_that_is_forgotten_and_added_again_is_charged_once() {
-        let (mut set, budget) = (FetchSet::default(), Budget::new(1 << 20));
+        let mut set = FetchSet::default();
+        let budget = Budget::new(1 << 20);
         let forgotten = [ForgottenTopic {
             topic: "t".into(),
             partitions: vec![0],

@@ -35,8 +35,10 @@ impl Broker {
     /// Returns the bounds of the partitions. A partition is left out if it is offline, or if its leader does not
     /// respond in time.
     pub(crate) async fn log_bounds(&self, partitions: BTreeSet<Key>) -> BTreeMap<Key, Bounds> {
-        let (image, clock) = (self.image(), &self.env.clock);
-        let (mut found, mut remote) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<Key>>::new());
+        let image = self.image();
+        let clock = &self.env.clock;
+        let mut found = BTreeMap::new();
+        let mut remote = BTreeMap::<NodeId, Vec<Key>>::new();
         for key in partitions {
             if let Some(bounds) = self.local_bounds(&image, key) {
                 found.insert(key, bounds);
@@ -47,7 +49,8 @@ impl Broker {
         let mut calls = Vec::new();
         for (node, keys) in remote {
             if let Some(address) = self.peers.address(node) {
-                let (channel, key) = (Channel::Console, PeerApiKey::LogBounds);
+                let channel = Channel::Console;
+                let key = PeerApiKey::LogBounds;
                 let call = (self.peers).call(
                     node,
                     &address,

@@ -34,14 +34,16 @@ impl Broker {
         topics: Option<&[(String, Vec<PartitionId>)]>,
     ) -> Option<LogEnds> {
         self.wait_for_read_barrier().await;
-        let (image, clock) = (self.image(), &self.env.clock);
+        let image = self.image();
+        let clock = &self.env.clock;
         if image
             .running_node_without(ChronikVersion::Maintenance)
             .is_some()
         {
             return None;
         }
-        let (mut ends, mut calls) = (LogEnds::new(), Vec::new());
+        let mut ends = LogEnds::new();
+        let mut calls = Vec::new();
         for (node, logs) in image.logs_to_compare(topics) {
             if node == self.config.node_id {
                 ends.extend(
@@ -49,7 +51,8 @@ impl Broker {
                         .map(|log| ((log.0, log.1, node), self.log_end(*log))),
                 );
             } else if let Some(address) = self.peers.address(node) {
-                let (channel, key) = (Channel::Control, PeerApiKey::LogEnds);
+                let channel = Channel::Control;
+                let key = PeerApiKey::LogEnds;
                 let call = self.peers.call(
                     node,
                     &address,

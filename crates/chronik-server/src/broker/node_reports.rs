@@ -44,12 +44,11 @@ pub(crate) struct NodeReport {
 impl NodeReport {
     fn of(broker: &Broker, image: &MetadataImage, scope: Scope) -> Self {
         let replicas = &broker.replicas;
-        let (node, disk) = (
-            replicas.replication().node,
-            &replicas.replication().disk_space,
-        );
+        let node = replicas.replication().node;
+        let disk = &replicas.replication().disk_space;
         let disks = disk.latest().map(|space| {
-            let (total, usable) = (space.total, disk.usable(space));
+            let total = space.total;
+            let usable = disk.usable(space);
             (node, Disk { total, usable })
         });
         let held = match scope {
@@ -192,11 +191,13 @@ impl Broker {
         scope: Scope,
         limit: Duration,
     ) -> BTreeMap<NodeId, NodeReport> {
-        let (me, clock) = (self.config.node_id, &self.env.clock);
+        let me = self.config.node_id;
+        let clock = &self.env.clock;
         let others = image.brokers().filter(|b| b.node != me && reports(b));
         let calls = others.filter_map(|broker| {
             let address = self.peers.address(broker.node)?;
-            let (channel, key) = (Channel::Control, PeerApiKey::NodeReport);
+            let channel = Channel::Control;
+            let key = PeerApiKey::NodeReport;
             let supports = |level: ChronikVersion| u8::from(level_max(broker) >= level as i16);
             let version = supports(ChronikVersion::Backup) + supports(ChronikVersion::BackupSweep);
             let body = Bytes::from(vec![version, scope as u8]);
@@ -207,12 +208,12 @@ impl Broker {
         let mut reports = BTreeMap::from([(me, NodeReport::of(self, image, scope))]);
         let deadline = clock.now() + limit;
         for (node, call) in calls {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = call => answer.ok(),
+                response = call => response.ok(),
                 () = clock.sleep_until(deadline) => None,
             };
-            if let Some(Ok(report)) = answer.map(|bytes| NodeReport::decode(&bytes)) {
+            if let Some(Ok(report)) = response.map(|bytes| NodeReport::decode(&bytes)) {
                 reports.insert(node, report);
             }
         }

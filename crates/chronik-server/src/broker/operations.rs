@@ -46,9 +46,10 @@ impl Broker {
                     format!("Node {old} is too old for this operation; upgrade all running nodes."),
                 ));
             }
-            let usage = match operation.moves_data() {
-                true => self.usage(&self.image()).await?,
-                false => Usage::default(),
+            let usage = if operation.moves_data() {
+                self.usage(&self.image()).await?
+            } else {
+                Usage::default()
             };
             let vote = match operation {
                 Operation::AddVoter(node) => Some((node, true)),

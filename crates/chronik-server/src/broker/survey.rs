@@ -131,13 +131,15 @@ impl Survey {
         };
         let size = state.leader.as_ref().and_then(size_on);
         let size = size.or_else(|| state.isr.iter().filter_map(size_on).max());
-        let (size, former) = (size.unwrap_or(0), state.former_replicas());
+        let size = size.unwrap_or(0);
+        let former = state.former_replicas();
         let target = self.image.final_replicas(topic.id, id, state);
         let new = target.iter().filter(|node| !former.contains(node));
         new.fold((0, 0), |(total, copied), node| {
-            let held = match state.isr.contains(node) {
-                true => size,
-                false => size_on(node).unwrap_or(0).min(size),
+            let held = if state.isr.contains(node) {
+                size
+            } else {
+                size_on(node).unwrap_or(0).min(size)
             };
             (total + size, copied + held)
         })

@@ -101,12 +101,11 @@ impl Broker {
         &self,
         candidate: Option<&Candidate>,
     ) -> Vec<(NodeId, Option<Bytes>)> {
-        let (image, body) = (
-            self.image(),
-            FORMAT.encode(|w| w.option(candidate, write_candidate)),
-        );
+        let image = self.image();
+        let body = FORMAT.encode(|w| w.option(candidate, write_candidate));
         let call = |node| {
-            let (channel, key) = (Channel::Control, PeerApiKey::TlsReport);
+            let channel = Channel::Control;
+            let key = PeerApiKey::TlsReport;
             let address = self.peers.address(node)?;
             Some(self.peers.call(node, &address, channel, key, body.clone()))
         };
@@ -121,7 +120,8 @@ impl Broker {
             })
             .collect();
         let clock = &self.env.clock;
-        let (deadline, mut responses) = (clock.now() + RESPONSE_MAX, Vec::new());
+        let deadline = clock.now() + RESPONSE_MAX;
+        let mut responses = Vec::new();
         for (node, call) in calls {
             let response = match call {
                 Some(call) => tokio::select! {

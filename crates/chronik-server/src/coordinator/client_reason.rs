@@ -32,9 +32,10 @@ pub(crate) fn shown(event: &str, may_describe: impl Fn(&str) -> bool) -> String 
     };
     // A long text may be truncated inside a topic name. The last word is dropped, because a partial name would be
     // authorized as a different topic.
-    let reason = match event.len() > TRUNCATED_BYTES_MIN {
-        true => reason.trim_end_matches(is_in_name),
-        false => reason,
+    let reason = if event.len() > TRUNCATED_BYTES_MIN {
+        reason.trim_end_matches(is_in_name)
+    } else {
+        reason
     };
     if possible_topics(reason).all(may_describe) {
         return format!("{before}{MARK}{reason}");

@@ -52,7 +52,8 @@ impl GroupCoordinator {
         replicas: Arc<ReplicaManager>,
         bytes: usize,
     ) -> Self {
-        let (groups, consumer) = (&config.groups, &config.group_protocols);
+        let groups = &config.groups;
+        let consumer = &config.group_protocols;
         let assignors = consumer.assignors.iter();
         let assignors = assignors.filter_map(|name| {
             Assignor::ALL
@@ -280,25 +281,66 @@ impl ServedShard for GroupShard {
                 took,
             } => {
                 let offsets = shard.facts().offsets;
-                tracing::info!(event = "group_shard_loaded", %partition, records, known, unreadable, offsets, ms = took.as_millis(), "group coordinator loaded a partition of __consumer_offsets");
+                tracing::info!(
+                    event = "group_shard_loaded",
+                    %partition,
+                    records,
+                    known,
+                    unreadable,
+                    offsets,
+                    ms = took.as_millis(),
+                    "group coordinator loaded a partition of __consumer_offsets"
+                );
             }
             ShardEvent::Abandoned => {
-                tracing::info!(event = "group_shard_abandoned", %partition, "this node is no longer the group coordinator for a partition of __consumer_offsets");
+                tracing::info!(
+                    event = "group_shard_abandoned",
+                    %partition,
+                    "this node is no longer the group coordinator for a partition of __consumer_offsets"
+                );
             }
             ShardEvent::Unusable { offset } => {
-                tracing::error!(event = "group_shard_unusable", %partition, %offset, "this replica of __consumer_offsets is corrupt; an intact replica will take over as group coordinator");
+                tracing::error!(
+                    event = "group_shard_unusable",
+                    %partition,
+                    %offset,
+                    "this replica of __consumer_offsets is corrupt; an intact replica will take over as group \
+                     coordinator"
+                );
             }
             ShardEvent::Unread { offset, error } => {
-                tracing::error!(event = "group_shard_unread", %partition, %offset, %error, "cannot read a partition of __consumer_offsets; retrying");
+                tracing::error!(
+                    event = "group_shard_unread",
+                    %partition,
+                    %offset,
+                    %error,
+                    "cannot read a partition of __consumer_offsets; retrying"
+                );
             }
             ShardEvent::Damaged { offset, next } => {
-                tracing::error!(event = "group_shard_damaged", %partition, %offset, %next, "skipped a corrupt range of __consumer_offsets; a group may resume at an older committed offset");
+                tracing::error!(
+                    event = "group_shard_damaged",
+                    %partition,
+                    %offset,
+                    %next,
+                    "skipped a corrupt range of __consumer_offsets; a group may resume at an older committed offset"
+                );
             }
             ShardEvent::Unreadable { error } => {
-                tracing::warn!(event = "group_record_unreadable", %partition, %error, "skipped an unreadable record of __consumer_offsets");
+                tracing::warn!(
+                    event = "group_record_unreadable",
+                    %partition,
+                    %error,
+                    "skipped an unreadable record of __consumer_offsets"
+                );
             }
             ShardEvent::AppendFailed { reason } => {
-                tracing::warn!(event = "group_append_failed", %partition, ?reason, "cannot append to __consumer_offsets; the group changes were rolled back");
+                tracing::warn!(
+                    event = "group_append_failed",
+                    %partition,
+                    ?reason,
+                    "cannot append to __consumer_offsets; the group changes were rolled back"
+                );
             }
         }
     }

@@ -95,7 +95,8 @@ pub(super) async fn load<S: ServedShard>(
     });
     let mut loaded = warm.unwrap_or_else(|| Loaded::new(settings, partition));
     loaded.lost_before = lost_before;
-    let (mut repair_at, mut repair_pause) = (None, REPAIR_PAUSE_MIN);
+    let mut repair_at = None;
+    let mut repair_pause = REPAIR_PAUSE_MIN;
     while loaded.next < offsets.log_end {
         let led = |partition: &Partition| partition.positions(None);
         let upto = committed_beyond(partition, loaded.next, led).await.ok()?;
@@ -114,9 +115,10 @@ pub(super) async fn load<S: ServedShard>(
             }
             // Nothing is logged here, because the repair logs its own failures.
             Err(Stopped::Repairing) => {
-                repair_pause = match repair_at.replace(at) == Some(at) {
-                    true => (repair_pause * 2).min(RETRY),
-                    false => REPAIR_PAUSE_MIN,
+                repair_pause = if repair_at.replace(at) == Some(at) {
+                    (repair_pause * 2).min(RETRY)
+                } else {
+                    REPAIR_PAUSE_MIN
                 };
                 clock.sleep_until(clock.now() + repair_pause).await;
                 continue;
@@ -434,10 +436,8 @@ impl<S: ServedShard> Loaded<S> {
             Err(error) => return self.skip_unreadable(partition, &error),
         };
         let header = records.header();
-        let (producer, is_transactional) = (
-            ProducerId::new(header.producer_id),
-            header.is_transactional(),
-        );
+        let producer = ProducerId::new(header.producer_id);
+        let is_transactional = header.is_transactional();
         if header.is_control() {
             // Compaction empties a marker only after all records of its transaction are gone.
             if let Some(control) = ControlRecord::of_batch(bytes) {
@@ -450,10 +450,12 @@ impl<S: ServedShard> Loaded<S> {
             match record {
                 Ok(record) => {
                     self.shard.advance_to(Offset::new(record.offset));
-                    let (key, value) = (record.key.as_ref(), record.value.as_ref());
-                    let replayed = match is_transactional {
-                        true => self.shard.replay_transactional(producer, key, value),
-                        false => self.shard.replay(key, value),
+                    let key = record.key.as_ref();
+                    let value = record.value.as_ref();
+                    let replayed = if is_transactional {
+                        self.shard.replay_transactional(producer, key, value)
+                    } else {
+                        self.shard.replay(key, value)
                     };
                     if let Err(error) = replayed {
                         self.skip_unreadable(partition, &error);

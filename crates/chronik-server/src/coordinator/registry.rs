@@ -131,7 +131,8 @@ impl RegistryCoordinator {
         let _permit = self.checks.acquire().await;
         let partition = self.runtime.replicas.get(topic, PARTITION);
         let partition = partition.map_err(|_| Unserved::NotLeader)?;
-        let (clock, code) = (&self.runtime.env.clock, Arc::clone(self.code()));
+        let clock = &self.runtime.env.clock;
+        let code = Arc::clone(self.code());
         let shard = load::inspect::<RegistryShard>(clock, &partition, code, deadline).await;
         Ok(shard.ok_or(Unserved::NotLeader)?.state().handover_block())
     }
@@ -193,7 +194,8 @@ impl RegistryCoordinator {
             (false, "GET") => &self.reads,
             (false, _) => &self.checks,
         };
-        let (permit, this) = (Arc::clone(permits).acquire_owned().await, Arc::clone(self));
+        let permit = Arc::clone(permits).acquire_owned().await;
+        let this = Arc::clone(self);
         task::detached(async move {
             let _permit = permit;
             this.decide(&image, request, environment, writes).await
@@ -229,7 +231,8 @@ impl RegistryCoordinator {
         }
         assert!(writes, "a request that only reads has produced records");
         if is_full {
-            let text = "The registry's memory is used up; delete schemas permanently, or raise chronik.memory.budget.bytes";
+            let text = "The registry's memory is used up; delete schemas permanently, or raise \
+                        chronik.memory.budget.bytes";
             return Ok(RegistryResponse::error(500, 50001, text));
         }
         if !skips.is_empty() {
@@ -298,7 +301,8 @@ impl RegistryCoordinator {
 }
 
 fn batches(records: Vec<Record>) -> Vec<Vec<Record>> {
-    let (mut batches, mut free) = (Vec::<Vec<Record>>::new(), 0);
+    let mut batches = Vec::<Vec<Record>>::new();
+    let mut free = 0;
     for record in records {
         let value = record.value.as_ref().map_or(0, bytes::Bytes::len);
         let size = RECORD_OVERHEAD_BYTES + record.key.len() + value;

@@ -289,7 +289,7 @@ impl<S: ServedShard> Serving<S> {
                 (Err(failed), None)
             }
         };
-        let answers = self.shard.finish(now, decision, outcome);
+        let responses = self.shard.finish(now, decision, outcome);
         if let Some(committed) = committed {
             self.uncommitted.push_back(Uncommitted {
                 committed,
@@ -297,7 +297,7 @@ impl<S: ServedShard> Serving<S> {
                 answers: Vec::new(),
             });
         }
-        self.answer(now, answers);
+        self.answer(now, responses);
         // The check reads every group of the shard, which is too slow for a release build.
         if chronik_types::IS_DEBUG_BUILD {
             self.shard.check_invariants();
@@ -312,7 +312,8 @@ impl<S: ServedShard> Serving<S> {
         decision: &Decision<S::FollowUp>,
         guard: Option<VerificationGuard>,
     ) -> Result<Option<Committed>, AppendFailed> {
-        let (records, builder) = (&decision.records, BatchBuilder::new(Codec::None));
+        let records = &decision.records;
+        let builder = BatchBuilder::new(Codec::None);
         let builder = match S::batch_kind(decision) {
             BatchKind::Marker(marker) => {
                 return self
@@ -367,8 +368,8 @@ impl<S: ServedShard> Serving<S> {
         Ok(append.committed)
     }
 
-    fn answer(&mut self, now: Now, answers: Vec<Answer<S::Reply>>) {
-        for answer in answers {
+    fn answer(&mut self, now: Now, responses: Vec<Answer<S::Reply>>) {
+        for answer in responses {
             let respond = self.pending.remove(&answer.ticket);
             let respond = respond.expect("a coordinator responds to each request exactly once");
             match (answer.after, self.uncommitted.back_mut()) {

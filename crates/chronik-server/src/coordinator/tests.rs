@@ -170,19 +170,19 @@ fn changed(registration: PartitionRegistration) -> Vec<MetadataRecord> {
 #[tokio::test]
 async fn a_shard_is_kept_across_leader_epochs_until_another_node_has_led() {
     let lost = Err(ErrorCode::NotCoordinator);
-    for (epoch, answer) in [(1, Ok(Ok(2))), (2, lost)] {
+    for (epoch, response) in [(1, Ok(Ok(2))), (2, lost)] {
         let dir = tempfile::tempdir().unwrap();
         let mut node = Node::new(dir.path()).await;
         node.decide(created(&[NODE, OTHER])).await;
         let runtime = Arc::clone(&node.runtime);
-        let asked = tokio::spawn(async move { runtime.submit(PARTITION, 2, None).await });
+        let requested = tokio::spawn(async move { runtime.submit(PARTITION, 2, None).await });
         let held = node.replicas.get(TOPIC, PARTITION).unwrap();
         while held.log_offsets().log_end == Offset::ZERO {
             tokio::task::yield_now().await;
         }
         // The follower, which lacks the record, leaves the ISR, so the commit no longer waits for it.
         node.decide(changed(led(epoch, &[NODE]))).await;
-        assert_eq!(asked.await.unwrap(), answer, "epoch {epoch}");
+        assert_eq!(requested.await.unwrap(), response, "epoch {epoch}");
         assert_eq!(node.add(1).await, Ok(Ok(3)));
     }
 }
@@ -209,8 +209,9 @@ async fn a_shard_responds_after_the_commit_and_rolls_back_a_failed_append() {
     node.decide(changed(led(2, &[NODE, OTHER]))).await;
     assert_eq!(node.add(0).await, Ok(Ok(5)));
 
-    let (held, end) = (node.replicas.get(TOPIC, PARTITION).unwrap(), Offset::new(3));
-    let mut asked = pin!(node.add(1));
+    let held = node.replicas.get(TOPIC, PARTITION).unwrap();
+    let end = Offset::new(3);
+    let mut requested = pin!(node.add(1));
     let appended = async {
         while held.log_offsets().log_end < end {
             tokio::task::yield_now().await;
@@ -219,7 +220,7 @@ async fn a_shard_responds_after_the_commit_and_rolls_back_a_failed_append() {
     };
     tokio::select! {
         biased;
-        answer = &mut asked => panic!("got {answer:?} before the follower had the record"),
+        response = &mut requested => panic!("got {response:?} before the follower had the record"),
         () = appended => {}
     }
     let copied = FollowerOffsets {
@@ -229,8 +230,9 @@ async fn a_shard_responds_after_the_commit_and_rolls_back_a_failed_append() {
         high_watermark: Offset::ZERO,
         cleanup: chronik_replication::CleanupReport::default(),
     };
-    let (broker_epoch, epoch) = (BrokerEpoch::new(2), LeaderEpoch::new(2));
+    let broker_epoch = BrokerEpoch::new(2);
+    let epoch = LeaderEpoch::new(2);
     held.on_follower_offsets(OTHER, broker_epoch, epoch, &copied)
         .unwrap();
-    assert_eq!(asked.await, Ok(Ok(6)));
+    assert_eq!(requested.await, Ok(Ok(6)));
 }

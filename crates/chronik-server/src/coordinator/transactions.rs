@@ -134,7 +134,8 @@ impl TransactionCoordinator {
         partitions: &[TopicPartition],
         version: TransactionVersion,
     ) -> Vec<ErrorCode> {
-        let (count, partitions) = (partitions.len(), partitions.to_vec());
+        let count = partitions.len();
+        let partitions = partitions.to_vec();
         let producer = Producer { id, epoch };
         let operation = match version {
             TransactionVersion::V1 => Operation::Verify {
@@ -147,9 +148,12 @@ impl TransactionCoordinator {
                 version,
             },
         };
-        let code = |is_verified: bool| match is_verified {
-            true => ErrorCode::None,
-            false => ErrorCode::InvalidTxnState,
+        let code = |is_verified: bool| {
+            if is_verified {
+                ErrorCode::None
+            } else {
+                ErrorCode::InvalidTxnState
+            }
         };
         match self.operate(image, transactional_id, operation).await {
             Ok(Reply::Verified(verified)) => verified.into_iter().map(code).collect(),
@@ -233,7 +237,8 @@ impl TransactionCoordinator {
                     tracing::warn!(
                         event = "transaction_memory_full",
                         refused,
-                        "refused a transactional id or partition: the memory for transactions is used up and no id has been idle long enough to evict it; reuse ids, or raise chronik.memory.budget.bytes"
+                        "refused a transactional id or partition: the memory for transactions is used up and no id \
+                         has been idle long enough to evict it; reuse ids, or raise chronik.memory.budget.bytes"
                     );
                 }
                 Err(ErrorCode::CoordinatorNotAvailable)
@@ -270,25 +275,67 @@ impl ServedShard for TransactionShard {
                 let states = TransactionState::ALL.into_iter();
                 let open = states.filter(|state| state.is_open());
                 let open: usize = open.map(|state| shard.count(state)).sum();
-                tracing::info!(event = "transaction_shard_loaded", %partition, records, known, unreadable, open, ms = took.as_millis(), "transaction coordinator loaded a partition of __transaction_state");
+                tracing::info!(
+                    event = "transaction_shard_loaded",
+                    %partition,
+                    records,
+                    known,
+                    unreadable,
+                    open,
+                    ms = took.as_millis(),
+                    "transaction coordinator loaded a partition of __transaction_state"
+                );
             }
             ShardEvent::Abandoned => {
-                tracing::info!(event = "transaction_shard_abandoned", %partition, "this node is no longer the transaction coordinator for a partition of __transaction_state");
+                tracing::info!(
+                    event = "transaction_shard_abandoned",
+                    %partition,
+                    "this node is no longer the transaction coordinator for a partition of __transaction_state"
+                );
             }
             ShardEvent::Unusable { offset } => {
-                tracing::error!(event = "transaction_shard_unusable", %partition, %offset, "this replica of __transaction_state is corrupt; an intact replica will take over as transaction coordinator");
+                tracing::error!(
+                    event = "transaction_shard_unusable",
+                    %partition,
+                    %offset,
+                    "this replica of __transaction_state is corrupt; an intact replica will take over as transaction \
+                     coordinator"
+                );
             }
             ShardEvent::Unread { offset, error } => {
-                tracing::error!(event = "transaction_shard_unread", %partition, %offset, %error, "cannot read a partition of __transaction_state; retrying");
+                tracing::error!(
+                    event = "transaction_shard_unread",
+                    %partition,
+                    %offset,
+                    %error,
+                    "cannot read a partition of __transaction_state; retrying"
+                );
             }
             ShardEvent::Damaged { offset, next } => {
-                tracing::error!(event = "transaction_shard_damaged", %partition, %offset, %next, "skipped a corrupt range of __transaction_state; check for hanging transactions with `chronik txn find-hanging`");
+                tracing::error!(
+                    event = "transaction_shard_damaged",
+                    %partition,
+                    %offset,
+                    %next,
+                    "skipped a corrupt range of __transaction_state; check for hanging transactions with `chronik \
+                     txn find-hanging`"
+                );
             }
             ShardEvent::Unreadable { error } => {
-                tracing::warn!(event = "transaction_record_unreadable", %partition, %error, "skipped an unreadable record of __transaction_state");
+                tracing::warn!(
+                    event = "transaction_record_unreadable",
+                    %partition,
+                    %error,
+                    "skipped an unreadable record of __transaction_state"
+                );
             }
             ShardEvent::AppendFailed { reason } => {
-                tracing::warn!(event = "transaction_append_failed", %partition, ?reason, "cannot append to __transaction_state; the transaction's state is unchanged");
+                tracing::warn!(
+                    event = "transaction_append_failed",
+                    %partition,
+                    ?reason,
+                    "cannot append to __transaction_state; the transaction's state is unchanged"
+                );
             }
         }
     }

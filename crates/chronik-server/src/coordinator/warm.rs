@@ -28,7 +28,8 @@ impl<S: ServedShard> Warm<S> {
     ) -> Self {
         let (stop, stopped) = oneshot::channel();
         let (state_sender, state) = oneshot::channel();
-        let (clock, settings) = (env.clock.clone(), settings.clone());
+        let clock = env.clock.clone();
+        let settings = settings.clone();
         task::spawn_owner(&env.exit, "standby coordinator", async move {
             let loaded = keep_warm::<S>(&clock, &partition, &settings, stopped).await;
             // The receiver is gone if the replica has been removed from this node.

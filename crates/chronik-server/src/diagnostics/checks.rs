@@ -31,7 +31,8 @@ struct Spread {
 impl Diagnostics {
     /// Runs the checks that are cheap enough to repeat for each request.
     pub(super) fn check_now(&self, image: &MetadataImage) -> Vec<Finding> {
-        let (now, me) = (self.now(), self.node.config.node_id);
+        let now = self.now();
+        let me = self.node.config.node_id;
         let mut findings = self
             .events
             .read(|events| nodes::unclean_elections(now, events));
@@ -105,13 +106,13 @@ impl Diagnostics {
     }
 
     fn check_logs(&self) -> (Vec<Finding>, BTreeMap<TopicId, Spread>) {
-        let (node, now, image) = (&self.node, self.now(), self.node.image());
+        let node = &self.node;
+        let now = self.now();
+        let image = self.node.image();
         let me = node.config.node_id;
-        let (mut topics, mut spreads, mut log_bytes) = (
-            BTreeMap::<&str, TopicUsage>::new(),
-            BTreeMap::<TopicId, Spread>::new(),
-            0,
-        );
+        let mut topics = BTreeMap::<&str, TopicUsage>::new();
+        let mut spreads = BTreeMap::<TopicId, Spread>::new();
+        let mut log_bytes = 0;
         let partitions = node.replicas.all();
         for partition in &partitions {
             let (topic, number) = partition.key();
@@ -127,8 +128,8 @@ impl Diagnostics {
             };
             partition.add_usage(now, topics.entry(partition.topic.as_str()).or_default());
             if !partition.is_compacted() {
-                let (offsets, spread) =
-                    (partition.log_offsets(), spreads.entry(topic).or_default());
+                let offsets = partition.log_offsets();
+                let spread = spreads.entry(topic).or_default();
                 let records = offsets.log_end.get() - offsets.log_start.get();
                 spread.records += records;
                 spread.largest_led = spread
@@ -166,7 +167,8 @@ impl Diagnostics {
     }
 
     async fn hot_partitions(&self, spreads: BTreeMap<TopicId, Spread>) -> Vec<Finding> {
-        let (image, now) = (self.node.image(), self.now());
+        let image = self.node.image();
+        let now = self.now();
         let suspects = spreads.into_iter().filter_map(|(id, spread)| {
             let (topic, (records, number)) = image.topic_by_id(id).zip(spread.largest_led)?;
             nodes::is_hot(records, spread.records, topic.partition_count())

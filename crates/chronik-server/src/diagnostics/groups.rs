@@ -29,13 +29,17 @@ struct LeaderQuery<'a> {
 impl Diagnostics {
     /// Evaluates this node's groups. Returns a finding if some groups could not be evaluated.
     pub(super) async fn evaluate_groups(&self, access: &Arc<dyn NodeAccess>) -> Option<Finding> {
-        let (now, image, groups) = (self.now(), self.node.image(), &self.node.groups);
+        let now = self.now();
+        let image = self.node.image();
+        let groups = &self.node.groups;
         let Ok(client) = self.connect(access).await else {
             return Some(self.not_checked("cannot check its groups without metadata"));
         };
         let mut budget = self.node.config.memory_budget() / BUDGET_BYTES_PER_OFFSET;
-        let (mut batch, mut budget_before, mut left_out, mut unavailable) =
-            (Vec::new(), budget, 0, Unavailable::default());
+        let mut batch = Vec::new();
+        let mut budget_before = budget;
+        let mut left_out = 0;
+        let mut unavailable = Unavailable::default();
         for have_members in [true, false] {
             for shard in groups.shards() {
                 let (samples, omitted) = groups
@@ -58,7 +62,7 @@ impl Diagnostics {
         }
         self.evaluate_batch(now, &client, &image, batch, &mut unavailable)
             .await;
-        self.judge.lock().end_round(now);
+        self.evaluator.lock().end_round(now);
         (left_out > 0).then(|| {
             self.not_checked(&format!("does not check {left_out} of its groups"))
                 .with_remedy("delete unused groups, or raise chronik.memory.budget.bytes")
@@ -97,7 +101,7 @@ impl Diagnostics {
                 .push(entry.finding.clone());
         }
         for group in &groups {
-            self.judge.lock().observe(now, group, |subject| {
+            self.evaluator.lock().observe(now, group, |subject| {
                 open.remove(subject).unwrap_or_default()
             });
             tokio::task::coop::consume_budget().await;
@@ -109,10 +113,8 @@ impl Diagnostics {
         image: &MetadataImage,
         groups: &'a mut [GroupSample],
     ) -> BTreeMap<NodeId, LeaderQuery<'a>> {
-        let (judge, mut leader_queries) = (
-            self.judge.lock(),
-            BTreeMap::<NodeId, LeaderQuery<'_>>::new(),
-        );
+        let evaluator = self.evaluator.lock();
+        let mut leader_queries = BTreeMap::<NodeId, LeaderQuery<'_>>::new();
         for group in groups {
             for topic in &mut group.topics {
                 let known = image.topic(&topic.name);
@@ -124,10 +126,8 @@ impl Diagnostics {
                     }) else {
                         continue;
                     };
-                    let (query, position) = (
-                        leader_queries.entry(leader).or_default(),
-                        judge.position(&group.name, &topic.name, partition),
-                    );
+                    let query = leader_queries.entry(leader).or_default();
+                    let position = evaluator.position(&group.name, &topic.name, partition);
                     match query
                         .topics
                         .last_mut()
@@ -154,7 +154,8 @@ impl Diagnostics {
     }
 
     fn log_facts(&self, topics: &[(String, Vec<Position>)]) -> Logs {
-        let (now, image) = (self.now(), self.node.image());
+        let now = self.now();
+        let image = self.node.image();
         let has_markers = image.topic(TRANSACTION_STATE).is_some();
         let mut logs = Logs::new();
         for (name, positions) in topics {

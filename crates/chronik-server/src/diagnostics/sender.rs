@@ -57,7 +57,12 @@ impl Receivers {
             else {
                 return Ok(None);
             };
-            let url = Url::parse(text).ok_or_else(|| format!("{setting} must be a URL that begins with https:// or http://, without a user name, quotes or spaces"))?;
+            let url = Url::parse(text).ok_or_else(|| {
+                format!(
+                    "{setting} must be a URL that begins with https:// or \
+                http://, without a user name, quotes or spaces"
+                )
+            })?;
             let format = Format::of(config.text(alerts::FORMAT), url.host(), text);
             Ok::<_, String>(Some(Receiver {
                 setting,
@@ -199,7 +204,10 @@ impl Diagnostics {
                 error: result.err().map(|failed| failed.error),
             })
         };
-        let (alerts, heartbeat) = tokio::join!(biased; test(&self.receivers.alerts, true), test(&self.receivers.heartbeat, false));
+        let (alerts, heartbeat) = tokio::join!(
+            biased; test(&self.receivers.alerts, true),
+            test(&self.receivers.heartbeat, false)
+        );
         alerts.into_iter().chain(heartbeat).collect()
     }
 

@@ -88,14 +88,14 @@ impl Diagnostics {
             events: self.events.read(Events::clone),
             ledger,
         };
-        let (node, path) = (Arc::clone(&self.node), self.node.data_dir.path.join(FILE));
+        let node = Arc::clone(&self.node);
+        let path = self.node.data_dir.path.join(FILE);
         let written = async {
-            let (disk, temporary) = (Arc::clone(&node.env.disk), path.with_extension("tmp"));
+            let disk = Arc::clone(&node.env.disk);
+            let temporary = path.with_extension("tmp");
             let (file, size) = task::blocking(move || {
-                let (file, bytes) = (
-                    disk.open(&temporary, OpenMode::CreateOrOpen)?,
-                    Bytes::from(report::encode(&stored)),
-                );
+                let file = disk.open(&temporary, OpenMode::CreateOrOpen)?;
+                let bytes = Bytes::from(report::encode(&stored));
                 file.set_len(0)?;
                 file.write_at(std::slice::from_ref(&bytes), 0)?;
                 Ok::<_, io::Error>((file, bytes.len()))

@@ -60,7 +60,8 @@ impl Diagnostics {
     }
 
     fn rank(&self) -> Rank {
-        let (health, me) = (&self.node.health, self.node.config.node_id);
+        let health = &self.node.health;
+        let me = self.node.config.node_id;
         let is_serving = health.stage() == Stage::Ready
             && health.cut_off_since().is_none()
             && self.node.image().is_active(me);
@@ -77,7 +78,8 @@ impl Diagnostics {
         let queries = others.map(|broker| (broker.node, Query::Watch)).collect();
         let others: BTreeMap<_, Watch> =
             client.diagnose(queries, &mut Unavailable::default()).await;
-        let (own, now) = (self.rank(), self.now());
+        let own = self.rank();
+        let now = self.now();
         let is_watcher = others.values().all(|other| own < other.rank);
         self.with_ledger(|ledger| {
             others
@@ -144,12 +146,10 @@ impl Diagnostics {
 
 fn log(changes: &Changes) {
     for finding in &changes.started {
-        let (code, subject, cause, remedy) = (
-            &finding.code,
-            finding.subject.to_string(),
-            finding.summary(),
-            &finding.remedy,
-        );
+        let code = &finding.code;
+        let subject = finding.subject.to_string();
+        let cause = finding.summary();
+        let remedy = &finding.remedy;
         if finding.severity == Severity::Note {
             tracing::info!(
                 event = "finding_noted",

@@ -58,10 +58,8 @@ impl DiskHealth {
         let published = image
             .broker(self.node.config.node_id)
             .and_then(|broker| broker.disk_fault);
-        let (family, current) = (
-            scrape.family(MetricType::Gauge, "disk_fault", help),
-            self.fault().or(published),
-        );
+        let family = scrape.family(MetricType::Gauge, "disk_fault", help);
+        let current = self.fault().or(published);
         for fault in DiskFault::ALL {
             family.add(
                 &[("cause", fault.name())],
@@ -82,7 +80,8 @@ impl DiskHealth {
     }
 
     async fn watch(&self, probes: &Probes) {
-        let (node, mut evidence) = (&self.node, Evidence::default());
+        let node = &self.node;
+        let mut evidence = Evidence::default();
         loop {
             tokio::time::sleep(DiskMonitor::INTERVAL).await;
             let before = self.fault();

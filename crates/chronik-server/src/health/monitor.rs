@@ -224,7 +224,9 @@ impl Monitor {
         image: &MetadataImage,
         sample: &Sample,
     ) -> Outcome {
-        let (me, now, quorum) = (node.config.node_id, sample.now, &sample.quorum);
+        let me = node.config.node_id;
+        let now = sample.now;
+        let quorum = &sample.quorum;
         self.awake_since.take_if(|_| sample.late > SAMPLE_INTERVAL);
         let awake = now.since(*self.awake_since.get_or_insert(now));
         // A catch-up does not count for a node with a fault: it is outside its ISRs, so all that it replicates may
@@ -316,7 +318,7 @@ impl Monitor {
         is_catching_up: bool,
     ) -> NodeHealth {
         let now = sample.now;
-        let patience = sample.session + STALL_BEYOND_SESSION;
+        let wait_limit = sample.session + STALL_BEYOND_SESSION;
         let has_catch_up =
             is_catching_up || self.peers.values().any(|peer| peer.is_catching_up(now));
         let allowance = |is_catching_up: bool| match (is_catching_up, has_catch_up) {
@@ -339,7 +341,7 @@ impl Monitor {
                 .saturating_sub(allowance(is_catching_up)),
         );
         let mut waits = NodeHealth {
-            own: self.own.summary(now, patience),
+            own: self.own.summary(now, wait_limit),
             ..NodeHealth::default()
         };
         for (id, peer) in &mut self.peers {
@@ -369,8 +371,8 @@ impl Monitor {
                     .failure()
                     .filter(|_| failing >= sample.session + FAILURE_BEYOND_SESSION),
                 is_dormant,
-                link: peer.link.summary(now, patience),
-                commits: peer.commits.summary(now, patience),
+                link: peer.link.summary(now, wait_limit),
+                commits: peer.commits.summary(now, wait_limit),
             };
             if of_peer != PeerWaits::default() {
                 waits.peers.insert(*id, of_peer);
@@ -414,10 +416,20 @@ fn log_link_changes(node: &Broker, image: &MetadataImage, before: &NodeHealth, a
         let failure = |waits: &NodeHealth| waits.peers.get(&peer)?.failure;
         match (failure(before), failure(after)) {
             (None, Some(reason)) => {
-                tracing::info!(event = "link_failed", node = %peer, address = node.peers.address(peer), reason = reason.name(), "this node cannot reach another: {reason}")
+                tracing::info!(
+                    event = "link_failed",
+                    node = %peer,
+                    address = node.peers.address(peer),
+                    reason = reason.name(),
+                    "this node cannot reach another: {reason}"
+                )
             }
             (Some(_), None) => {
-                tracing::info!(event = "link_recovered", node = %peer, "the link to another node no longer counts as failed")
+                tracing::info!(
+                    event = "link_recovered",
+                    node = %peer,
+                    "the link to another node no longer counts as failed"
+                )
             }
             (None, None) | (Some(_), Some(_)) => {}
         }

@@ -63,7 +63,8 @@ impl Probes {
             .brokers()
             .filter(|broker| broker.node != node.config.node_id)
         {
-            let (peer, broker_epoch) = (broker.node, broker.broker_epoch);
+            let peer = broker.node;
+            let broker_epoch = broker.broker_epoch;
             monitor
                 .peers
                 .entry(peer)

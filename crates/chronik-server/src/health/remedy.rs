@@ -39,7 +39,12 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
             .healthier()
             .filter(|_| may_hand_over(node, &image))
         {
-            tracing::warn!(event = "controller_stepping_aside", successor = %successor.node_id, "this node holds up the others, or has a failed link or a faulty disk; handing the controller's role over");
+            tracing::warn!(
+                event = "controller_stepping_aside",
+                successor = %successor.node_id,
+                "this node holds up the others, or has a failed link or a faulty disk; handing the controller's \
+                 role over"
+            );
             raft.transfer_leadership(successor).await;
             tokio::time::sleep(CONTROLLER_WAIT).await;
             assessments.mark_unchanged();
@@ -83,7 +88,12 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let is_applied = !join_all(submissions).await.contains(&false);
         published = state.filter(|_| is_applied);
         for broker in assessment.restored.difference(&restored) {
-            tracing::warn!(event = "stepping_aside_undone", node = %broker, "a stall followed a broker's leaderships to other brokers, so the load causes it; the broker gets its leaderships back and keeps them");
+            tracing::warn!(
+                event = "stepping_aside_undone",
+                node = %broker,
+                "a stall followed a broker's leaderships to other brokers, so the load causes it; the broker gets \
+                 its leaderships back and keeps them"
+            );
         }
         restored = assessment.restored;
         if !restored.is_empty() {
@@ -182,10 +192,19 @@ async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus
     match cause {
         _ if cause == broker.aside => {}
         Some(cause) => {
-            tracing::warn!(event = "broker_stepped_aside", node = %broker.node, cause = cause.name(), "a broker gives up its leaderships and ISRs where other replicas can take over: {cause}")
+            tracing::warn!(
+                event = "broker_stepped_aside",
+                node = %broker.node,
+                cause = cause.name(),
+                "a broker gives up its leaderships and ISRs where other replicas can take over: {cause}"
+            )
         }
         None => {
-            tracing::info!(event = "broker_returned", node = %broker.node, "a broker that had stepped aside rejoins its ISRs")
+            tracing::info!(
+                event = "broker_returned",
+                node = %broker.node,
+                "a broker that had stepped aside rejoins its ISRs"
+            )
         }
     }
     true

@@ -105,7 +105,8 @@ impl Forwarded {
         }
         let address = node.peers.address(to);
         let address = address.ok_or("the node has no internal listener")?;
-        let (channel, key) = (Channel::Console, PeerApiKey::Console);
+        let channel = Channel::Console;
+        let key = PeerApiKey::Console;
         let response = node.peers.call(to, &address, channel, key, self.encode());
         tokio::select! {
             biased;

@@ -95,9 +95,10 @@ async fn readyz(State(pages): State<Pages>) -> (StatusCode, String) {
         (_, Some(node)) => format!(", {}", node.image_age()),
         _ => String::new(),
     };
-    let mut parts = vec![match is_stalled {
-        true => format!("stalled{progress}"),
-        false => format!("{stage}{progress}"),
+    let mut parts = vec![if is_stalled {
+        format!("stalled{progress}")
+    } else {
+        format!("{stage}{progress}")
     }];
     parts.extend(stalls.iter().map(ToString::to_string));
     if files == FilesStatus::NotApplied {
@@ -202,9 +203,10 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
 /// The host names that the listener accepts. Only a loopback listener checks the name, because clients on other
 /// machines use names that the node cannot know.
 fn accepted_hosts(address: SocketAddr) -> Hosts {
-    match address.ip().to_canonical().is_loopback() {
-        true => Hosts::KnownOrPrivate,
-        false => Hosts::Any,
+    if address.ip().to_canonical().is_loopback() {
+        Hosts::KnownOrPrivate
+    } else {
+        Hosts::Any
     }
 }
 

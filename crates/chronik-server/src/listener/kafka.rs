@@ -132,7 +132,12 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
         };
         let percent = slots.regular.used() * 100 / slots.regular.total();
         if percent >= 90 && !has_warned {
-            tracing::warn!(event = "connections_nearly_exhausted", listener = %name, limit = slots.regular.total() / connection_bytes, "this node holds 90% of the connections that its memory and its open file limit allow");
+            tracing::warn!(
+                event = "connections_nearly_exhausted",
+                listener = %name,
+                limit = slots.regular.total() / connection_bytes,
+                "this node holds 90% of the connections that its memory and its open file limit allow"
+            );
         }
         has_warned = percent >= 90 || (has_warned && percent >= 80);
         if let Some(bytes) = node
@@ -172,7 +177,11 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
             hold_slot(Arc::clone(&node), served, peer, slot, overflow),
             move || {
                 panicked.metrics.connection_panicked();
-                tracing::error!(event = "connection_panicked", %peer, "closing a client connection: a request handler panicked");
+                tracing::error!(
+                    event = "connection_panicked",
+                    %peer,
+                    "closing a client connection: a request handler panicked"
+                );
             },
         );
     }
@@ -195,7 +204,12 @@ async fn hold_slot(
         () = served => {}
         () = Box::pin(overflow.supervise(&node.budgets.connection_slots, slot)) => {
             node.metrics.connection_closed(true);
-            tracing::warn!(event = "connection_refused", %peer, "closing a client connection: this node holds as many connections as its memory and its open file limit allow");
+            tracing::warn!(
+                event = "connection_refused",
+                %peer,
+                "closing a client connection: this node holds as many connections as its memory and its open file \
+                 limit allow"
+            );
         }
     }
 }
@@ -248,11 +262,13 @@ async fn serve(
         session: None,
         overflow,
     };
-    let end = match connection.info.protocol.has_sasl() {
-        true => connection.run_with_sasl().await,
-        false => connection.run().await,
+    let end = if connection.info.protocol.has_sasl() {
+        connection.run_with_sasl().await
+    } else {
+        connection.run().await
     };
-    let (peer, listener) = (connection.info.peer, &connection.info.listener);
+    let peer = connection.info.peer;
+    let listener = &connection.info.listener;
     connection
         .node
         .metrics
@@ -269,13 +285,24 @@ async fn serve(
         _ => {}
     }
     if let End::Refused(refused @ Refused::Unencodable { .. }) = &end {
-        tracing::error!(event = "unencodable", %refused, "closing a client connection: a response cannot be encoded, which is a bug");
+        tracing::error!(
+            event = "unencodable",
+            %refused,
+            "closing a client connection: a response cannot be encoded, which is a bug"
+        );
     } else if end.is_violation() {
         tracing::warn!(event = "connection_refused", %peer, %listener, "closing a client connection: {end}");
     } else if matches!(end, End::Write(WriteEnd::Records(_))) {
         tracing::warn!(event = "reply_broken_off", %peer, %listener, "closing a client connection: {end}");
     } else {
-        tracing::debug!(event = "connection_closed", %peer, %listener, protocol = %connection.info.protocol, principal = ?connection.info.principal.lock().as_str(), "client connection closed: {end}");
+        tracing::debug!(
+            event = "connection_closed",
+            %peer,
+            %listener,
+            protocol = %connection.info.protocol,
+            principal = ?connection.info.principal.lock().as_str(),
+            "client connection closed: {end}"
+        );
     }
     if matches!(
         end,
@@ -363,7 +390,9 @@ impl Connection {
             biased;
             answer = pending.next(), if !pending.is_empty() => Event::Answer(answer),
             frame = reader.next(), if may_read => Event::Frame(frame),
-            () = node.env.clock.sleep_until(muted_until.unwrap_or_default()), if muted_until.is_some() => Event::Unmuted,
+            () = node.env.clock.sleep_until(muted_until.unwrap_or_default()), if muted_until.is_some() => {
+                Event::Unmuted
+            }
             () = sleep(idle_max), if idle_max.is_some() => Event::Idle,
         }
     }
@@ -383,7 +412,8 @@ impl Connection {
             Gate::Reauthenticate => return Box::pin(self.reauthenticate(frame)).await,
             Gate::Expired => return Err(self.flush(End::SessionExpired).await),
         }
-        let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
+        let node = Arc::clone(&self.node);
+        let info = Arc::clone(&self.info);
         // A first request may wait for an election. If this process were killed meanwhile, the kernel would close the
         // connection in an orderly way and franz-go would stop retrying, so the socket is set to reset instead.
         let is_first = frame.api_key != chronik_protocol::ApiKey::ApiVersions.code()
@@ -437,8 +467,8 @@ impl Connection {
     /// Sends the pending responses before the connection ends, because their requests have already taken effect.
     async fn flush(&mut self, end: End) -> End {
         while !self.pending.is_empty() {
-            let answer = self.pending.next().await;
-            if self.answer(answer, false).await.is_err() {
+            let response = self.pending.next().await;
+            if self.answer(response, false).await.is_err() {
                 break;
             }
         }

@@ -107,7 +107,8 @@ impl PeerContext {
         if accepted.has_secret {
             return None;
         }
-        let (key, mut caller) = (PeerApiKey::from_code(request.key), *accepted);
+        let key = PeerApiKey::from_code(request.key);
+        let mut caller = *accepted;
         let mut verdict = Admission::of(self, &caller);
         // A member of an older version forwards the join request of any node, so the joining node is checked instead of
         // the caller.
@@ -139,10 +140,8 @@ impl PeerContext {
 pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let (unauthenticated, nodes) = (
-        UnauthenticatedConnections::default(),
-        Arc::<NodeConnections>::default(),
-    );
+    let unauthenticated = UnauthenticatedConnections::default();
+    let nodes = Arc::<NodeConnections>::default();
     let (_running, ended) = watch::channel(());
     let logged_refusals = Arc::<LogOnce<IpAddr>>::default();
     loop {
@@ -163,8 +162,11 @@ pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
             // because there may be many.
             continue;
         };
-        let (context, permits, mut ended) = (context.clone(), Arc::clone(&permits), ended.clone());
-        let (nodes, logged_refusals) = (Arc::clone(&nodes), Arc::clone(&logged_refusals));
+        let context = context.clone();
+        let permits = Arc::clone(&permits);
+        let mut ended = ended.clone();
+        let nodes = Arc::clone(&nodes);
+        let logged_refusals = Arc::clone(&logged_refusals);
         let connection = async move {
             let served = tokio::select! {
                 served = serve(&context, socket, (permit, slot), &permits, &nodes) => served,
@@ -174,13 +176,22 @@ pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
                 // An I/O error or a timeout is not a failed authentication, and is not logged as one.
                 Ok(()) | Err(HandshakeError::Io(_) | HandshakeError::TimedOut) => {}
                 Err(error) if logged_refusals.should_log(peer.ip(), error.to_string()) => {
-                    tracing::warn!(event = "stranger_refused", %peer, %error, "rejected a connection to the internal listener: handshake failed");
+                    tracing::warn!(
+                        event = "stranger_refused",
+                        %peer,
+                        %error,
+                        "rejected a connection to the internal listener: handshake failed"
+                    );
                 }
                 Err(_) => {}
             }
         };
         task::spawn_isolated(connection, move || {
-            tracing::error!(event = "connection_panicked", %peer, "closing an internal connection: a message handler panicked");
+            tracing::error!(
+                event = "connection_panicked",
+                %peer,
+                "closing an internal connection: a message handler panicked"
+            );
         });
     }
 }
@@ -193,7 +204,8 @@ async fn serve(
     nodes: &NodeConnections,
 ) -> Result<(), HandshakeError> {
     let _ = socket.set_nodelay(true);
-    let (tls, secret) = (context.tls.as_deref(), &context.secret);
+    let tls = context.tls.as_deref();
+    let secret = &context.secret;
     let (mut socket, secret) = transport::accept(socket, tls, context.requires_tls, secret).await?;
     let me = context.identity();
     let accepted = handshake::welcome(&mut socket, me, &secret, &context.rng).await?;
@@ -207,7 +219,12 @@ async fn serve(
         return Ok(lost_voters::refuse(socket, accepted.framing, peer.member).await?);
     }
     let replaced = nodes.admit(peer.member, channel);
-    tracing::debug!(event = "node_connected", node = %peer.member.node_id, class = ?channel, "accepted an internal connection");
+    tracing::debug!(
+        event = "node_connected",
+        node = %peer.member.node_id,
+        class = ?channel,
+        "accepted an internal connection"
+    );
     if shows_presence() {
         context.peers.note_begun(peer.member.node_id);
     }
@@ -271,7 +288,8 @@ async fn read(
         let refusal = context.refuse(&accepted, &request);
         if refusal.is_none() && (channel.is_concurrent() || channel == Channel::Heartbeat) {
             let permit = Arc::clone(&permits).acquire_owned().await;
-            let (context, responses) = (context.clone(), responses.clone());
+            let context = context.clone();
+            let responses = responses.clone();
             task::spawn_isolated(
                 async move {
                     let handler = async {
@@ -394,8 +412,8 @@ async fn metadata(context: &PeerContext, request: Request) -> Result<Bytes, Stri
     if context.cluster_id.borrow().is_none() {
         return Err(NOT_JOINED.to_owned());
     }
-    let answered = context.raft.handle_rpc(kind, request.body).await;
-    answered.map_err(|error| error.to_string())
+    let responded = context.raft.handle_rpc(kind, request.body).await;
+    responded.map_err(|error| error.to_string())
 }
 
 async fn control(context: &PeerContext, peer: Identity, request: Request) -> Result<Bytes, String> {
@@ -404,21 +422,22 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
     let is_other = peer.cluster_id.is_some() && peer.cluster_id != ours;
     match PeerApiKey::from_code(request.key) {
         Some(PeerApiKey::Introduce) => {
-            let answered = context.formation.answer_introduction(body);
-            answered.map_err(|error| error.to_string())
+            let responded = context.formation.handle_introduction(body);
+            responded.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Form) => {
             // This runs in its own task, so that a closed connection cannot cancel the formation halfway.
-            let (formation, body) = (context.formation.clone(), request.body.clone());
+            let formation = context.formation.clone();
+            let body = request.body.clone();
             let accepted =
-                chronik_io::task::spawn(async move { formation.answer_form(&body).await });
+                chronik_io::task::spawn(async move { formation.handle_form(&body).await });
             accepted.await.map_err(|error| error.to_string())?
         }
         // Two clusters may have the same secret, and an address may now belong to a node of the other cluster.
         Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
         Some(PeerApiKey::Submit) => {
-            let answered = controller_client::answer(&context.controller, body).await;
-            answered.map_err(|error| error.to_string())
+            let responded = controller_client::answer(&context.controller, body).await;
+            responded.map_err(|error| error.to_string())
         }
         Some(PeerApiKey::Heartbeat) => {
             let mut reader = Reader::new(body);
@@ -433,9 +452,10 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
             let image = context.raft.image().borrow().clone();
             let is_removed = image.is_removed(node, peer.member.directory_id);
             Ok(
-                match is_removed || membership::is_replaced(&image, node, broker_epoch) {
-                    true => controller_client::REPLACED,
-                    false => Bytes::new(),
+                if is_removed || membership::is_replaced(&image, node, broker_epoch) {
+                    controller_client::REPLACED
+                } else {
+                    Bytes::new()
                 },
             )
         }
@@ -469,11 +489,11 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
         Some(PeerApiKey::LogTails) => log_tails::respond(&context.node, body),
         Some(PeerApiKey::DiskLatency) => Ok(context.node.cluster_health.disk.respond()),
         Some(PeerApiKey::LogBounds) => context.node.serve_log_bounds(body),
-        Some(PeerApiKey::Survey) => Ok(context.recovery.answer_survey()),
+        Some(PeerApiKey::Survey) => Ok(context.recovery.handle_survey()),
         Some(PeerApiKey::ReserveRecovery) => context.recovery.reserve_for(peer.member.node_id),
         Some(PeerApiKey::Join) => {
             let join = Join::decode(body).map_err(|error| error.to_string())?;
-            membership::answer_join(&context.raft, &context.peers, join).await
+            membership::handle_join(&context.raft, &context.peers, join).await
         }
         Some(PeerApiKey::DescribeQuorum) => quorum::answer(&context.raft, &context.peers),
         Some(PeerApiKey::Raft(_) | PeerApiKey::ReplicaFetch | PeerApiKey::Probe) | None => {

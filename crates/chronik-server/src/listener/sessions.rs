@@ -53,13 +53,15 @@ pub(super) enum Refusal {
 
 /// Begins a session. Its holders are this node and up to two of the next nodes, if they confirm it.
 pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
-    let (own, mut others) = (node.config.node_id, candidates(node));
+    let own = node.config.node_id;
+    let mut others = candidates(node);
     loop {
         let token = Token::generate([own].into_iter().chain(others.iter().copied()).collect());
         if let Some(renewal) = &mut session.renewal {
             renewal.holders = token.holders().to_vec();
         }
-        let (key, hold) = (token.key(), Request::Hold(Box::new(session.clone())));
+        let key = token.key();
+        let hold = Request::Hold(Box::new(session.clone()));
         let responses = join_all(others.iter().map(|id| call(node, *id, key, hold.clone()))).await;
         let is_confirmed = |response: &Option<Response>| *response == Some(Response::Yes);
         if responses.iter().all(is_confirmed) {
@@ -137,10 +139,13 @@ async fn serve(node: &Arc<Broker>, key: Digest, request: Request) -> Response {
             Some((_, Standing::Overdue)) if node.security.oidc.is_some() => Response::Overdue,
             Some((_, Standing::Overdue | Standing::Ended)) | None => Response::No,
         },
-        Request::Claim(claim) => match sessions.on_claim(&key, claim, node.env.clock.now()) {
-            true => Response::Yes,
-            false => Response::No,
-        },
+        Request::Claim(claim) => {
+            if sessions.on_claim(&key, claim, node.env.clock.now()) {
+                Response::Yes
+            } else {
+                Response::No
+            }
+        }
         Request::Refreshed(result) => {
             sessions.on_refreshed(&key, *result, node.env.clock.now());
             Response::Yes
@@ -164,7 +169,8 @@ async fn check(
     let session = sessions.get(&key, node.env.clock.now());
     let session = session.filter(|session| session.origin.admits(origin))?;
     // The holder also waits for the metadata of the login, because the user may not exist in older metadata.
-    let (mut images, needed) = (node.image.clone(), applied.max(session.applied));
+    let mut images = node.image.clone();
+    let needed = applied.max(session.applied);
     let is_current = async { (images.wait_for(|image| image.applied() >= needed).await).is_ok() };
     // This timeout is longer than the caller's, so that the caller does not mistake the wait for a refusal.
     if timeout(2 * RESUME_TIMEOUT, is_current).await != Ok(true) {
@@ -194,7 +200,8 @@ async fn gather(
         let response = call(node, holder, key, request.clone());
         pending.push(async move { (holder, response.await) });
     }
-    let (mut silent, mut overdue) = (0, 0);
+    let mut silent = 0;
+    let mut overdue = 0;
     while pending.len() + silent + overdue >= needed {
         if overdue >= majority(holders.len()) || (overdue >= needed && pending.is_empty()) {
             return Err(Refusal::Overdue);
@@ -239,7 +246,9 @@ fn call(
     }
     let is_supported = node.image().broker(to).is_some_and(has_sessions);
     let address = node.peers.address(to).filter(|_| is_supported);
-    let (channel, api, body) = (Channel::Console, PeerApiKey::Session, request.encode(&key));
+    let channel = Channel::Console;
+    let api = PeerApiKey::Session;
+    let body = request.encode(&key);
     let sent = address.map(|address| node.peers.call(to, &address, channel, api, body));
     Box::pin(async move { Response::decode(&timeout(limit, sent?).await.ok()?.ok()?).ok() })
 }
@@ -247,7 +256,8 @@ fn call(
 /// The other holders of a new session: the active nodes that follow this node in id order, so that each node holds the
 /// sessions of only a few others.
 fn candidates(node: &Broker) -> Vec<NodeId> {
-    let (image, own) = (node.image(), node.config.node_id);
+    let image = node.image();
+    let own = node.config.node_id;
     let others = image.brokers().filter(|broker| broker.node != own);
     let others = others.filter(|broker| broker.is_active() && has_sessions(broker));
     let mut others: Vec<_> = others.map(|broker| broker.node).collect();

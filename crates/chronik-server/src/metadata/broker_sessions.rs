@@ -88,9 +88,10 @@ impl BrokerSessions {
         let is_current = broker.features.iter().any(|feature| {
             feature.name == ChronikVersion::NAME && feature.max >= ChronikVersion::Operations as i16
         });
-        match is_current {
-            true => self.timing.timeout,
-            false => self.timing.legacy_timeout,
+        if is_current {
+            self.timing.timeout
+        } else {
+            self.timing.legacy_timeout
         }
     }
 
@@ -206,7 +207,8 @@ impl BrokerSessions {
     ) -> (Vec<(NodeId, BrokerEpoch)>, Option<Instant>) {
         let mut table = self.lock();
         table.note_activity(self.silence_max, now);
-        let (mut expired, mut next) = (Vec::new(), None::<Instant>);
+        let mut expired = Vec::new();
+        let mut next = None::<Instant>;
         for broker in image.brokers().filter(|broker| !broker.fenced) {
             let fresh = Session {
                 broker_epoch: broker.broker_epoch,
@@ -287,13 +289,15 @@ mod tests {
     }
 
     fn sessions() -> BrokerSessions {
-        let (timeout, interval) = (Duration::from_secs(9), Duration::from_secs(2));
+        let timeout = Duration::from_secs(9);
+        let interval = Duration::from_secs(2);
         BrokerSessions::new(SessionTiming::fixed(timeout, interval))
     }
 
     #[test]
     fn silence_ends_a_session_and_a_heartbeat_keeps_it() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         assert_eq!(sessions.expired(&image, at(1)), (vec![], Some(at(10))));
         for second in [3, 5, 7, 9] {
             sessions.heard(ONE, BROKER_EPOCH, at(second));
@@ -305,7 +309,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_is_gone_has_no_session_until_its_next_broker_epoch() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         sessions.gone(TWO, BROKER_EPOCH, at(1));
         assert_eq!(sessions.expired(&image, at(1)).0, [(TWO, BROKER_EPOCH)]);
         sessions.heard(TWO, BROKER_EPOCH.next(), at(2));
@@ -315,7 +320,8 @@ mod tests {
 
     #[test]
     fn the_previous_controllers_session_counts_from_its_last_raft_heartbeat() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         sessions.begin(&image, Some((ONE, at(20))), at(22));
         assert_eq!(sessions.expired(&image, at(22)), (vec![], Some(at(29))));
         for second in [24, 26, 28] {
@@ -356,7 +362,8 @@ mod tests {
 
     #[test]
     fn a_controller_without_a_quorum_or_with_stalled_workers_fences_only_ended_processes() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         sessions.expired(&image, at(1));
         sessions.gone(TWO, BROKER_EPOCH, at(1));
         (2..=10).for_each(|second| sessions.note_running(at(second)));
@@ -369,7 +376,8 @@ mod tests {
 
     #[test]
     fn a_reelected_controller_keeps_the_more_recent_heartbeat() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         sessions.begin(&image, Some((ONE, at(20))), at(21));
         sessions.heard(ONE, BROKER_EPOCH, at(23));
         sessions.begin(&image, Some((ONE, at(20))), at(24));
@@ -378,7 +386,8 @@ mod tests {
 
     #[test]
     fn no_broker_is_fenced_after_the_controller_was_paused() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         sessions.expired(&image, at(1));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
         // After a pause, a heartbeat may arrive before the next check, when the sessions have only just ended.
@@ -390,7 +399,8 @@ mod tests {
     fn for_any_timeout_missed_heartbeats_end_a_session_but_a_controller_pause_does_not() {
         let image = two_brokers();
         for timeout in [1, 2, 9, 60].map(Duration::from_secs) {
-            let (heard, heartbeats) = (at(100), timeout / 3);
+            let heard = at(100);
+            let heartbeats = timeout / 3;
             for tenths in 0..20 {
                 let sessions = BrokerSessions::new(SessionTiming::fixed(timeout, heartbeats));
                 sessions.heard(TWO, BROKER_EPOCH, heard);
@@ -412,7 +422,8 @@ mod tests {
 
     #[test]
     fn a_late_session_check_does_not_count_as_a_pause() {
-        let (sessions, image) = (sessions(), two_brokers());
+        let sessions = sessions();
+        let image = two_brokers();
         sessions.expired(&image, at(1));
         // A slow decision delays the next check, while heartbeats keep arriving.
         for second in [3, 5, 7, 9, 11, 13] {

@@ -79,21 +79,21 @@ impl Changes {
                 })
             }
             (
-                ControllerRequest::CreatePartitions(asked),
+                ControllerRequest::CreatePartitions(requested),
                 ControllerResponse::CreatePartitions(results),
             ) => succeeded(results, |topic, ()| {
-                let mut all = asked.topics.iter();
-                let asked = all.find(|asked| asked.name == *topic);
+                let mut all = requested.topics.iter();
+                let requested = all.find(|requested| requested.name == *topic);
                 Change::PartitionsAdded {
                     topic: topic.clone(),
-                    partitions: asked.map_or(0, |asked| asked.count),
+                    partitions: requested.map_or(0, |requested| requested.count),
                 }
             }),
             (_, ControllerResponse::AlterPartitionReassignments(Ok(topics))) => {
                 (vec![replicas_changing(topics)], 0)
             }
-            (ControllerRequest::IncrementalAlterConfigs(asked), _)
-                if asked
+            (ControllerRequest::IncrementalAlterConfigs(requested), _)
+                if requested
                     .resources
                     .iter()
                     .any(|altered| applied_files::is_store(&altered.resource)) =>
@@ -101,10 +101,10 @@ impl Changes {
                 (Vec::new(), 0)
             }
             (
-                ControllerRequest::IncrementalAlterConfigs(asked),
+                ControllerRequest::IncrementalAlterConfigs(requested),
                 ControllerResponse::IncrementalAlterConfigs(results),
             ) => succeeded(results, |resource, ()| {
-                let mut all = asked.resources.iter();
+                let mut all = requested.resources.iter();
                 let altered = all.find(|altered| altered.resource == *resource);
                 Change::ConfigChanged {
                     resource: resource.to_string(),
@@ -113,10 +113,14 @@ impl Changes {
                 }
             }),
             (
-                ControllerRequest::AlterClientQuotas(asked),
+                ControllerRequest::AlterClientQuotas(requested),
                 ControllerResponse::AlterClientQuotas(results),
             ) => {
-                let results: Vec<_> = asked.entries.iter().zip(results.iter().cloned()).collect();
+                let results: Vec<_> = requested
+                    .entries
+                    .iter()
+                    .zip(results.iter().cloned())
+                    .collect();
                 succeeded(&results, |entry, ()| {
                     let keys: Vec<_> = entry.changes.iter().map(|(key, _)| key.name()).collect();
                     Change::QuotaChanged {
@@ -125,10 +129,10 @@ impl Changes {
                     }
                 })
             }
-            (ControllerRequest::Operate(asked), ControllerResponse::Operate(plan)) => {
+            (ControllerRequest::Operate(requested), ControllerResponse::Operate(plan)) => {
                 let accepted = Change::OperationAccepted {
-                    operation: asked.operation.name(),
-                    node: asked.operation.node().map(chronik_types::NodeId::get),
+                    operation: requested.operation.name(),
+                    node: requested.operation.node().map(chronik_types::NodeId::get),
                     moves: plan.moves.len(),
                 };
                 (vec![accepted], 0)

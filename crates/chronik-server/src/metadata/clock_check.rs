@@ -55,7 +55,8 @@ fn decode(bytes: &[u8]) -> Option<Timestamp> {
 /// Keeps the clock's reference up to date. Never returns.
 pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     let me = raft.member().node_id;
-    let (mut readings, mut was_skewed) = (BTreeMap::from([(me, Reading::Agrees)]), false);
+    let mut readings = BTreeMap::from([(me, Reading::Agrees)]);
+    let mut was_skewed = false;
     loop {
         let members = raft.metrics().members;
         let voters = members.iter().filter(|member| member.voter);
@@ -69,13 +70,15 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         drop(image);
         readings.extend(older.into_iter().map(|(node, _)| (*node, Reading::Agrees)));
         let calls = current.into_iter().map(|(node, address)| {
-            let (channel, key) = (Channel::Control, PeerApiKey::WallClock);
+            let channel = Channel::Control;
+            let key = PeerApiKey::WallClock;
             (
                 *node,
                 peers.call(*node, address, channel, key, Bytes::new()),
             )
         });
-        let (calls, asked_at): (Vec<_>, _) = (calls.collect(), clock.now());
+        let calls: Vec<_> = calls.collect();
+        let asked_at = clock.now();
         for (node, call) in calls {
             let reading = tokio::select! {
                 biased;
@@ -196,7 +199,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stored_response_of_version_0_is_read() {
-        let (stored, time) = (b"\0\0\0\0\0\0\0\x03\xe8", Timestamp::from_millis(1000));
+        let stored = b"\0\0\0\0\0\0\0\x03\xe8";
+        let time = Timestamp::from_millis(1000);
         assert_eq!(decode(stored), Some(time));
         assert_eq!(respond(&Clock::simulated(time)), stored[..]);
     }

@@ -58,15 +58,15 @@ impl ControllerClient {
         requester: Option<Requester>,
         request: ControllerRequest,
     ) -> Answer {
-        let mut answer = submit(&self.here, request.clone(), requester.clone()).await;
+        let mut response = submit(&self.here, request.clone(), requester.clone()).await;
         for _ in 0..HOPS_MAX {
             let Err(ControllerError::NotController {
                 leader: Some(leader),
-            }) = answer
+            }) = response
             else {
                 break;
             };
-            answer = match self.address_of(leader) {
+            response = match self.address_of(leader) {
                 Some(address) => {
                     let body = request.encode_for(requester.as_ref());
                     self.forward(leader, &address, body.into()).await
@@ -74,7 +74,7 @@ impl ControllerClient {
                 None => submit(&self.here, request.clone(), requester.clone()).await,
             };
         }
-        answer
+        response
     }
 
     /// The last known leader of the metadata log.
@@ -114,18 +114,28 @@ impl ControllerClient {
             .call(leader, address, Channel::Control, PeerApiKey::Submit, body);
         let mut leadership = self.raft.leadership();
         let replaced = leadership.wait_for(|now| now.leader.is_some_and(|m| m.node_id != leader));
-        let answered = tokio::select! {
-            answered = call => answered,
+        let responded = tokio::select! {
+            responded = call => responded,
             // A controller whose machine is down never responds, so the outcome is unknown.
             _ = replaced => return Err(unknown),
         };
-        match answered {
+        match responded {
             Ok(answer) => decode(&answer).unwrap_or_else(|error| {
-                tracing::error!(event = "controller_answer_unreadable", node = %leader, %error, "cannot decode the controller's response");
+                tracing::error!(
+                    event = "controller_answer_unreadable",
+                    node = %leader,
+                    %error,
+                    "cannot decode the controller's response"
+                );
                 Err(unknown)
             }),
             Err(error) => {
-                tracing::debug!(event = "controller_unreachable", node = %leader, %error, "the controller is unreachable");
+                tracing::debug!(
+                    event = "controller_unreachable",
+                    node = %leader,
+                    %error,
+                    "the controller is unreachable"
+                );
                 Err(unknown)
             }
         }
@@ -182,7 +192,7 @@ mod tests {
 
     #[test]
     fn responses_round_trip() {
-        let answers: [Answer; 5] = [
+        let responses: [Answer; 5] = [
             Ok((LogIndex::new(7), ControllerResponse::CreateCluster(Ok(())))),
             Err(ControllerError::NotController { leader: None }),
             Err(ControllerError::NotController {
@@ -191,7 +201,7 @@ mod tests {
             Err(ControllerError::TooLarge),
             Err(ControllerError::Stopping),
         ];
-        for answer in answers {
+        for answer in responses {
             assert_eq!(decode(&encode(&answer)).unwrap(), answer);
         }
         assert!(decode(&[9]).is_err());

@@ -70,7 +70,7 @@ pub(crate) async fn submit(
     request: ControllerRequest,
     requester: Option<Requester>,
 ) -> Result<(LogIndex, ControllerResponse), ControllerError> {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     queue
         .send(Submission {
             request,
@@ -79,7 +79,7 @@ pub(crate) async fn submit(
         })
         .await
         .map_err(|_| ControllerError::Stopping)?;
-    answer.await.map_err(|_| ControllerError::Stopping)?
+    response.await.map_err(|_| ControllerError::Stopping)?
 }
 
 /// Starts the controller task, which never ends. It decides requests while this node is the Raft leader.
@@ -206,7 +206,8 @@ impl Runtime {
                 let Ok(barrier) = self.propose_barrier(term, true).await else {
                     return TermEnded;
                 };
-                (image, has_history_mark) = (barrier.image, true);
+                image = barrier.image;
+                has_history_mark = true;
             }
             let contact_ago = self.raft.metrics().contact_ago;
             self.sessions
@@ -256,8 +257,8 @@ impl Runtime {
         }
     }
 
-    /// Serves the other requests while fencings and registrations wait for a silent broker's heartbeat, or for the end of
-    /// its session.
+    /// Serves the other requests while fencings and registrations wait for a silent broker's heartbeat, or for the end
+    /// of its session.
     async fn decide_without_isr_changes(
         &mut self,
         term: u64,
@@ -353,14 +354,29 @@ impl Runtime {
     }
 
     fn has_queued_registration(&self, node: NodeId) -> bool {
-        self.queued.iter().any(|submission| matches!(&submission.request, ControllerRequest::RegisterBroker(new) if new.node == node))
+        self.queued.iter().any(|submission| {
+            matches!(
+                &submission.request,
+                ControllerRequest::RegisterBroker(new) if new.node == node
+            )
+        })
     }
 
     async fn hand_over(&mut self, successor: Member) -> TermEnded {
         if self.sessions.was_heard(successor.node_id) {
-            tracing::warn!(event = "controller_not_reached", successor = %successor.node_id, "most voters respond to this controller, but their heartbeats do not arrive; handing the role over instead of fencing them. Check that they can reach this node's internal listener");
+            tracing::warn!(
+                event = "controller_not_reached",
+                successor = %successor.node_id,
+                "most voters respond to this controller, but their heartbeats do not arrive; handing the role over \
+                 instead of fencing them. Check that they can reach this node's internal listener"
+            );
         } else {
-            tracing::info!(event = "controller_without_heartbeats", successor = %successor.node_id, "most voters have sent this new controller no heartbeat yet; handing the role over. They are still starting, or cannot reach its internal listener");
+            tracing::info!(
+                event = "controller_without_heartbeats",
+                successor = %successor.node_id,
+                "most voters have sent this new controller no heartbeat yet; handing the role over. They are still \
+                 starting, or cannot reach its internal listener"
+            );
         }
         self.handed_over_at = Some(self.clock.now());
         self.raft.transfer_leadership(successor).await;
@@ -438,7 +454,8 @@ impl Runtime {
         self.controller
             .set_busy(self.assessment.borrow().busy.clone());
         let mut batch = DecisionBatch::new(&self.controller, image);
-        let (mut decided, mut changes) = (Vec::new(), Vec::new());
+        let mut decided = Vec::new();
+        let mut changes = Vec::new();
         while let Some(submission) = self.queued.pop_front() {
             if submission.reply.is_closed() {
                 // The caller has timed out, and has reported a failure.
@@ -480,7 +497,12 @@ impl Runtime {
         let assumed = batch.assumed();
         match self.raft.propose(term, batch.into_entry()).await {
             Ok(applied) => {
-                tracing::trace!(target: "chronik::metadata", index = %applied.index, requests = decided.len(), "answered");
+                tracing::trace!(
+                    target: "chronik::metadata",
+                    index = %applied.index,
+                    requests = decided.len(),
+                    "answered"
+                );
                 for (made, requester) in changes {
                     made.log(requester.as_ref());
                 }
@@ -494,9 +516,19 @@ impl Runtime {
             Err(ProposeError::Refused) => Err(self.requeue(decided)),
             Err(error) => {
                 if is_handed_over(&error) {
-                    tracing::debug!(event = "decision_rejected", term, %error, "metadata change rejected: the controller changed; the caller retries with the new controller");
+                    tracing::debug!(
+                        event = "decision_rejected",
+                        term,
+                        %error,
+                        "metadata change rejected: the controller changed; the caller retries with the new controller"
+                    );
                 } else {
-                    tracing::warn!(event = "decision_rejected", term, %error, "the outcome of a metadata change is unknown");
+                    tracing::warn!(
+                        event = "decision_rejected",
+                        term,
+                        %error,
+                        "the outcome of a metadata change is unknown"
+                    );
                 }
                 decided
                     .into_iter()
@@ -529,7 +561,12 @@ impl Fencing {
             let Self {
                 node, broker_epoch, ..
             } = self;
-            tracing::warn!(event = "broker_fenced", %node, incarnation = %broker_epoch, "broker fenced: its process ended or its heartbeats timed out");
+            tracing::warn!(
+                event = "broker_fenced",
+                %node,
+                incarnation = %broker_epoch,
+                "broker fenced: its process ended or its heartbeats timed out"
+            );
         }
     }
 }

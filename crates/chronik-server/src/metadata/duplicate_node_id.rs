@@ -34,7 +34,8 @@ impl Duplicate {
         let now = self.env.clock.now();
         if self.has_timed_out(is_refused, now) {
             let reason = format!(
-                "duplicate node.id: another process with a different data directory has held this id for {:?}; give this node a different node.id, or stop the other process and restart this one",
+                "duplicate node.id: another process with a different data directory has held this id for {:?}; give \
+                 this node a different node.id, or stop the other process and restart this one",
                 self.max
             );
             self.env.exit.fatal(ExitCode::Replaced, &reason).await;
@@ -52,7 +53,8 @@ impl Duplicate {
 
 /// Stops this process: the controller no longer knows its broker epoch.
 pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
-    let reason = "stale broker epoch: another process has registered with this node.id, or the broker was unregistered; a removed node can join again with an empty data directory";
+    let reason = "stale broker epoch: another process has registered with this node.id, or the broker was \
+                  unregistered; a removed node can join again with an empty data directory";
     exit.fatal(ExitCode::Replaced, reason).await
 }
 

@@ -166,7 +166,8 @@ impl Formation {
     /// replaced or its address may have changed. This is also how a paused process learns that another process has
     /// replaced it, since later controllers do not contact it.
     async fn maintain_membership(&self, duplicate: &mut Duplicate) {
-        let (clock, mut last_logged) = (&self.env.clock, String::new());
+        let clock = &self.env.clock;
+        let mut last_logged = String::new();
         loop {
             let then = clock.now() + LEADER_CONTACT_TIMEOUT;
             clock.sleep_until(then).await;
@@ -211,9 +212,11 @@ impl Formation {
     /// Sends a join request to each reachable node that has a metadata log, and returns the outcome.
     async fn request_rejoin(&self, others: &[Voter]) -> Waiting {
         let (known, _) = self.introduce(others).await;
-        let mut why = match known.is_empty() {
-            true => "no other node is reachable",
-            false => "no reachable node has a metadata log, and the quorum needs a majority of the voters; start the other voters, or restore their data directories; the last resort is `chronik cluster recover`",
+        let mut why = if known.is_empty() {
+            "no other node is reachable"
+        } else {
+            "no reachable node has a metadata log, and the quorum needs a majority of the voters; start the other \
+             voters, or restore their data directories; the last resort is `chronik cluster recover`"
         }
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {
@@ -231,7 +234,9 @@ impl Formation {
 
     /// Tries to form or join a cluster until this node's metadata log is not empty.
     async fn form(&self, duplicate: &mut Duplicate) {
-        let (mut pause, mut last_logged, mut gathered) = (RETRY_MIN, String::new(), None);
+        let mut pause = RETRY_MIN;
+        let mut last_logged = String::new();
+        let mut gathered = None;
         while !self.has_state() {
             let Err(waiting) = self.attempt(&mut gathered).await else {
                 return;
@@ -240,9 +245,10 @@ impl Formation {
             let why = self.explain(waiting);
             if last_logged != why {
                 let is_in_one = self.data_dir.cluster_id().borrow().is_some();
-                let state = match is_in_one {
-                    true => "waiting for the cluster's metadata",
-                    false => "waiting to form or join a cluster",
+                let state = if is_in_one {
+                    "waiting for the cluster's metadata"
+                } else {
+                    "waiting to form or join a cluster"
                 };
                 tracing::info!(event = "forming", "{state}: {why}");
                 last_logged = why;
@@ -311,9 +317,10 @@ impl Formation {
         self.drop_abandoned_proposal(before, &known).await;
         if self.voters.is_empty() {
             let none = "the nodes given with --join have not formed a cluster yet";
-            return Err(match missing.is_empty() {
-                true => Waiting::Refused(none.to_owned()),
-                false => Waiting::For(missing),
+            return Err(if missing.is_empty() {
+                Waiting::Refused(none.to_owned())
+            } else {
+                Waiting::For(missing)
             });
         }
         if let Some((_, other)) = known.iter().find(|(_, o)| *o.voters != *self.voters) {
@@ -324,13 +331,13 @@ impl Formation {
                 list(&self.voters)
             )));
         }
-        let (reachable, now) = (known.len() + 1, self.env.clock.now());
-        let since = match reachable >= self.needed() {
-            true => *gathered.get_or_insert(now),
-            false => {
-                *gathered = None;
-                now
-            }
+        let reachable = known.len() + 1;
+        let now = self.env.clock.now();
+        let since = if reachable >= self.needed() {
+            *gathered.get_or_insert(now)
+        } else {
+            *gathered = None;
+            now
         };
         if !self.are_enough(reachable, now.since(since)) {
             return Err(Waiting::For(missing));
@@ -354,15 +361,21 @@ impl Formation {
             let why = "this voter has voted in a different cluster; empty its data directory and restart it";
             return Err(Waiting::Refused(why.to_owned()));
         }
-        tracing::info!(event = "cluster_formed", cluster_id = %form.cluster_id, voters = list(&self.voters), "the voters formed a new cluster");
+        tracing::info!(
+            event = "cluster_formed",
+            cluster_id = %form.cluster_id,
+            voters = list(&self.voters),
+            "the voters formed a new cluster"
+        );
         Ok(())
     }
 
     /// How many voters must accept, this one included. Any two such groups share a voter.
     fn needed(&self) -> usize {
-        match self.with_majority {
-            true => self.voters.len() / 2 + 1,
-            false => self.voters.len(),
+        if self.with_majority {
+            self.voters.len() / 2 + 1
+        } else {
+            self.voters.len()
         }
     }
 
@@ -392,19 +405,20 @@ impl Formation {
         others: &'a [Voter],
     ) -> (Vec<(&'a Voter, Introduction)>, Vec<Voter>) {
         let own = Bytes::from(self.introduction().encode());
-        let asked: Vec<_> = others
+        let requested: Vec<_> = others
             .iter()
             .map(|voter| (voter, self.call(voter, PeerApiKey::Introduce, own.clone())))
             .collect();
-        let (mut known, mut missing) = (Vec::new(), Vec::new());
-        for (voter, answer) in asked {
-            let answer = tokio::time::timeout(RESPONSE_MAX, answer).await;
-            if answer.is_err() {
+        let mut known = Vec::new();
+        let mut missing = Vec::new();
+        for (voter, response) in requested {
+            let response = tokio::time::timeout(RESPONSE_MAX, response).await;
+            if response.is_err() {
                 // An introduction needs no decision and no disk access, so a timeout means that the connection is dead,
                 // even if TCP has not noticed.
                 self.peers.hang_up(voter.node_id, Channel::Control);
             }
-            let heard = answer.ok().and_then(Result::ok);
+            let heard = response.ok().and_then(Result::ok);
             let is_meant = |node| voter.node_id == node || voter.node_id == ANY_NODE;
             match heard.map(|bytes| Introduction::decode(&bytes)) {
                 Some(Ok(other)) if is_meant(other.member.node_id) => known.push((voter, other)),
@@ -442,9 +456,9 @@ impl Formation {
             broker_epoch: *self.broker_epoch.borrow(),
             is_forwarded: false,
         };
-        let asked = self.call(voter, PeerApiKey::Join, join.encode());
-        match tokio::time::timeout(JOIN_MAX, asked).await {
-            Ok(Ok(answer)) => match Joined::decode(&answer) {
+        let requested = self.call(voter, PeerApiKey::Join, join.encode());
+        match tokio::time::timeout(JOIN_MAX, requested).await {
+            Ok(Ok(response)) => match Joined::decode(&response) {
                 Joined::Member => Waiting::ForLog,
                 Joined::Replaced => end_as_replaced(&self.env.exit).await,
                 Joined::Duplicate(why) => {
@@ -479,14 +493,15 @@ impl Formation {
         reachable: &[(&Voter, Introduction)],
     ) -> Result<(), Waiting> {
         let body = Bytes::from(form.encode());
-        let asked: Vec<_> = reachable
+        let requested: Vec<_> = reachable
             .iter()
             .map(|(voter, _)| (*voter, self.call(voter, PeerApiKey::Form, body.clone())))
             .collect();
         // This voter's own proposal counts as an acceptance.
-        let (mut accepted, mut missed) = (1, None);
-        for (voter, answer) in asked {
-            match tokio::time::timeout(RESPONSE_MAX, answer).await {
+        let mut accepted = 1;
+        let mut missed = None;
+        for (voter, response) in requested {
+            match tokio::time::timeout(RESPONSE_MAX, response).await {
                 Ok(Ok(_)) => accepted += 1,
                 Ok(Err(error)) => {
                     missed = Some(Waiting::Refused(format!("node {}: {error}", voter.node_id)));
@@ -523,14 +538,14 @@ impl Formation {
     }
 
     /// Responds to another voter's introduction.
-    pub(crate) fn answer_introduction(&self, body: &[u8]) -> Result<Bytes, DecodeError> {
+    pub(crate) fn handle_introduction(&self, body: &[u8]) -> Result<Bytes, DecodeError> {
         Introduction::decode(body)?;
         Ok(self.introduction().encode().into())
     }
 
     /// Accepts a proposed cluster, or returns the reason for refusing it. The acceptance is durable before this
     /// returns.
-    pub(crate) async fn answer_form(&self, body: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn handle_form(&self, body: &[u8]) -> Result<Bytes, String> {
         let form = Form::decode(body).map_err(|error| error.to_string())?;
         let me = self.raft.member();
         if !form.members.contains_key(&me) {
@@ -571,7 +586,8 @@ impl Formation {
             let ours = now.cluster_id.map_or_else(String::new, |id| id.to_string());
             let by = now.initiator.map_or_else(String::new, |by| by.to_string());
             return Err(format!(
-                "this data directory belongs to cluster {ours}, proposed by {by}; start that node too, or start with an empty data directory"
+                "this data directory belongs to cluster {ours}, proposed by {by}; start that node too, or start with \
+                 an empty data directory"
             ));
         }
         if let Some(cluster_id) = now.cluster_id {
@@ -620,13 +636,15 @@ pub(crate) fn warn_of_obsolete_settings(config: &NodeConfig, quorum: &QuorumStat
             event = "voters_kept",
             listed = list(&config.voters),
             voters = list(&voters),
-            "chronik.voters differs from the voters of this cluster; a listed node becomes a voter when it joins, and no voter is removed"
+            "chronik.voters differs from the voters of this cluster; a listed node becomes a voter when it joins, \
+             and no voter is removed"
         );
     }
     if config.form_with_majority {
         tracing::warn!(
             event = "majority_may_form",
-            "--form-with-majority is for the first start only; remove it now, or voters that lose their disks may form a second cluster"
+            "--form-with-majority is for the first start only; remove it now, or voters that lose their disks may \
+             form a second cluster"
         );
     }
 }

@@ -111,7 +111,8 @@ impl HeartbeatSender {
     /// Sends one heartbeat. While the worker threads are stalled, or a vote waits for a slow sync, this node
     /// does not notice a new controller, so the heartbeat goes to all voters.
     async fn send(&self, broker_epoch: BrokerEpoch, is_stalled: bool) -> Outcome {
-        let (me, quorum) = (self.raft.member(), self.raft.metrics());
+        let me = self.raft.member();
+        let quorum = self.raft.metrics();
         let mut outcome = Outcome::Failed;
         if quorum.leadership.is_local {
             self.sessions
@@ -119,18 +120,20 @@ impl HeartbeatSender {
             outcome = Outcome::Delivered;
         }
         let body = Bytes::copy_from_slice(&broker_epoch.get().to_be_bytes());
-        let (channel, key) = (Channel::Control, PeerApiKey::Heartbeat);
+        let channel = Channel::Control;
+        let key = PeerApiKey::Heartbeat;
         let calls: Vec<_> = (quorum.members.iter())
             .filter(|m| m.member.node_id != me.node_id)
             .filter(|m| Some(m.member) == quorum.leadership.leader || (is_stalled && m.voter))
             .map(|m| {
-                let (node, address) = (m.member.node_id, address_of(m, &self.peers));
+                let node = m.member.node_id;
+                let address = address_of(m, &self.peers);
                 let call = (self.connections).call(node, &address, channel, key, body.clone());
                 (node, call)
             })
             .collect();
-        let patience = RESPONSE_MAX.min(self.sessions.timing().timeout * 2 / 3);
-        let deadline = self.clock.now() + patience;
+        let wait_limit = RESPONSE_MAX.min(self.sessions.timing().timeout * 2 / 3);
+        let deadline = self.clock.now() + wait_limit;
         for (node, call) in calls {
             tokio::select! {
                 biased;

@@ -41,7 +41,11 @@ pub(crate) async fn until_lost(raft: &RaftNode, member: Member) {
 
 /// Refuses all requests of a lost voter until its connection ends.
 pub(crate) async fn refuse(mut socket: Stream, framing: Framing, member: Member) -> io::Result<()> {
-    tracing::warn!(event = "lost_voter_refused", %member, "refusing a voter that was given up by `chronik cluster recover`; start it with an empty data directory");
+    tracing::warn!(
+        event = "lost_voter_refused",
+        %member,
+        "refusing a voter that was given up by `chronik cluster recover`; start it with an empty data directory"
+    );
     loop {
         let request = framing.read_request(&mut socket).await?;
         let reply = Reply::new(request.correlation, Err(LOST_VOTER.to_owned()));
@@ -65,7 +69,11 @@ pub(crate) async fn watch(env: Env, data_dir: PathBuf, raft: RaftNode, peers: Ar
         () = log_recoveries(&raft) => {}
     }
     if let Err(error) = write_mark(&env, &data_dir).await {
-        tracing::error!(event = "lost_voter_not_marked", %error, "cannot mark the data directory as fenced; do not start a node on it again");
+        tracing::error!(
+            event = "lost_voter_not_marked",
+            %error,
+            "cannot mark the data directory as fenced; do not start a node on it again"
+        );
     }
     exit(&env, &data_dir).await;
 }
@@ -84,7 +92,8 @@ async fn log_recoveries(raft: &RaftNode) {
                 time_ms = recovery.time.as_millis(),
                 last_index = %recovery.last_index,
                 lost_voters = lost.join(","),
-                "the metadata quorum was recovered after the loss of a majority; metadata changes and records that only the lost voters had are gone"
+                "the metadata quorum was recovered after the loss of a majority; metadata changes and records that \
+                 only the lost voters had are gone"
             );
             known += 1;
         }
@@ -103,7 +112,8 @@ async fn write_mark(env: &Env, data_dir: &Path) -> io::Result<()> {
 
 async fn exit(env: &Env, data_dir: &Path) -> ! {
     let reason = format!(
-        "the metadata quorum was recovered without this voter (`chronik cluster recover`), so {} can never be used again. Move the data directory aside and restart: the node joins the cluster as an empty one",
+        "the metadata quorum was recovered without this voter (`chronik cluster recover`), so {} can never be used \
+         again. Move the data directory aside and restart: the node joins the cluster as an empty one",
         data_dir.display()
     );
     env.exit.fatal(ExitCode::DataDirectory, &reason).await

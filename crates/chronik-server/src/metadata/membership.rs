@@ -103,17 +103,17 @@ impl Joined {
         }
     }
 
-    pub(crate) fn decode(answer: &Bytes) -> Self {
-        match answer.split_first() {
+    pub(crate) fn decode(response: &Bytes) -> Self {
+        match response.split_first() {
             Some((&DUPLICATE, why)) => Self::Duplicate(String::from_utf8_lossy(why).into_owned()),
-            _ if *answer == REPLACED => Self::Replaced,
+            _ if *response == REPLACED => Self::Replaced,
             _ => Self::Member,
         }
     }
 }
 
 /// Handles a join request, or forwards it to the leader. Returns an encoded [`Joined`].
-pub(crate) async fn answer_join(
+pub(crate) async fn handle_join(
     raft: &RaftNode,
     peers: &Peers,
     join: Join,
@@ -168,9 +168,10 @@ pub(crate) async fn answer_join(
         is_forwarded: true,
         ..join
     };
-    let (channel, key) = (Channel::Control, PeerApiKey::Join);
-    let answered = peers.call(leader.node_id, &address, channel, key, body.encode());
-    answered.await.map_err(|error| error.to_string())
+    let channel = Channel::Control;
+    let key = PeerApiKey::Join;
+    let responded = peers.call(leader.node_id, &address, channel, key, body.encode());
+    responded.await.map_err(|error| error.to_string())
 }
 
 /// Whether the node has registered again with a broker epoch newer than `broker_epoch`.
@@ -186,7 +187,8 @@ fn is_taken(image: &MetadataImage, member: &Member) -> Option<String> {
         .filter(|broker| !broker.fenced)?;
     (running.directory_id != member.directory_id).then(|| {
         format!(
-            "node {} is registered with directory {}, but this process has directory {}; if both are running, give one a different node.id; if the other has ended, this one joins when that broker's session expires",
+            "node {} is registered with directory {}, but this process has directory {}; if both are running, give \
+             one a different node.id; if the other has ended, this one joins when that broker's session expires",
             member.node_id, running.directory_id, member.directory_id
         )
     })
@@ -254,7 +256,8 @@ pub(crate) async fn run(
         let is_local = leadership.borrow_and_update().is_local;
         let image: Arc<MetadataImage> = Arc::clone(&images.borrow_and_update());
         let directory = |node| image.broker(node).map(|broker| broker.directory_id);
-        let (quorum, now) = (raft.metrics(), clock.now());
+        let quorum = raft.metrics();
+        let now = clock.now();
         let learners = quorum.members.iter().filter(|m| is_local && !m.voter);
         let known = std::mem::take(&mut others);
         for member in learners.map(|m| m.member) {
@@ -289,16 +292,21 @@ pub(crate) async fn run(
             let is_broker =
                 |member: &Member| directory(member.node_id) == Some(member.directory_id);
             if let Err(error) = apply_change(&raft, &change, is_broker).await {
-                tracing::warn!(event = "members_not_changed", %error, "cannot change the members of the metadata quorum; retrying");
+                tracing::warn!(
+                    event = "members_not_changed",
+                    %error,
+                    "cannot change the members of the metadata quorum; retrying"
+                );
             }
             if matches!(change, Change::NotYet | Change::HandOver(_)) {
                 clock.sleep_until(clock.now() + RETRY_INTERVAL).await;
             }
             continue;
         }
-        let wait = match others.keys().any(is_removed) {
-            true => REMOVED_MAX,
-            false => REGISTER_MAX,
+        let wait = if others.keys().any(is_removed) {
+            REMOVED_MAX
+        } else {
+            REGISTER_MAX
         };
         let changed = tokio::select! {
             changed = leadership.changed() => changed,
@@ -334,7 +342,11 @@ async fn apply_change(
             }
             Change::Forget(member) => {
                 raft.remove_learner(*member).await?;
-                tracing::info!(event = "member_forgotten", %member, "removed a replaced or unregistered member from the metadata quorum");
+                tracing::info!(
+                    event = "member_forgotten",
+                    %member,
+                    "removed a replaced or unregistered member from the metadata quorum"
+                );
             }
             Change::HandOver(candidate) => raft.transfer_leadership(*candidate).await,
             Change::NotYet => {}

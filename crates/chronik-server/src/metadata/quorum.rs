@@ -165,16 +165,23 @@ impl QuorumClient {
     async fn request_from_leader(&self, leader: Member, state: &QuorumState) -> Option<Quorum> {
         let known = state.members.iter().find(|known| known.member == leader)?;
         let address = address_of(known, &self.peers);
-        let (channel, key) = (Channel::Control, PeerApiKey::DescribeQuorum);
+        let channel = Channel::Control;
+        let key = PeerApiKey::DescribeQuorum;
         let call = self
             .peers
             .call(leader.node_id, &address, channel, key, Bytes::new());
-        let answered = call.await.map_err(|error| error.to_string());
-        let reported = answered.and_then(|body| decode(&body).map_err(|error| error.to_string()));
-        reported.inspect_err(|error| {
-            tracing::debug!(event = "quorum_unknown", node = %leader.node_id, error, "cannot get the quorum state from its leader");
-        })
-        .ok()
+        let responded = call.await.map_err(|error| error.to_string());
+        let reported = responded.and_then(|body| decode(&body).map_err(|error| error.to_string()));
+        reported
+            .inspect_err(|error| {
+                tracing::debug!(
+                    event = "quorum_unknown",
+                    node = %leader.node_id,
+                    error,
+                    "cannot get the quorum state from its leader"
+                );
+            })
+            .ok()
     }
 
     /// Requests the index of the last committed entry from the leader, without retries. Returns `None` if there is no
@@ -398,7 +405,8 @@ mod tests {
     fn only_a_remote_leader_with_recent_contact_is_queried() {
         let asked =
             |leader, contact_ago| live_remote_leader(&state(leader, contact_ago), member(1));
-        let (just_now, two) = (Some(Duration::ZERO), Some(member(2)));
+        let just_now = Some(Duration::ZERO);
+        let two = Some(member(2));
         assert_eq!(asked(two, just_now), two);
         assert_eq!(asked(two, Some(LEADER_CONTACT_TIMEOUT)), None);
         assert_eq!(asked(two, None), None);

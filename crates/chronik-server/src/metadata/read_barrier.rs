@@ -73,8 +73,8 @@ mod tests {
         let times = Arc::new(AtomicUsize::new(0));
         let mut requests = JoinSet::new();
         for _ in 0..100 {
-            let (wait_for_read_barrier, times) =
-                (Arc::clone(&wait_for_read_barrier), Arc::clone(&times));
+            let wait_for_read_barrier = Arc::clone(&wait_for_read_barrier);
+            let times = Arc::clone(&times);
             requests.spawn(async move {
                 let ask = async {
                     times.fetch_add(1, Ordering::Relaxed);

@@ -109,14 +109,16 @@ impl Recovery {
     }
 
     fn plan(&self, image: &MetadataImage, reports: &BTreeMap<Member, Report>) -> Outcome {
-        let (me, before) = (self.raft.member(), self.raft.metrics());
+        let me = self.raft.member();
+        let before = self.raft.metrics();
         let members = |is_voter: bool, has_responded: bool| -> BTreeSet<Member> {
             let members = before.members.iter().filter(|m| m.voter == is_voter);
             let members = members.map(|m| m.member);
             let members = members.filter(|m| reports.contains_key(m) == has_responded);
             members.collect_btree()
         };
-        let (mut voters, lost_voters) = (members(true, true), members(true, false));
+        let mut voters = members(true, true);
+        let lost_voters = members(true, false);
         voters.insert(me);
         let ids = |member: &Member| (member.node_id, member.directory_id);
         let mark = QuorumRecovery {
@@ -178,12 +180,14 @@ impl Recovery {
         key: PeerApiKey,
         is_chosen: impl Fn(&Member) -> bool,
     ) -> Vec<(Member, Result<Bytes, TransportError>)> {
-        let (me, channel) = (self.raft.member(), Channel::Control);
+        let me = self.raft.member();
+        let channel = Channel::Control;
         let members = self.raft.metrics().members;
         let calls: Vec<_> = (members.iter())
             .filter(|m| m.member.node_id != me.node_id && is_chosen(&m.member))
             .map(|m| {
-                let (node, address) = (m.member.node_id, address_of(m, &self.peers));
+                let node = m.member.node_id;
+                let address = address_of(m, &self.peers);
                 let call = self.peers.call(node, &address, channel, key, Bytes::new());
                 (m.member, call)
             })
@@ -215,7 +219,7 @@ impl Recovery {
     }
 
     /// Responds to another node's survey.
-    pub(crate) fn answer_survey(&self) -> Bytes {
+    pub(crate) fn handle_survey(&self) -> Bytes {
         self.report().encode()
     }
 

@@ -75,9 +75,10 @@ async fn speaks_kafka(endpoint: &Endpoint) -> bool {
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0x43, 0x68, 0x72, 0x6f, 0xff, 0xff];
     // A wildcard address cannot be connected to. `localhost` is used instead, because the other process may listen on
     // IPv4 or IPv6.
-    let address = match endpoint.is_wildcard() {
-        true => format!("localhost:{}", endpoint.port),
-        false => endpoint.address(),
+    let address = if endpoint.is_wildcard() {
+        format!("localhost:{}", endpoint.port)
+    } else {
+        endpoint.address()
     };
     let ask = async {
         let mut socket = chronik_io::net::connect(&address).await.ok()?;

@@ -49,7 +49,8 @@ impl Frame {
         budget: &RequestBudget,
         bytes_max: usize,
     ) -> Result<Self, ReadEnd> {
-        let (size, max) = (bytes.len(), bytes_max.min(budget.frame_bytes_max()));
+        let size = bytes.len();
+        let max = bytes_max.min(budget.frame_bytes_max());
         let api_key = bytes.first_chunk().copied().map_or(-1, i16::from_be_bytes);
         if size > max {
             return Err(ReadEnd::TooLarge { size, max, api_key });
@@ -152,9 +153,10 @@ impl Body {
     async fn grow(&mut self, arrived: usize) {
         let wanted = next_capacity(self.size, arrived);
         self.reservation.grow_to(wanted).await;
-        self.capacity = match self.reservation.is_whole() {
-            true => self.size,
-            false => self.reservation.held().min(self.size),
+        self.capacity = if self.reservation.is_whole() {
+            self.size
+        } else {
+            self.reservation.held().min(self.size)
         };
         let mut bytes = BytesMut::with_capacity(self.capacity);
         bytes.put_slice(&self.bytes);
@@ -327,9 +329,10 @@ impl FrameReader {
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
         // The first, small buffer is skipped if more bytes than it holds have already arrived.
-        let capacity = match size.min(self.socket.len()) > SMALL_REQUEST_BYTES {
-            true => HEAD - 4,
-            false => size.min(SMALL_REQUEST_BYTES),
+        let capacity = if size.min(self.socket.len()) > SMALL_REQUEST_BYTES {
+            HEAD - 4
+        } else {
+            size.min(SMALL_REQUEST_BYTES)
         };
         let mut bytes = BytesMut::with_capacity(capacity);
         bytes.put_slice(&self.head[4..]);
@@ -386,11 +389,13 @@ mod tests {
     #[test]
     fn a_buffer_grows_by_what_has_arrived_and_ends_at_the_frames_size() {
         for size in [2049, 32_768, 32_769, 1 << 20, (64 << 20) - 1] {
-            let (mut arrived, mut steps) = (SMALL_REQUEST_BYTES, 0);
+            let mut arrived = SMALL_REQUEST_BYTES;
+            let mut steps = 0;
             while arrived < size {
                 let capacity = next_capacity(size, arrived);
                 assert!(arrived < capacity && capacity <= (arrived * GROWTH).min(size));
-                (arrived, steps) = (capacity, steps + 1);
+                arrived = capacity;
+                steps += 1;
             }
             assert!(steps <= 4, "{size} bytes take {steps} steps");
         }

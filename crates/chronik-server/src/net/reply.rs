@@ -95,7 +95,8 @@ impl Reply {
             let Some((region, _)) = self.regions.front() else {
                 break;
             };
-            let ((file, position), count) = (region.place(), space.len().min(region.len()));
+            let (file, position) = region.place();
+            let count = space.len().min(region.len());
             // The page cache is checked first, because even a non-blocking read would start loading missing pages from
             // the disk.
             if region.has_left_page_cache() || !file.is_resident(position, count) {
@@ -122,7 +123,8 @@ impl Reply {
         if region.has_left_page_cache() {
             return Ok(Sent::MustRead);
         }
-        let ((file, position), len) = (region.place(), region.len().min(SEND_BYTES_MAX));
+        let (file, position) = region.place();
+        let len = region.len().min(SEND_BYTES_MAX);
         let Some(sent) = send_file(socket, file, position, len, || region.is_valid()).await? else {
             return Ok(Sent::MustRead);
         };

@@ -26,7 +26,8 @@ impl Derived<'_> {
             .request_bytes_max
             .min(budgets.requests.frame_bytes_max());
         let fetch_bytes = config.fetch_bytes_max.min(budgets.fetch_bytes_max());
-        let (timeout, interval) = (self.sessions.timeout, self.sessions.heartbeat_interval);
+        let timeout = self.sessions.timeout;
+        let interval = self.sessions.heartbeat_interval;
         let cold_rate = self.cold_reads.rate().unwrap_or(0);
         let mut values = vec![
             (

@@ -31,7 +31,8 @@ pub(super) fn spawn_cluster_tasks(
     let health = || Arc::clone(&services.cluster_health);
     tasks.spawn("health", health().run(raft.clone(), sessions.timing()));
     let broker = &services.broker;
-    let (env, replicas) = (&broker.env, &broker.replicas);
+    let env = &broker.env;
+    let replicas = &broker.replicas;
     let node = || Arc::clone(broker);
     let lifecycle = lifecycle::run(
         node(),
@@ -63,7 +64,8 @@ pub(super) fn spawn_cluster_tasks(
     tasks.spawn("elections", elections::run(node(), raft.clone()));
     tasks.spawn("moves", moves::run(node(), raft.clone()));
     tasks.spawn("replica lag", Arc::clone(replicas).watch_deadlines());
-    let (path, peers) = (broker.data_dir.path.clone(), Arc::clone(&broker.peers));
+    let path = broker.data_dir.path.clone();
+    let peers = Arc::clone(&broker.peers);
     let watch = lost_voters::watch(env.clone(), path, raft.clone(), peers);
     tasks.spawn("lost voters", watch);
     let check = clock_check::run(env.clock.clone(), raft.clone(), Arc::clone(&broker.peers));
@@ -114,10 +116,8 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
             retention::free_evicted(Arc::clone(broker)),
         );
     }
-    let (node, source) = (
-        Arc::clone(services),
-        InternalClient::new(services, Principal::table_writer()),
-    );
+    let node = Arc::clone(services);
+    let source = InternalClient::new(services, Principal::table_writer());
     tasks.spawn(
         "tables",
         async move { node.tables.run(Arc::new(source)).await },

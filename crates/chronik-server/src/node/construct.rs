@@ -97,10 +97,12 @@ pub(super) async fn node(
 
     let (image, published) = watch::channel(Arc::new(MetadataImage::default()));
     let budgets = budgets::budgets(&setup.env, &setup.config);
-    let (schema_bytes, validation_bytes) = (budgets.schemas, budgets.validation);
+    let schema_bytes = budgets.schemas;
+    let validation_bytes = budgets.validation;
     let broker = Arc::new(broker(setup, &storage, &cluster, published, budgets));
     let schemas = plugins.registry.map(|code| {
-        let (Broker { env, config, .. }, replicas) = (&*broker, Arc::clone(&broker.replicas));
+        let Broker { env, config, .. } = &*broker;
+        let replicas = Arc::clone(&broker.replicas);
         Arc::new(RegistryCoordinator::new(
             env,
             config,
@@ -135,7 +137,8 @@ pub(super) async fn node(
         tasks.spawn("peer listener", listener::peer::accept(context, listener));
     }
     tasks.spawn("formation", cluster.formation.run());
-    let (raft, previous_run) = (cluster.raft, storage.previous_run);
+    let raft = cluster.raft;
+    let previous_run = storage.previous_run;
     background::spawn_cluster_tasks(
         &services,
         &raft,
@@ -325,7 +328,8 @@ struct Cluster {
 
 impl Cluster {
     async fn start(setup: &Setup, storage: &Storage) -> Result<Self, StartError> {
-        let (Setup { env, config, .. }, data_dir) = (setup, &storage.data_dir);
+        let Setup { env, config, .. } = setup;
+        let data_dir = &storage.data_dir;
         setup.health.enter(Stage::Joining);
         let member = Member {
             node_id: config.node_id,
@@ -546,10 +550,8 @@ fn secret(config: &NodeConfig) -> Secret {
 
 fn replica_manager(setup: &Setup, storage: &Storage, peers: &Arc<Peers>) -> Arc<ReplicaManager> {
     let Setup { env, config, .. } = setup;
-    let (path, interval) = (
-        storage.data_dir.path.clone(),
-        config.high_watermark_interval,
-    );
+    let path = storage.data_dir.path.clone();
+    let interval = config.high_watermark_interval;
     let replication = Replication::new(
         config.node_id,
         env.clock.clone(),

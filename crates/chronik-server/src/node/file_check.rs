@@ -23,7 +23,8 @@ pub fn check_files(
     if let Some(oidc) = config.oidc() {
         oidc::check_files(disk, &oidc)?;
     }
-    let (tls, now) = (NodeTls::load(config)?, unix_seconds(clock));
+    let tls = NodeTls::load(config)?;
+    let now = unix_seconds(clock);
     let warning = |listener: &TlsListener| {
         let why = check_certificate(config, listener, now).err()?;
         let name = &listener.name;

@@ -59,7 +59,13 @@ pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpo
             }
             if endpoint.is_wildcard() {
                 endpoint.host = chronik_io::host_name();
-                tracing::warn!(event = "advertised_guess", listener = %listener.name, advertised = %endpoint, "a wildcard listener has no advertised address, so the host name is advertised; set advertised.listeners to override it");
+                tracing::warn!(
+                    event = "advertised_guess",
+                    listener = %listener.name,
+                    advertised = %endpoint,
+                    "a wildcard listener has no advertised address, so the host name is advertised; set \
+                     advertised.listeners to override it"
+                );
             }
             endpoint
         })
@@ -74,9 +80,21 @@ pub(super) fn log_addresses(
 ) {
     for (listener, address) in config.listeners.iter().zip(kafka) {
         let protocol = config.protocol_of(&listener.name);
-        tracing::info!(event = "listening", kafka = %address, listener = %listener.name, %protocol, "listening for Kafka clients");
+        tracing::info!(
+            event = "listening",
+            kafka = %address,
+            listener = %listener.name,
+            %protocol,
+            "listening for Kafka clients"
+        );
         if !address.ip().is_loopback() && config.is_anonymous(&listener.name) {
-            tracing::warn!(event = "open_listener", kafka = %address, listener = %listener.name, %protocol, "a listener that other machines can reach accepts clients without authentication; see docs/security.md");
+            tracing::warn!(
+                event = "open_listener",
+                kafka = %address,
+                listener = %listener.name,
+                %protocol,
+                "a listener that other machines can reach accepts clients without authentication; see docs/security.md"
+            );
         }
     }
     if let Some(address) = registry {

@@ -90,7 +90,8 @@ mod tests {
     fn compaction_can_rewrite_a_whole_segment_in_what_followers_leave_of_the_default_reserve() {
         use crate::resources::disk_space::{ReserveUse, reserve_of};
         for volume_mib in [64, 256, 1000, 20 << 10] {
-            let (available, total) = (0, volume_mib * MIB);
+            let available = 0;
+            let total = volume_mib * MIB;
             let reserve = reserve_of(None, chronik_io::fs::Space { available, total });
             let left =
                 ReserveUse::Replication.floor(reserve) - ReserveUse::Compaction.floor(reserve);

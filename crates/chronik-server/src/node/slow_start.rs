@@ -37,7 +37,8 @@ pub(super) async fn log_progress(clock: Clock, pages: Pages) {
 }
 
 async fn while_starting(clock: &Clock, health: &Health, mut report: impl FnMut(Stage, Duration)) {
-    let (began, mut pause) = (clock.now(), PAUSE_MIN);
+    let began = clock.now();
+    let mut pause = PAUSE_MIN;
     loop {
         tokio::select! {
             biased;
@@ -54,7 +55,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_start_reports_its_stage_at_growing_intervals_until_it_is_ready() {
-        let (health, mut reports) = (Health::new(), Vec::new());
+        let health = Health::new();
+        let mut reports = Vec::new();
         let clock = Clock::simulated(chronik_types::Timestamp::from_millis(0));
         let start = async {
             for (stage, seconds) in [(Stage::Recovering, 20), (Stage::Joining, 80)] {

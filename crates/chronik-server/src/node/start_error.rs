@@ -64,11 +64,13 @@ impl fmt::Display for StartError {
             Self::Tls(why) => f.write_str(why),
             Self::NoSecret(endpoint) => write!(
                 f,
-                "the internal listener {endpoint} is not on a loopback address and needs a cluster secret; give all nodes the same --cluster-secret-file"
+                "the internal listener {endpoint} is not on a loopback address and needs a cluster secret; give all \
+                 nodes the same --cluster-secret-file"
             ),
             Self::NotListed(node, voters) => write!(
                 f,
-                "the data directory belongs to no cluster, and node {node} is not among the initial voters {}; pass --join HOST:PORT of a node of the cluster, or a different --node-id",
+                "the data directory belongs to no cluster, and node {node} is not among the initial voters {}; pass \
+                 --join HOST:PORT of a node of the cluster, or a different --node-id",
                 formation::list(voters)
             ),
         }

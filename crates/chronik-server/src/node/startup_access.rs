@@ -39,7 +39,9 @@ impl StartupAccess {
         mechanism: i8,
         password: &str,
     ) -> BoxFuture<'static, bool> {
-        let (image, user, password) = (self.broker.image(), user.to_owned(), password.to_owned());
+        let image = self.broker.image();
+        let user = user.to_owned();
+        let password = password.to_owned();
         Box::pin(task::blocking(move || {
             let found = ScramMechanism::from_code(mechanism).and_then(|mechanism| {
                 Some((mechanism, image.credentials().scram(&user, mechanism)?))

@@ -43,12 +43,12 @@ async fn place_journal(
     data_dir: &DataDir,
 ) -> Result<(), StartError> {
     let parent = Some(config.text("chronik.journal.dir")).filter(|text| !text.is_empty());
-    let (parent, name) = (
-        parent.map(PathBuf::from),
-        format!("journal-{}", data_dir.directory_id),
-    );
+    let parent = parent.map(PathBuf::from);
+    let name = format!("journal-{}", data_dir.directory_id);
     let journal = data_dir.path.join("journal");
-    let (disk, dir, to) = (Arc::clone(&env.disk), journal.clone(), parent.clone());
+    let disk = Arc::clone(&env.disk);
+    let dir = journal.clone();
+    let to = parent.clone();
     let moved = chronik_io::task::blocking(move || disk.relocate_dir(&dir, to.as_deref(), &name));
     let doing = match parent {
         Some(_) => "apply chronik.journal.dir to",
@@ -74,9 +74,10 @@ pub(super) fn sized_options(
         // Compaction frees space, so it may continue when the disk is already too full for Produce requests.
         cleaner_free_bytes_min: ReserveUse::Compaction.floor(reserve),
         // The journal can work with fewer files, so it leaves the disk reserve to writes that need it.
-        journal_free_bytes_min: match config.text("chronik.journal.dir").is_empty() {
-            true => reserve,
-            false => reserve / 2,
+        journal_free_bytes_min: if config.text("chronik.journal.dir").is_empty() {
+            reserve
+        } else {
+            reserve / 2
         },
         ..log_options(config)
     };
@@ -144,7 +145,7 @@ fn log_options(config: &NodeConfig) -> LogManagerOptions {
         producer_memory_bytes: super::budgets::producer_bytes(config),
         producer_grace: config.producer_check_interval,
         recovery_threads: RECOVERY_THREADS,
-        upkeep: BrokerSettings { image, config }.log_maintenance(),
+        maintenance: BrokerSettings { image, config }.log_maintenance(),
         // The logs get half of the process's open file limit, because connections need the rest.
         open_files_max: config
             .open_files_max

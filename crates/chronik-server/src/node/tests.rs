@@ -66,9 +66,9 @@ async fn a_process_that_is_replaced_before_it_serves_ends_and_does_not_register_
         rack: None,
         features: features::supported(),
     });
-    let (_, answer) = broker.controller.submit(successor).await.unwrap();
-    let ControllerResponse::RegisterBroker(Ok(successor)) = answer else {
-        panic!("unexpected response: {answer:?}")
+    let (_, response) = broker.controller.submit(successor).await.unwrap();
+    let ControllerResponse::RegisterBroker(Ok(successor)) = response else {
+        panic!("unexpected response: {response:?}")
     };
 
     // Run the lifecycle again, as if the node were still waiting to be unfenced.

@@ -175,7 +175,8 @@ mod tests {
     fn a_new_replication_connection_closes_the_older_one_of_the_same_node() {
         let nodes = NodeConnections::default();
         let admit = |id| nodes.admit(member(id), Channel::Replication);
-        let (mut older, mut other) = (admit(1), admit(2));
+        let mut older = admit(1);
+        let mut other = admit(2);
         let mut newer = admit(1);
         assert_eq!(older.try_recv(), Err(TryRecvError::Closed));
         for staying in [&mut newer, &mut other] {

@@ -52,7 +52,13 @@ impl CorruptMessages {
         history.recent.push_back(now);
         if history.logged_at.is_none_or(|at| now.since(at) >= WINDOW) {
             history.logged_at = Some(now);
-            tracing::warn!(event = "peer_message_corrupt", %node, total = history.total, "discarded a message from another node that was changed on its way; if this repeats, check the network cards, cables and devices between the two");
+            tracing::warn!(
+                event = "peer_message_corrupt",
+                %node,
+                total = history.total,
+                "discarded a message from another node that was changed on its way; if this repeats, check the \
+                 network cards, cables and devices between the two"
+            );
         }
     }
 

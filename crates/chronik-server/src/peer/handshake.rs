@@ -60,7 +60,7 @@ pub(crate) struct Accepted {
 }
 
 /// The caller's first message.
-struct Hello {
+struct HandshakeStart {
     peer: Identity,
     to: NodeId,
     channel: Channel,
@@ -89,7 +89,8 @@ impl fmt::Display for HandshakeError {
                 "malformed handshake, the peer is not a Chronik node: {error}"
             ),
             Self::NotProven => f.write_str(
-                "authentication failed: the cluster secrets differ; to add or change the secret of a running cluster, also set chronik.cluster.previous.secret",
+                "authentication failed: the cluster secrets differ; to add or change the secret of a running \
+                 cluster, also set chronik.cluster.previous.secret",
             ),
             Self::Refused(why) => f.write_str(why),
             Self::TimedOut => f.write_str("the handshake timed out"),
@@ -123,24 +124,24 @@ pub(crate) async fn introduce(
     rng: &Rng,
 ) -> Result<(Identity, Framing), HandshakeError> {
     with_timeout(async {
-        let mut hello = Writer::default();
-        hello.u8(VERSION);
-        hello.u8(channel.code());
-        write_identity(&mut hello, me);
-        hello.node(to);
-        hello.bytes.extend(secret.nonce(rng, true));
-        let hello = hello.bytes;
-        frame::write(stream, &hello).await?;
-        let answer = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
-        if answer.first() == Some(&REFUSED) {
+        let mut opening = Writer::default();
+        opening.u8(VERSION);
+        opening.u8(channel.code());
+        write_identity(&mut opening, me);
+        opening.node(to);
+        opening.bytes.extend(secret.nonce(rng, true));
+        let opening = opening.bytes;
+        frame::write(stream, &opening).await?;
+        let response = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
+        if response.first() == Some(&REFUSED) {
             return Err(HandshakeError::Refused(
-                String::from_utf8_lossy(&answer[1..]).into_owned(),
+                String::from_utf8_lossy(&response[1..]).into_owned(),
             ));
         }
-        let (acceptor_hello, proof) = answer
-            .split_at_checked(answer.len().saturating_sub(PROOF_BYTES))
+        let (acceptor_handshake, proof) = response
+            .split_at_checked(response.len().saturating_sub(PROOF_BYTES))
             .ok_or(DecodeError::Truncated)?;
-        let mut r = Reader::new(acceptor_hello);
+        let mut r = Reader::new(acceptor_handshake);
         let framing = match r.u8()? {
             VERSION_WITH_CHECKSUMS => Framing::Checksummed,
             version => check_version(version).map(|()| Framing::Plain)?,
@@ -149,13 +150,13 @@ pub(crate) async fn introduce(
         r.take(NONCE_BYTES)?;
         r.end()?;
         let is_proven = |key: &Key<'_>| {
-            let expected = key.mac(b"answerer", [&hello, acceptor_hello]);
+            let expected = key.mac(b"answerer", [&opening, acceptor_handshake]);
             expected.verify_slice(proof).is_ok()
         };
         let key = secret.keys().find(is_proven);
         let key = key.ok_or(HandshakeError::NotProven)?;
         let proof = key
-            .mac(b"caller", [&hello, acceptor_hello])
+            .mac(b"caller", [&opening, acceptor_handshake])
             .finalize()
             .into_bytes();
         frame::write(stream, &proof).await?;
@@ -172,13 +173,13 @@ pub(crate) async fn welcome(
     rng: &Rng,
 ) -> Result<Accepted, HandshakeError> {
     with_timeout(async {
-        let hello = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
-        let Hello {
+        let opening = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
+        let HandshakeStart {
             peer,
             to,
             channel,
             nonce,
-        } = read_hello(&hello)?;
+        } = read_handshake(&opening)?;
         if let Err(why) = check(me, peer, to, channel) {
             return refuse(stream, why).await;
         }
@@ -187,16 +188,22 @@ pub(crate) async fn welcome(
         } else {
             (VERSION, Framing::Plain)
         };
-        let mut acceptor_hello = Writer::default();
-        acceptor_hello.u8(version);
-        write_identity(&mut acceptor_hello, me);
-        acceptor_hello.bytes.extend(secret.nonce(rng, false));
-        let acceptor_hello = acceptor_hello.bytes;
+        let mut acceptor_handshake = Writer::default();
+        acceptor_handshake.u8(version);
+        write_identity(&mut acceptor_handshake, me);
+        acceptor_handshake.bytes.extend(secret.nonce(rng, false));
+        let acceptor_handshake = acceptor_handshake.bytes;
         let key = secret.key_for(&nonce);
-        let proof = key.mac(b"answerer", [&hello, &acceptor_hello]).finalize();
-        frame::write(stream, &[&acceptor_hello[..], &proof.into_bytes()].concat()).await?;
+        let proof = key
+            .mac(b"answerer", [&opening, &acceptor_handshake])
+            .finalize();
+        frame::write(
+            stream,
+            &[&acceptor_handshake[..], &proof.into_bytes()].concat(),
+        )
+        .await?;
         let proof = frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
-        key.mac(b"caller", [&hello, &acceptor_hello])
+        key.mac(b"caller", [&opening, &acceptor_handshake])
             .verify_slice(&proof)
             .map_err(|_| HandshakeError::NotProven)?;
         Ok(Accepted {
@@ -215,7 +222,8 @@ pub(crate) async fn refuse_plaintext<T>(
 ) -> Result<T, HandshakeError> {
     with_timeout(async {
         frame::read(stream, HANDSHAKE_BYTES_MAX).await?;
-        let why = "plaintext to a node that requires TLS: the connecting node needs chronik.internal.tls = connect or require";
+        let why = "plaintext to a node that requires TLS: the connecting node needs chronik.internal.tls = connect \
+                   or require";
         refuse(stream, why.to_owned()).await
     })
     .await
@@ -262,8 +270,8 @@ fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(
     }
 }
 
-fn read_hello(hello: &Bytes) -> Result<Hello, DecodeError> {
-    let mut r = Reader::new(hello);
+fn read_handshake(opening: &Bytes) -> Result<HandshakeStart, DecodeError> {
+    let mut r = Reader::new(opening);
     check_version(r.u8()?)?;
     let channel = Channel::from_code(r.u8()?).ok_or(DecodeError::Invalid {
         what: "connection channel",
@@ -272,7 +280,7 @@ fn read_hello(hello: &Bytes) -> Result<Hello, DecodeError> {
     let to = r.node()?;
     let bytes = r.take(NONCE_BYTES)?;
     r.end()?;
-    Ok(Hello {
+    Ok(HandshakeStart {
         peer,
         to,
         channel,
@@ -329,10 +337,8 @@ mod tests {
     ) -> (Result<Identity, String>, Result<Identity, String>) {
         let (mut a, mut b) = tokio::io::duplex(4096);
         let rng = Rng::seeded(1);
-        let (ours, theirs) = (
-            Secret::new(caller.1.as_bytes()),
-            Secret::new(answerer.1.as_bytes()),
-        );
+        let ours = Secret::new(caller.1.as_bytes());
+        let theirs = Secret::new(answerer.1.as_bytes());
         let calling = async {
             let called = introduce(
                 &mut a,
@@ -360,18 +366,20 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_with_the_same_secret_authenticate_each_other() {
-        let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, None));
-        let (called, answered) = run_handshake((one, "s"), (two, "s"), 2).await;
-        assert_eq!((called.unwrap(), answered.unwrap()), (two, one));
+        let one = identity(1, 1, Some(9));
+        let two = identity(2, 2, None);
+        let (called, responded) = run_handshake((one, "s"), (two, "s"), 2).await;
+        assert_eq!((called.unwrap(), responded.unwrap()), (two, one));
     }
 
     #[tokio::test]
     async fn different_secrets_fail_the_handshake_on_both_sides() {
-        let (one, two) = (identity(1, 1, Some(9)), identity(2, 2, Some(9)));
+        let one = identity(1, 1, Some(9));
+        let two = identity(2, 2, Some(9));
         for secrets in [("s", "t"), ("", "t"), ("s", "")] {
-            let (called, answered) = run_handshake((one, secrets.0), (two, secrets.1), 2).await;
+            let (called, responded) = run_handshake((one, secrets.0), (two, secrets.1), 2).await;
             assert!(called.unwrap_err().contains("the cluster secrets differ"));
-            assert!(answered.is_err());
+            assert!(responded.is_err());
         }
     }
 
@@ -382,7 +390,9 @@ mod tests {
             let mut keys = text.split('+').map(str::as_bytes);
             Secret::new(keys.next().unwrap()).with_previous(keys.next())
         });
-        let (one, two, rng) = (identity(1, 1, None), identity(2, 2, None), Rng::seeded(1));
+        let one = identity(1, 1, None);
+        let two = identity(2, 2, None);
+        let rng = Rng::seeded(1);
         let (mut a, mut b) = tokio::io::duplex(4096);
         let calling = async {
             let called = introduce(&mut a, one, ANY_NODE, Channel::Append, &ours, &rng).await;
@@ -416,12 +426,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_of_release_0_1_0_is_accepted_with_the_previous_secret() {
-        let proof = |label: &[u8], hello: &[u8], said: &[u8]| {
+        let proof = |label: &[u8], opening: &[u8], printed: &[u8]| {
             let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"old");
-            let tag = ring::hmac::sign(&key, &[label, hello, said].concat());
+            let tag = ring::hmac::sign(&key, &[label, opening, printed].concat());
             tag.as_ref().to_vec()
         };
-        let hello: [&[u8]; 6] = [
+        let opening: [&[u8]; 6] = [
             &[1, 3],
             &[0; 16],
             &[0, 0, 0, 1],
@@ -429,21 +439,22 @@ mod tests {
             &[0, 0, 0, 2],
             &[7; 16],
         ];
-        let hello = hello.concat();
+        let opening = opening.concat();
         for secret in [
             Secret::new(b"old"),
             Secret::new(b"new").with_previous(Some(b"old")),
         ] {
             let (mut a, mut b) = tokio::io::duplex(4096);
             let calling = async {
-                frame::write(&mut a, &hello).await.unwrap();
-                let answer = frame::read(&mut a, HANDSHAKE_BYTES_MAX).await.unwrap();
-                let (said, theirs) = answer.split_at(53);
-                assert_eq!(theirs, proof(b"answerer", &hello, said));
-                let ours = proof(b"caller", &hello, said);
+                frame::write(&mut a, &opening).await.unwrap();
+                let response = frame::read(&mut a, HANDSHAKE_BYTES_MAX).await.unwrap();
+                let (printed, theirs) = response.split_at(53);
+                assert_eq!(theirs, proof(b"answerer", &opening, printed));
+                let ours = proof(b"caller", &opening, printed);
                 frame::write(&mut a, &ours).await.unwrap();
             };
-            let (me, rng) = (identity(2, 2, None), Rng::seeded(1));
+            let me = identity(2, 2, None);
+            let rng = Rng::seeded(1);
             let ((), accepted) = tokio::join!(calling, welcome(&mut b, me, &secret, &rng));
             let accepted = accepted.unwrap();
             assert_eq!(
@@ -455,7 +466,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_uses_checksums_only_with_a_node_that_accepts_its_offer() {
-        let (one, two) = (identity(1, 1, None), identity(2, 2, None));
+        let one = identity(1, 1, None);
+        let two = identity(2, 2, None);
         let secret = Secret::new(b"s");
         let rng = Rng::seeded(1);
         let (mut a, mut b) = tokio::io::duplex(4096);
@@ -467,16 +479,16 @@ mod tests {
         assert_eq!(accepted.unwrap().framing, Framing::Checksummed);
 
         let release_0_6_0 = async {
-            let hello = frame::read(&mut b, HANDSHAKE_BYTES_MAX).await.unwrap();
+            let opening = frame::read(&mut b, HANDSHAKE_BYTES_MAX).await.unwrap();
             assert_eq!(
-                (hello[0], hello.len(), &hello[50..54]),
+                (opening[0], opening.len(), &opening[50..54]),
                 (1, 58, &b"CRC2"[..])
             );
-            let said: [&[u8]; 5] = [&[1], &[0; 16], &[0, 0, 0, 2], &[2; 16], &[7; 16]];
-            let said = said.concat();
+            let printed: [&[u8]; 5] = [&[1], &[0; 16], &[0, 0, 0, 2], &[2; 16], &[7; 16]];
+            let printed = printed.concat();
             let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, b"s");
-            let proof = ring::hmac::sign(&key, &[b"answerer", &hello[..], &said].concat());
-            frame::write(&mut b, &[&said, proof.as_ref()].concat())
+            let proof = ring::hmac::sign(&key, &[b"answerer", &opening[..], &printed].concat());
+            frame::write(&mut b, &[&printed, proof.as_ref()].concat())
                 .await
                 .unwrap();
         };
@@ -489,18 +501,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_proof_is_not_valid_on_another_tls_connection_or_without_tls() {
-        let (one, two) = (identity(1, 1, None), identity(2, 2, None));
-        let (secret, rng) = (Secret::new(b"s"), Rng::seeded(1));
+        let one = identity(1, 1, None);
+        let two = identity(2, 2, None);
+        let secret = Secret::new(b"s");
+        let rng = Rng::seeded(1);
         for (binding, is_accepted) in [(vec![1], true), (vec![2], false), (vec![], false)] {
-            let (ours, theirs) = (secret.bound_to(vec![1]), secret.bound_to(binding));
+            let ours = secret.bound_to(vec![1]);
+            let theirs = secret.bound_to(binding);
             let (mut a, mut b) = tokio::io::duplex(4096);
             let calling = async {
                 let called = introduce(&mut a, one, ANY_NODE, Channel::Append, &ours, &rng).await;
                 drop(a);
                 called.is_ok()
             };
-            let (called, answered) = tokio::join!(calling, welcome(&mut b, two, &theirs, &rng));
-            assert_eq!((called, answered.is_ok()), (is_accepted, is_accepted));
+            let (called, responded) = tokio::join!(calling, welcome(&mut b, two, &theirs, &rng));
+            assert_eq!((called, responded.is_ok()), (is_accepted, is_accepted));
         }
     }
 
@@ -516,9 +531,9 @@ mod tests {
                 "cluster id mismatch between node 2 and node 1",
             ),
         ] {
-            let (called, answered) = run_handshake((caller, "s"), (two, "s"), to).await;
+            let (called, responded) = run_handshake((caller, "s"), (two, "s"), to).await;
             assert!(called.unwrap_err().contains(why), "{why}");
-            assert!(answered.unwrap_err().contains(why), "{why}");
+            assert!(responded.unwrap_err().contains(why), "{why}");
         }
     }
 

@@ -112,7 +112,14 @@ pub(super) fn open(caller: Caller, node: NodeId, address: String, channel: Chann
                 caller.contacts.ended(node);
             }
             Err(ConnectError { text: why, .. }) => {
-                tracing::debug!(event = "peer_unreachable", %node, address, class = ?channel, why, "cannot connect to a node");
+                tracing::debug!(
+                    event = "peer_unreachable",
+                    %node,
+                    address,
+                    class = ?channel,
+                    why,
+                    "cannot connect to a node"
+                );
                 caller.contacts.note_failed_connect(node, channel);
                 inbox.close();
                 while let Some(message) = inbox.recv().await {
@@ -198,7 +205,8 @@ async fn run_connection(
     channel: Channel,
     fenced: Arc<Notify>,
 ) {
-    let ((reader, received), (mut writer, sent)) = (Counted::new(reader), Counted::new(writer));
+    let (reader, received) = Counted::new(reader);
+    let (mut writer, sent) = Counted::new(writer);
     let silence_max = silence_max(channel);
     let pending = Pending::default();
     let framing = peer.framing;
@@ -208,13 +216,15 @@ async fn run_connection(
         Arc::clone(&pending),
         fenced,
     ));
-    let (mut correlation, mut seen) = (0_u32, None);
+    let mut correlation = 0_u32;
+    let mut seen = None;
     let mut silence_check = tokio::time::interval(silence_max);
     // After a long write or a pause of the process, two silence checks must not run back to back.
     silence_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probe = tokio::time::interval(PROBE_INTERVAL);
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut probed_bytes, mut silent_intervals) = (None, 0);
+    let mut probed_bytes = None;
+    let mut silent_intervals = 0;
     let mut idle_check = tokio::time::interval(IDLE_MAX);
     idle_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut checked_correlation = None;
@@ -342,7 +352,8 @@ mod tests {
             Arc::default(),
         ));
         let body = Bytes::from(vec![7; 4 << 20]);
-        let (mut request, mut response) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut response = Vec::new();
         let key = PeerApiKey::ReplicaFetch;
         let written = FRAMING
             .write_request(&mut request, key.code(), 1, &body)
@@ -356,9 +367,10 @@ mod tests {
             let moves: Vec<_> = reads.chain(writes).take(steps).collect();
             for (is_read, chunk) in moves {
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                match is_read {
-                    true => drop(theirs.read_exact(chunk).await),
-                    false => drop(theirs.write_all(chunk).await),
+                if is_read {
+                    drop(theirs.read_exact(chunk).await)
+                } else {
+                    drop(theirs.write_all(chunk).await)
                 }
             }
             std::future::pending::<()>().await;
@@ -390,10 +402,12 @@ mod tests {
                     }
                 }
             });
-            let (began, (reply, answer)) = (tokio::time::Instant::now(), oneshot::channel());
-            let (key, body) = (PeerApiKey::Submit, Bytes::new());
+            let began = tokio::time::Instant::now();
+            let (reply, response) = oneshot::channel();
+            let key = PeerApiKey::Submit;
+            let body = Bytes::new();
             assert!(outbox.send(Message { key, body, reply }).await.is_ok());
-            assert!(answer.await.is_err());
+            assert!(response.await.is_err());
             assert!(
                 seconds.contains(&began.elapsed().as_secs()),
                 "{:?}",
@@ -431,8 +445,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_messages_succeed_on_a_slow_link_and_fail_on_a_cut_link() {
-        let answer = call_over_slow_link(usize::MAX).await;
-        assert_eq!(answer.map(|answer| answer.len()), Some(4 << 20));
+        let response = call_over_slow_link(usize::MAX).await;
+        assert_eq!(response.map(|response| response.len()), Some(4 << 20));
         for cut_after in [10, 100] {
             assert_eq!(call_over_slow_link(cut_after).await, None);
         }

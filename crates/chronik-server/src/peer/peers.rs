@@ -92,7 +92,8 @@ impl Peers {
             ))
         });
         let calls: Vec<_> = calls.collect();
-        let (mut timeout, mut responses) = (std::pin::pin!(tokio::time::sleep(limit)), Vec::new());
+        let mut timeout = std::pin::pin!(tokio::time::sleep(limit));
+        let mut responses = Vec::new();
         for (node, call) in calls {
             tokio::select! {
                 biased;
@@ -185,9 +186,10 @@ impl Peers {
     pub(crate) fn set_addresses(&self, image: &MetadataImage) {
         let registered = image.brokers().filter_map(|broker| {
             let listener = broker.listener(LISTENER)?;
-            let host = match listener.host.contains(':') {
-                true => format!("[{}]", listener.host),
-                false => listener.host.clone(),
+            let host = if listener.host.contains(':') {
+                format!("[{}]", listener.host)
+            } else {
+                listener.host.clone()
             };
             let address = format!("{host}:{}", listener.port);
             Some((broker.node, (broker.directory_id, address)))
@@ -242,12 +244,12 @@ impl Peers {
         key: PeerApiKey,
         body: Bytes,
     ) -> TransportFuture {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let message = Message { key, body, reply };
         let sent = self.send(node, address, channel, message);
         Box::pin(async move {
             sent?;
-            answer.await.unwrap_or_else(|_| {
+            response.await.unwrap_or_else(|_| {
                 let why = "the connection was lost".to_owned();
                 Err(TransportError::Interrupted(why))
             })
@@ -358,12 +360,16 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
-            let (secret, rng) = (Secret::default(), Rng::seeded(1));
+            let secret = Secret::default();
+            let rng = Rng::seeded(1);
             let met = handshake::welcome(&mut socket, identity(id), &secret, &rng).await;
             let framing = met.unwrap().framing;
             let request = framing.read_request(&mut socket).await.unwrap();
-            let answer = frame::Reply::new(request.correlation, Ok(Bytes::from(id.to_string())));
-            framing.write_response(&mut socket, &answer).await.unwrap();
+            let response = frame::Reply::new(request.correlation, Ok(Bytes::from(id.to_string())));
+            framing
+                .write_response(&mut socket, &response)
+                .await
+                .unwrap();
             // Keep the connection open until the caller has read the response.
             let _ = framing.read_request(&mut socket).await;
         });
@@ -372,7 +378,8 @@ mod tests {
 
     #[test]
     fn every_node_with_a_broken_heartbeat_connection_loses_its_append_connection() {
-        let (mut links, mut inboxes) = (Links::new(), Vec::new());
+        let mut links = Links::new();
+        let mut inboxes = Vec::new();
         for node in 1..=3 {
             for channel in [Channel::Heartbeat, Channel::Append, Channel::Control] {
                 let (outbox, inbox) = tokio::sync::mpsc::channel(1);
@@ -402,17 +409,19 @@ mod tests {
     async fn nodes_known_only_by_address_get_separate_connections() {
         let (_, cluster_id) = watch::channel(None);
         let me = identity(9).member;
-        let (rng, clock) = (Rng::seeded(2), Clock::real());
+        let rng = Rng::seeded(2);
+        let clock = Clock::real();
         let peers = Peers::new(me, cluster_id, Secret::default(), rng, clock);
         let addresses = [node(1).await, node(2).await];
         let calls = addresses.map(|address| {
-            let (channel, key) = (Channel::Control, PeerApiKey::Introduce);
+            let channel = Channel::Control;
+            let key = PeerApiKey::Introduce;
             peers.call(ANY_NODE, &address, channel, key, Bytes::new())
         });
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for call in calls {
-            answers.push(call.await.unwrap());
+            responses.push(call.await.unwrap());
         }
-        assert_eq!(answers, ["1", "2"]);
+        assert_eq!(responses, ["1", "2"]);
     }
 }

@@ -65,7 +65,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_future_that_wakes_itself_ends_in_fewer_polls_of_its_task() {
-        let (mut left, mut polls) = (2 * POLLS_MAX, 0);
+        let mut left = 2 * POLLS_MAX;
+        let mut polls = 0;
         let inner = std::pin::pin!(poll_fn(|context| {
             left -= 1;
             context.waker().wake_by_ref();

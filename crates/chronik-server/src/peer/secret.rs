@@ -85,7 +85,8 @@ impl Secret {
     /// Generates a nonce that cannot be predicted without the secret, even if `rng` is predictable.
     pub(super) fn nonce(&self, rng: &Rng, offers_checksums: bool) -> [u8; NONCE_BYTES] {
         let key = self.key(&self.current);
-        let (a, b) = (rng.next_u64().to_be_bytes(), rng.next_u64().to_be_bytes());
+        let a = rng.next_u64().to_be_bytes();
+        let b = rng.next_u64().to_be_bytes();
         let mut random = key.mac(b"nonce", [&a, &b]).finalize().into_bytes();
         if offers_checksums {
             random[RANDOM_BYTES - CHECKSUM_OFFER.len()..RANDOM_BYTES]

@@ -28,7 +28,8 @@ pub(super) async fn connect(
         return Ok((plain(socket), secret.clone()));
     };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let (host, (read, write)) = (host.trim_matches(['[', ']']), socket.into_split());
+    let host = host.trim_matches(['[', ']']);
+    let (read, write) = socket.into_split();
     let connected = async {
         tls.connect(host, read, write).await.map_err(|error| match error {
             chronik_tls::HandshakeError::Closed => HandshakeError::Refused(
@@ -64,9 +65,10 @@ pub(crate) async fn accept(
             ));
         }
         let mut stream = tokio::io::join(ReadHalf::Plain(read), WriteHalf::Plain(write));
-        match requires_tls {
-            true => handshake::refuse_plaintext(&mut stream).await,
-            false => Ok((stream, secret.clone())),
+        if requires_tls {
+            handshake::refuse_plaintext(&mut stream).await
+        } else {
+            Ok((stream, secret.clone()))
         }
     };
     handshake::with_timeout(Box::pin(accepted)).await

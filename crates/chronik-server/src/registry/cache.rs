@@ -89,9 +89,10 @@ impl SchemaCache {
     /// The time since the last check with the leader, during which a deletion may have gone unnoticed. Zero if the
     /// cache is empty.
     pub(super) fn age(&self, now: Instant) -> Duration {
-        match self.entries.is_empty() {
-            true => Duration::ZERO,
-            false => now.since(self.checked),
+        if self.entries.is_empty() {
+            Duration::ZERO
+        } else {
+            now.since(self.checked)
         }
     }
 

@@ -54,7 +54,8 @@ impl Registry {
         if age < CHECK_AFTER {
             return;
         }
-        let (this, checking) = (Arc::clone(self), Arc::clone(&validation.checking));
+        let this = Arc::clone(self);
+        let checking = Arc::clone(&validation.checking);
         if age >= STALE_AFTER {
             let check = async move {
                 let _permit = checking.acquire().await;
@@ -71,7 +72,8 @@ impl Registry {
     }
 
     async fn check_generation(self: &Arc<Self>) {
-        let (cache, clock) = (&self.validation.cache, &self.node.env.clock);
+        let cache = &self.validation.cache;
+        let clock = &self.node.env.clock;
         let sent = clock.now();
         if cache.lock().age(sent) < CHECK_AFTER {
             return;
@@ -111,7 +113,8 @@ impl Registry {
         key: CacheKey,
         usage: SchemaUse,
     ) -> Result<Resolved, Unreachable> {
-        let (validation, clock) = (&self.validation, &self.node.env.clock);
+        let validation = &self.validation;
+        let clock = &self.node.env.clock;
         let cache = &validation.cache;
         let permit = timeout(LOOKUP_MAX, validation.lookups.acquire()).await;
         let _permit = permit.map_err(|_| Unreachable)?;
@@ -189,7 +192,8 @@ impl Registry {
     /// Serves a lookup as the leader. Returns `None` unless this node leads `_schemas` and has loaded it.
     pub(super) async fn lead_lookup(self: &Arc<Self>, usage: Option<SchemaUse>) -> Option<Found> {
         let image = self.node.image();
-        let (topic, leader) = (image.registry_topic()?.id, registry_leader(&image)?);
+        let topic = image.registry_topic()?.id;
+        let leader = registry_leader(&image)?;
         let (changed, verdict) = self.coordinator.as_ref()?.check_id(usage).await.ok()?;
         let generation = Generation {
             topic,

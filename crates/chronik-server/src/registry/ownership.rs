@@ -55,7 +55,8 @@ impl Registry {
         }
         if image.has_had_registry_topic() {
             return failed(format!(
-                "The topic {TOPIC} was deleted, and an empty one would give its ids to other schemas. Create it with cleanup.policy=compact, copy its records back, then {hand_over}"
+                "The topic {TOPIC} was deleted, and an empty one would give its ids to other schemas. Create it with \
+                 cleanup.policy=compact, copy its records back, then {hand_over}"
             ));
         }
         if let Err(error) = image.check_level(Capability::Registry) {
@@ -128,7 +129,8 @@ impl Registry {
         let text = match response.as_deref() {
             Some([]) => return Ok(()),
             Some(reason) => format!(
-                "Records could be read with the wrong schema, because {}. Nothing was changed. See \"Unreadable records\" in docs/schema-registry.md.",
+                "Records could be read with the wrong schema, because {}. Nothing was changed. See \"Unreadable \
+                 records\" in docs/schema-registry.md.",
                 String::from_utf8_lossy(reason)
             ),
             None => format!(
@@ -177,7 +179,8 @@ impl Registry {
                 "Another schema registry uses {TOPIC}: the group {GROUP} has members. Stop it first."
             ),
             None => format!(
-                "Cannot check whether another schema registry uses {TOPIC}: the coordinator of the group {GROUP} is not available. Try again."
+                "Cannot check whether another schema registry uses {TOPIC}: the coordinator of the group {GROUP} is \
+                 not available. Try again."
             ),
         };
         Err(ApiError::new(ErrorCode::PolicyViolation, text))
@@ -194,9 +197,10 @@ impl Registry {
             return Ok(());
         }
         let image = self.node.image();
-        let remedy = match image.topic(TOPIC).is_some() || image.has_had_registry_topic() {
-            true => format!("It does not own {TOPIC}; see {OWNED}"),
-            false => "Start a node with --registry, and register a schema".to_owned(),
+        let remedy = if image.topic(TOPIC).is_some() || image.has_had_registry_topic() {
+            format!("It does not own {TOPIC}; see {OWNED}")
+        } else {
+            "Start a node with --registry, and register a schema".to_owned()
         };
         let text = format!(
             "Schema validation needs the built-in schema registry, which is not in use. {remedy}."

@@ -97,7 +97,8 @@ impl Registry {
             if body["error_code"] == INVALID_SCHEMA {
                 let cause = body["message"].as_str().unwrap_or_default();
                 let text = format!(
-                    "{PAYLOAD_VALIDATION}=true would refuse valid records of the latest version of the subject '{name}'. {cause}"
+                    "{PAYLOAD_VALIDATION}=true would refuse valid records of the latest version of the subject \
+                     '{name}'. {cause}"
                 );
                 return Err(ApiError::new(ErrorCode::InvalidConfig, text));
             }

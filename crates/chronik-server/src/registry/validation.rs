@@ -105,7 +105,8 @@ impl Registry {
             let listed = vec![RecordError { index, message }];
             return Err(Rejected::InvalidRecords { listed, total: 1 });
         }
-        let (validation, rules) = (&self.validation, used.rules);
+        let validation = &self.validation;
+        let rules = used.rules;
         let keys = used.ids.iter().filter_map(|&(part, id)| {
             let strategy = match part {
                 RecordPart::Key => rules.key?,
@@ -131,7 +132,8 @@ impl Registry {
             .turns
             .admit(topic.id, allowance.request_bytes)
             .ok_or(BUSY)?;
-        let (mut verdicts, mut refusals) = (BTreeMap::new(), 0);
+        let mut verdicts = BTreeMap::new();
+        let mut refusals = 0;
         for key in keys.collect::<Vec<_>>() {
             if self.node.env.clock.now() >= allowance.deadline {
                 return Err(BUSY);
@@ -186,8 +188,10 @@ struct Progress {
 
 impl Pass {
     async fn run(self, validation: &SchemaValidation, admitted: Admitted) -> Result<(), Rejected> {
-        let (pass, mut progress) = (Arc::new(self), Progress::default());
-        let (clock, deadline) = (&pass.clock, pass.deadline);
+        let pass = Arc::new(self);
+        let mut progress = Progress::default();
+        let clock = &pass.clock;
+        let deadline = pass.deadline;
         while !progress.is_complete && clock.now() < deadline {
             let _turn = tokio::select! {
                 biased;
@@ -219,15 +223,19 @@ impl Pass {
         limits: CodecLimits,
         mut progress: Progress,
     ) -> Result<Progress, BatchError> {
-        let excerpt = match self.rules.decodes {
-            true => Excerpt {
+        let excerpt = if self.rules.decodes {
+            Excerpt {
                 bytes_max: usize::MAX,
                 ..IDS
-            },
-            false => IDS,
+            }
+        } else {
+            IDS
         };
-        let (began, slice) = (self.clock.now(), SLICE.max(progress.overhead * 4));
-        let (mut records, mut first_at, mut spent) = (0, None, Duration::ZERO);
+        let began = self.clock.now();
+        let slice = SLICE.max(progress.overhead * 4);
+        let mut records = 0;
+        let mut first_at = None;
+        let mut spent = Duration::ZERO;
         inspect_contents(&self.batch, limits, excerpt, |record, contents| {
             records += 1;
             if records <= progress.checked || spent >= slice {
@@ -246,7 +254,8 @@ impl Pass {
                     ),
                 });
             }
-            (progress.checked, spent) = (records, self.clock.now().since(first_at));
+            progress.checked = records;
+            spent = self.clock.now().since(first_at);
         })?;
         progress.is_complete = progress.checked == records;
         progress.overhead = self.clock.now().since(began).saturating_sub(spent);

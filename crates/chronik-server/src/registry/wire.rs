@@ -140,9 +140,10 @@ fn decode_usage(r: &mut Reader<'_>) -> Result<SchemaUse, DecodeError> {
     Ok(SchemaUse {
         topic: r.str()?,
         context: r.str()?,
-        part: match r.bool()? {
-            false => RecordPart::Key,
-            true => RecordPart::Value,
+        part: if r.bool()? {
+            RecordPart::Value
+        } else {
+            RecordPart::Key
         },
         strategy: match r.u8()? {
             0 => SubjectStrategy::TopicName,
@@ -307,13 +308,11 @@ mod tests {
             ),
             (b"\x02\0\0\0\x02no", Err("no".to_owned())),
         ] {
-            let (stored, found) = (
-                [&head[..], tail].concat(),
-                Some(Found {
-                    generation,
-                    verdict,
-                }),
-            );
+            let stored = [&head[..], tail].concat();
+            let found = Some(Found {
+                generation,
+                verdict,
+            });
             assert_eq!(decode_found(&stored).unwrap(), found);
             assert_eq!(encode_found(found.as_ref()), stored);
         }

@@ -194,7 +194,12 @@ impl Context {
             *due = self.next_read_back();
             return Ok(false);
         }
-        tracing::warn!(event = "remote_object_replaced", %folder, %version, "an object of the backup or its second copy is missing or corrupt; writing a new version");
+        tracing::warn!(
+            event = "remote_object_replaced",
+            %folder,
+            %version,
+            "an object of the backup or its second copy is missing or corrupt; writing a new version"
+        );
         Ok(true)
     }
 

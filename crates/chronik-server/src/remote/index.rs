@@ -57,8 +57,8 @@ pub(super) async fn run(context: &Context) {
             (rounds.indexed(), rounds.error().map(str::to_owned))
         };
         let mut backup_state = context.remote.backup_state.lock();
-        (backup_state.indexed_round, backup_state.index_error) =
-            (round.map(|round| round.began), error);
+        backup_state.indexed_round = round.map(|round| round.began);
+        backup_state.index_error = error;
     }
 }
 

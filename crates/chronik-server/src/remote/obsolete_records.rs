@@ -38,7 +38,8 @@ fn split(batches: &Bytes) -> impl Iterator<Item = (BatchHeader, Bytes)> {
 
 impl ObsoleteRecords {
     pub(super) fn among(batches: Bytes) -> Result<Self, BatchError> {
-        let (mut newest, mut end) = (BTreeMap::new(), 0);
+        let mut newest = BTreeMap::new();
+        let mut end = 0;
         for (header, batch) in split(&batches).filter(|(header, _)| !header.is_control()) {
             for_each_record(&batch, CodecLimits::NONE, |record| {
                 newest.extend(record.key.map(|key| (key.to_vec(), -1)))
@@ -132,7 +133,8 @@ mod tests {
     /// Builds one batch per word. `commit` and `abort` are markers. In any other word each letter is a record's key,
     /// and a leading `+` makes the batch transactional.
     fn batches(first_offset: i64, words: &str) -> Bytes {
-        let (mut all, mut offset) = (Vec::new(), first_offset);
+        let mut all = Vec::new();
+        let mut offset = first_offset;
         for word in words.split(' ') {
             let marker = |result| TransactionMarker {
                 producer_id: ProducerId::new(7),

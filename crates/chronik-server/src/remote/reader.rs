@@ -257,7 +257,11 @@ impl Remote {
             .lock()
             .note(now, partition.key(), problem)
         {
-            tracing::error!(event = "remote_read_failed", %error, "cannot read records that have left the disks; their consumers wait");
+            tracing::error!(
+                event = "remote_read_failed",
+                %error,
+                "cannot read records that have left the disks; their consumers wait"
+            );
         }
     }
 

@@ -119,7 +119,8 @@ impl<'a> StoredLog<'a> {
         offsets: Range<Offset>,
         bytes_max: usize,
     ) -> Result<Option<LogRead>, StoreError> {
-        let (start, log) = (offsets.start, partition.compacted());
+        let start = offsets.start;
+        let log = partition.compacted();
         match self.read_matching(partition, offsets, bytes_max).await? {
             Some(read) if log.removal > self.manifest.removal.max(start) => self
                 .compact(read, log.cleaned.max(log.removal))
@@ -140,7 +141,8 @@ impl<'a> StoredLog<'a> {
         let mut obsolete = blocking(move || ObsoleteRecords::among(own))
             .await
             .map_err(invalid)?;
-        let (mut next, end) = (next_offset, self.manifest.end());
+        let mut next = next_offset;
+        let end = self.manifest.end();
         loop {
             obsolete = blocking(move || obsolete.observe(&batches).map(|()| obsolete))
                 .await

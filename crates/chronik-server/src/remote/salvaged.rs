@@ -44,7 +44,13 @@ pub(crate) async fn complete_salvaged_logs(
             return;
         };
         if attempt % ATTEMPTS_PER_LINE == 0 {
-            tracing::error!(event = "salvage_waits_for_store", %error, "the start waits, because the backup may have records that the salvaged logs have lost. To give them up and let new records take their offsets, delete {}", list.path().display());
+            tracing::error!(
+                event = "salvage_waits_for_store",
+                %error,
+                "the start waits, because the backup may have records that the salvaged logs have lost. To give them \
+                 up and let new records take their offsets, delete {}",
+                list.path().display()
+            );
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -100,7 +106,8 @@ async fn complete(
     else {
         return Ok(());
     };
-    let (from, upto) = (log.offsets().log_end, stored.offsets().end);
+    let from = log.offsets().log_end;
+    let upto = stored.offsets().end;
     // A tiered topic's older records need not be restored, because consumers read them from the store.
     let lacks_all = log.offsets().log_start == from && !stored.manifest.may_have_evicted;
     let needed_from = if lacks_all {
@@ -129,7 +136,13 @@ async fn complete(
                 let lost = next..intact
                     .clamp(next.next(), end)
                     .min(next.plus(i32::MAX.into()));
-                tracing::warn!(event = "corrupt_range_dropped", %partition, from = %lost.start, upto = %lost.end, "neither a salvaged log nor the backup has these offsets intact");
+                tracing::warn!(
+                    event = "corrupt_range_dropped",
+                    %partition,
+                    from = %lost.start,
+                    upto = %lost.end,
+                    "neither a salvaged log nor the backup has these offsets intact"
+                );
                 let markers = lost_markers(&stored, &log, lost.start)
                     .await
                     .map_err(|reason| named(&reason))?;
@@ -143,7 +156,13 @@ async fn complete(
         next = piece.next_offset;
     }
     log.raise_removal_offset(stored.removal_offset());
-    tracing::warn!(event = "salvaged_log_completed", %partition, %from, upto = %log.offsets().log_end, "appended the records that the backup has to a salvaged log");
+    tracing::warn!(
+        event = "salvaged_log_completed",
+        %partition,
+        %from,
+        upto = %log.offsets().log_end,
+        "appended the records that the backup has to a salvaged log"
+    );
     Ok(())
 }
 
@@ -230,7 +249,8 @@ async fn find_start(
     log: &PartitionLog,
     needed_from: Offset,
 ) -> Result<Start, String> {
-    let (own, manifest) = (log.offsets(), &stored.manifest);
+    let own = log.offsets();
+    let manifest = &stored.manifest;
     if own.log_start == own.log_end || own.log_end <= manifest.log_start {
         let last_chunk = manifest.chunks.last().filter(|_| manifest.may_have_evicted);
         let start = last_chunk

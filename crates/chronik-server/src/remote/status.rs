@@ -231,10 +231,12 @@ impl Remote {
             None if image.topics().any(|topic| image.has_tiering(&topic.name)) => true,
             None => return,
         };
-        let help = "1 if the last attempt at an upload, an eviction or a read of evicted records or the last two sweeps have failed, or topics are tiered and this node has no store.";
+        let help = "1 if the last attempt at an upload, an eviction or a read of evicted records or the last two \
+                    sweeps have failed, or topics are tiered and this node has no store.";
         scrape.gauge("remote_failing", help, u64::from(is_failing));
         let Some(status) = status else { return };
-        let help = "Upper bound on the age of the oldest record that is not backed up, in the partitions that this node leads.";
+        let help = "Upper bound on the age of the oldest record that is not backed up, in the partitions that this \
+                    node leads.";
         scrape.gauge("remote_lag_seconds", help, status.lag_ms as f64 / 1000.0);
         let help = "Committed offsets that this node leads and the backup lacks.";
         scrape.gauge("remote_lag_offsets", help, status.lag_offsets);

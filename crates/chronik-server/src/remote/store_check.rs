@@ -61,12 +61,17 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
         }
     }
     let mut backup_state = remote.backup_state.lock();
-    (backup_state.store_id, backup_state.store_ids) = (ids.least(), ids);
+    backup_state.store_id = ids.least();
+    backup_state.store_ids = ids;
     Ok(())
 }
 
 fn forget_store(context: &Context, ids: &StoreIds) {
-    tracing::warn!(event = "remote_store_changed", store_id = %ids.least().unwrap_or_default(), "the backup's store has another id; uploading what it lacks");
+    tracing::warn!(
+        event = "remote_store_changed",
+        store_id = %ids.least().unwrap_or_default(),
+        "the backup's store has another id; uploading what it lacks"
+    );
     for led in context.remote.all_led() {
         let mut machines = led.lock();
         machines.upload.forget_store();
@@ -74,7 +79,8 @@ fn forget_store(context: &Context, ids: &StoreIds) {
     }
     let mut backup_state = context.remote.backup_state.lock();
     backup_state.store_changes += 1;
-    (backup_state.marked, backup_state.catalog) = (None, None);
+    backup_state.marked = None;
+    backup_state.catalog = None;
     backup_state.snapshots.clear();
     backup_state.cataloged.clear();
 }

@@ -45,7 +45,8 @@ pub(super) async fn run(context: &Context) {
         let image = context.node.image();
         let store = context.remote.backup_state.lock().store_id;
         let Some(store) = store.filter(|_| context.is_controller()) else {
-            (unmarked, applied) = (BTreeMap::new(), None);
+            unmarked = BTreeMap::new();
+            applied = None;
             continue;
         };
         if std::mem::replace(&mut applied, image.applied()) != image.applied() {

@@ -198,9 +198,10 @@ async fn turn_if_large<'a>(
     context: &'a Context,
     pages: &PageListing,
 ) -> Option<SemaphorePermit<'a>> {
-    match pages.is_large() {
-        true => context.large_sweep.acquire().await.ok(),
-        false => None,
+    if pages.is_large() {
+        context.large_sweep.acquire().await.ok()
+    } else {
+        None
     }
 }
 

@@ -20,9 +20,10 @@ use crate::replica::partition::Positions;
 
 /// The offset up to which records are uploaded.
 pub(super) fn stable_end(positions: Positions) -> Offset {
-    match BrokenVariant::UploadPastLastStableOffset.is_active() {
-        true => positions.high_watermark,
-        false => positions.stable.last_stable_offset,
+    if BrokenVariant::UploadPastLastStableOffset.is_active() {
+        positions.high_watermark
+    } else {
+        positions.stable.last_stable_offset
     }
 }
 
@@ -100,10 +101,22 @@ pub(super) fn carry_out(context: &Context, led: &LedPartition, effect: Effect) {
         Effect::IndexChanged => context.on_index_changed(),
         Effect::Lost(offset) => context.remote.note_lost(partition, offset),
         Effect::Repairing(offset) => {
-            tracing::warn!(event = "remote_backup_damaged", partition = %partition.name(), %offset, "an object of the backup is missing or corrupt; uploading its records again");
+            tracing::warn!(
+                event = "remote_backup_damaged",
+                partition = %partition.name(),
+                %offset,
+                "an object of the backup is missing or corrupt; uploading its records again"
+            );
         }
         Effect::Longer(backup_end) => {
-            tracing::warn!(event = "remote_backup_longer", partition = %partition.name(), log_end = %partition.log_offsets().log_end, %backup_end, "the log has lost records that the backup has; they stay there, and `chronik remote restore --as` returns them");
+            tracing::warn!(
+                event = "remote_backup_longer",
+                partition = %partition.name(),
+                log_end = %partition.log_offsets().log_end,
+                %backup_end,
+                "the log has lost records that the backup has; they stay there, and `chronik remote restore --as` \
+                 returns them"
+            );
         }
     }
 }
@@ -177,7 +190,12 @@ impl Job<'_> {
         for version in versions.into_iter().rev() {
             match archive.get(folder, version).await {
                 Err(error) if matches!(error.cause, Cause::Corrupt(_)) => {
-                    tracing::warn!(event = "remote_manifest_corrupt", partition = %self.led.partition.name(), %error, "continuing from the manifest before it");
+                    tracing::warn!(
+                        event = "remote_manifest_corrupt",
+                        partition = %self.led.partition.name(),
+                        %error,
+                        "continuing from the manifest before it"
+                    );
                     stored.is_corrupt = true;
                 }
                 read => {
@@ -197,13 +215,14 @@ impl Job<'_> {
         if i64::from(newest.epoch) <= before.get().into() {
             return Ok(());
         }
-        match self.context.node.confirm_metadata().await && epoch() == Some(before) {
-            true => Err(Failure::Other(
+        if self.context.node.confirm_metadata().await && epoch() == Some(before) {
+            Err(Failure::Other(
                 "the backup is from a later leader epoch, as after a rollback of the nodes' disks; \
                  restore what is needed from it, and then set another chronik.remote.url"
                     .to_owned(),
-            )),
-            false => Err(Failure::Overtaken),
+            ))
+        } else {
+            Err(Failure::Overtaken)
         }
     }
 

@@ -212,7 +212,8 @@ impl From<&ProduceError> for Failure {
             }
             ProduceError::Importing => Self::with(
                 ErrorCode::PolicyViolation,
-                "the topic is being imported, and is read-only until `chronik migrate promote` or the end of `chronik remote restore`",
+                "the topic is being imported, and is read-only until `chronik migrate promote` or the end of \
+                 `chronik remote restore`",
             ),
             ProduceError::NotImporting => Self::bare(ErrorCode::PolicyViolation),
             ProduceError::Log(error) => Self::with(of_append(error), error),

@@ -69,7 +69,12 @@ impl HighWatermarks {
         });
         let before = match text {
             Ok(text) => parse(&text).unwrap_or_else(|| {
-                tracing::info!(event = "high_watermarks_ignored", path = %path.display(), "ignoring an incomplete or corrupt high watermark checkpoint; the high watermarks come from the replicas");
+                tracing::info!(
+                    event = "high_watermarks_ignored",
+                    path = %path.display(),
+                    "ignoring an incomplete or corrupt high watermark checkpoint; the high watermarks come from the \
+                     replicas"
+                );
                 BTreeMap::new()
             }),
             Err(error) => {
@@ -120,7 +125,8 @@ impl HighWatermarks {
             clock.sleep_until(clock.now() + self.interval).await;
             // The write runs on a blocking thread, because with many partitions it takes milliseconds, which would
             // delay requests.
-            let (this, replicas) = (Arc::clone(&self), Arc::clone(&replicas));
+            let this = Arc::clone(&self);
+            let replicas = Arc::clone(&replicas);
             task::blocking(move || this.write(&replicas)).await;
             // A failed sync is ignored, because it only leaves an older checkpoint.
             let _ = self.sync().await;
@@ -182,7 +188,8 @@ fn format(known: &BTreeMap<TopicIdPartition, CheckpointEntry>) -> String {
     for ((topic, partition), (offset, epoch)) in known {
         lines += &format!("{topic} {partition} {offset} {epoch}\n");
     }
-    let (count, (topic, partition)) = (known.len() + 1, CHECKSUM_KEY);
+    let count = known.len() + 1;
+    let (topic, partition) = CHECKSUM_KEY;
     let checksum = u64::from(chronik_log::checksum(lines.as_bytes())) + 1;
     format!("{VERSION}\n{count}\n{lines}{topic} {partition} {checksum} 0\n")
 }

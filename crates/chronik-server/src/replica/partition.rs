@@ -381,7 +381,13 @@ impl Partition {
         let is_sole = registration.replicas.len() == 1;
         let may_be_whole = is_sole && self.log.durability() == Durability::QuorumMemory;
         if unclean_epoch == Some(epoch) && !may_be_whole {
-            tracing::warn!(event = "unclean_leader", partition = %self.name(), log_end = %offsets.log_end, "unclean leader election: this node is the leader but may lack acknowledged records, because no complete replica was available");
+            tracing::warn!(
+                event = "unclean_leader",
+                partition = %self.name(),
+                log_end = %offsets.log_end,
+                "unclean leader election: this node is the leader but may lack acknowledged records, because no \
+                 complete replica was available"
+            );
         }
         let log = LeaderLog {
             durable_end: offsets.durable_end,
@@ -502,7 +508,8 @@ impl Partition {
     ) -> Result<Append, ProduceError> {
         self.check_online()?;
         let mut state = self.lock();
-        let (since, pending_durability) = (state.led_since, state.pending_durability);
+        let since = state.led_since;
+        let pending_durability = state.pending_durability;
         let is_importing = state.rules.is_importing;
         let leader = state.leader()?;
         match (origin, is_importing) {
@@ -593,7 +600,8 @@ impl Partition {
         leader
             .check_epoch(current)
             .map_err(|refused| PartitionError::Epoch(refused, leader_of(leader)))?;
-        let (high_watermark, has_caught_up) = (leader.high_watermark(), leader.has_caught_up());
+        let high_watermark = leader.high_watermark();
+        let has_caught_up = leader.has_caught_up();
         let stable = self.log.stable_view(high_watermark);
         Ok(Positions {
             start: state.start(stable.log_start),

@@ -75,24 +75,27 @@ impl RangeFetch {
             partition: (TopicId::new(r.uuid()?), PartitionId::new(r.i32()?)),
             offsets: Offset::new(r.i64()?)..Offset::new(r.i64()?),
             witness: r.option(|r| Ok((Offset::new(r.i64()?), LeaderEpoch::new(r.i32()?))))?,
-            compacted: match r.is_empty() {
-                true => None,
-                false => Some(Compacted {
+            compacted: if r.is_empty() {
+                None
+            } else {
+                Some(Compacted {
                     cleaned: Offset::new(r.i64()?),
                     removal: Offset::new(r.i64()?),
-                }),
+                })
             },
         };
         r.end()?;
-        match request.offsets.start >= Offset::ZERO && !request.offsets.is_empty() {
-            true => Ok(request),
-            false => Err(DecodeError::Invalid { what: "range" }),
+        if request.offsets.start >= Offset::ZERO && !request.offsets.is_empty() {
+            Ok(request)
+        } else {
+            Err(DecodeError::Invalid { what: "range" })
         }
     }
 
     /// Reads the start of the range from this node's replica. May wait for the disk.
     fn read(&self, partition: &Partition) -> Result<Option<LogRead>, ReadError> {
-        let (log, Range { start, end }) = (&partition.log, self.offsets.clone());
+        let log = &partition.log;
+        let Range { start, end } = self.offsets.clone();
         let has_same_history = || match self.witness {
             Some((offset, epoch)) => {
                 offset < log.offsets().log_end && log.epoch_at(offset) == Some(epoch)
@@ -134,7 +137,8 @@ pub(crate) async fn respond(replicas: &Arc<ReplicaManager>, body: &[u8]) -> Resu
     let request = RangeFetch::decode(body).map_err(|error| error.to_string())?;
     let partition = replicas.get(request.partition.0, request.partition.1);
     let partition = partition.map_err(|_| "this node has no such replica".to_owned())?;
-    let (compacted, source) = (request.compacted, Arc::clone(&partition));
+    let compacted = request.compacted;
+    let source = Arc::clone(&partition);
     let read = task::blocking(move || request.read(&source)).await;
     Ok(encode_response(RangeResponse {
         removal: compacted.map(|_| partition.compacted().removal),
@@ -211,7 +215,8 @@ mod tests {
             (&b"\0"[..], None, None),
         ] {
             request.compacted = removal.map(|_| Compacted::default());
-            let (stored, response) = (Bytes::from_static(stored), RangeResponse { removal, read });
+            let stored = Bytes::from_static(stored);
+            let response = RangeResponse { removal, read };
             assert_eq!(decode_response(&request, &stored).unwrap(), response);
             assert_eq!(encode_response(response), stored);
         }

@@ -216,7 +216,8 @@ impl BatchValidator<'_> {
         header: &BatchHeader,
     ) -> Result<(RecordSummary, Option<Box<UsedSchemas>>), Rejected> {
         let checker = RecordChecker::new(self.rules, header, self.now, self.allowance.errors);
-        let (records, rules) = (batch.clone(), self.rules.schemas);
+        let records = batch.clone();
+        let rules = self.rules.schemas;
         let job = move |limits: CodecLimits| {
             let mut checker = checker.clone();
             let mut schemas = UsedSchemas::new(rules);

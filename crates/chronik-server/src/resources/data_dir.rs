@@ -102,7 +102,8 @@ impl fmt::Display for DataDirError {
             ),
             Self::Newer(path, format) => write!(
                 f,
-                "{} has disk format {format}, but this version supports only up to {DISK_FORMAT}; start a newer Chronik",
+                "{} has disk format {format}, but this version supports only up to {DISK_FORMAT}; start a newer \
+                 Chronik",
                 path.display()
             ),
             Self::OtherNode(path, theirs, ours) => write!(
@@ -363,15 +364,16 @@ fn read_identity(
     if !values.contains_key("cluster.id") {
         return Ok((Membership::default(), directory_id));
     }
-    let initiator = match values.contains_key("chronik.formed.by.node") {
-        true => Member {
+    let initiator = if values.contains_key("chronik.formed.by.node") {
+        Member {
             node_id: node_of("chronik.formed.by.node")?,
             directory_id: DirectoryId::new(id("chronik.formed.by.directory")?),
-        },
-        false => Member {
+        }
+    } else {
+        Member {
             node_id: node,
             directory_id,
-        },
+        }
     };
     let membership = Membership {
         cluster_id: Some(ClusterId::new(id("cluster.id")?)),

@@ -187,9 +187,10 @@ impl DiskSpace {
 
     fn refresh_if_old(&self, now: i64) {
         let checked_at_ms = self.checked_at_ms.load(Ordering::Relaxed);
-        let age_max = match self.is_full() {
-            true => AGE_MAX_WHEN_FULL_MS,
-            false => AGE_MAX_MS,
+        let age_max = if self.is_full() {
+            AGE_MAX_WHEN_FULL_MS
+        } else {
+            AGE_MAX_MS
         };
         // The check is due at once if the clock was set back. Only one of the concurrent callers runs it.
         let is_due = now.saturating_sub(checked_at_ms) >= age_max || now < checked_at_ms;
@@ -227,11 +228,12 @@ impl DiskSpace {
 
     /// Returns the bytes of `space` that records may use, which is 0 while produce is refused.
     pub(crate) fn usable(&self, space: Space) -> u64 {
-        match self.is_full() {
-            true => 0,
-            false => space
+        if self.is_full() {
+            0
+        } else {
+            space
                 .available
-                .saturating_sub(self.reserve_with_journal(space)),
+                .saturating_sub(self.reserve_with_journal(space))
         }
     }
 

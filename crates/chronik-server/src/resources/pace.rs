@@ -82,7 +82,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pieces_take_turns_and_wait_until_the_earlier_ones_are_paid_for() {
-        let (pace, clock, order) = (Pace::default(), Clock::real(), Mutex::new(Vec::new()));
+        let pace = Pace::default();
+        let clock = Clock::real();
+        let order = Mutex::new(Vec::new());
         let began = clock.now();
         pace.spend(began, 1 << 40);
         pace.set_rate(Some(100));

@@ -24,9 +24,10 @@ pub(crate) const SMALL_REQUEST_BYTES: usize = 2048;
 /// A Produce expands the most with one empty batch per topic: 71 bytes decode to 112. In other APIs an element takes at
 /// most 32 times its size on the wire, and a request has at most a million elements.
 pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
-    match is_produce {
-        true => (size * 2).max(pending_produce_bytes(size, 0)),
-        false => size * 32 + 4096,
+    if is_produce {
+        (size * 2).max(pending_produce_bytes(size, 0))
+    } else {
+        size * 32 + 4096
     }
     .min(128 << 20)
 }

@@ -97,17 +97,21 @@ pub(crate) fn describe_delivery(
         .filter(|dropped| dropped.topic == name && is_recent(dropped));
     let copies = image.config(&group, dead_letter_topic::COPY);
     let copies = copies.is_some_and(is_true);
-    let fault = match ShareConfig::allows_dead_letters(image) {
-        true => dead_letter_topic::check(node, image, name).err(),
-        false => Some("is not used below level 2 of the feature share.version".to_owned()),
+    let fault = if ShareConfig::allows_dead_letters(image) {
+        dead_letter_topic::check(node, image, name).err()
+    } else {
+        Some("is not used below level 2 of the feature share.version".to_owned())
     };
     let fault =
         fault.or_else(|| dead_letter_topic::needs_keys(node, image, name).filter(|_| !copies));
     let fault = fault.or_else(|| dropped.as_ref()?.refusal.clone());
     described.is_dropping = fault.is_some() && dropped.is_some();
-    described.dead_letter_fault = fault.map(|fault| match may_describe(name) {
-        true => format!("the topic {name:.NAME_BYTES_MAX$} {fault}").into(),
-        false => "the topic cannot take them; Describe on that topic shows why".into(),
+    described.dead_letter_fault = fault.map(|fault| {
+        if may_describe(name) {
+            format!("the topic {name:.NAME_BYTES_MAX$} {fault}").into()
+        } else {
+            "the topic cannot take them; Describe on that topic shows why".into()
+        }
     });
     described
 }

@@ -42,10 +42,8 @@ impl ShareConfig {
         let topic =
             Some(group.text(DEAD_LETTER_TOPIC)).filter(|name| has_level && !name.is_empty());
         let reset = group.text("share.auto.offset.reset");
-        let (count_limit, locks_max) = (
-            group.number("share.delivery.count.limit"),
-            group.number("share.partition.max.record.locks"),
-        );
+        let count_limit = group.number("share.delivery.count.limit");
+        let locks_max = group.number("share.partition.max.record.locks");
         Self {
             delivery: DeliverySettings {
                 lock_duration: group.millis("share.record.lock.duration.ms"),

@@ -64,7 +64,8 @@ impl Shares {
         if letters.is_empty() || !partition.is_current() {
             return false;
         }
-        let (id, config) = (group.id.as_str(), group.config(&self.node));
+        let id = group.id.as_str();
+        let config = group.config(&self.node);
         let written = self
             .try_dead_letters(id, &config, &partition.log, &letters)
             .await;
@@ -83,7 +84,12 @@ impl Shares {
                     .warnings
                     .should_log(id.to_owned(), code.name().to_owned())
                 {
-                    tracing::warn!(event = "dead_letters_delayed", group = ?id, error = code.name(), "cannot write to the dead-letter topic of a share group; retrying");
+                    tracing::warn!(
+                        event = "dead_letters_delayed",
+                        group = ?id,
+                        error = code.name(),
+                        "cannot write to the dead-letter topic of a share group; retrying"
+                    );
                 }
                 return false;
             }
@@ -93,7 +99,14 @@ impl Shares {
         let topic = config.dead_letter_topic.as_deref().unwrap_or("the group");
         let reason = format!("{topic} {fault}");
         if self.warnings.should_log(id.to_owned(), reason.clone()) {
-            tracing::error!(event = "dead_letters_dropped", group = ?id, partition = %partition.log.name(), offset = letters[0].offset, ?reason, "records of a share group are archived without dead letters");
+            tracing::error!(
+                event = "dead_letters_dropped",
+                group = ?id,
+                partition = %partition.log.name(),
+                offset = letters[0].offset,
+                ?reason,
+                "records of a share group are archived without dead letters"
+            );
         }
         self.activities.lock().change(id, |activity| {
             activity.letters_dropped += i64::try_from(letters.len()).unwrap_or(0);
@@ -120,17 +133,15 @@ impl Shares {
         let name =
             name.ok_or_else(|| Unwritten::Misconfigured("has no dead-letter topic".to_owned()))?;
         let destination = self.destination(name, source.partition).await?;
-        let (letters, mut originals) = match config.copies_records {
-            true => self
-                .read_originals(source, letters)
+        let (letters, mut originals) = if config.copies_records {
+            self.read_originals(source, letters)
                 .await
-                .map_err(Unwritten::Later)?,
-            false => (letters, BTreeMap::new()),
+                .map_err(Unwritten::Later)?
+        } else {
+            (letters, BTreeMap::new())
         };
-        let (now, mut batch) = (
-            self.node.env.clock.wall().as_millis(),
-            BatchBuilder::new(Codec::None),
-        );
+        let now = self.node.env.clock.wall().as_millis();
+        let mut batch = BatchBuilder::new(Codec::None);
         let mut written = 0;
         for letter in letters {
             let mut headers = headers(group, source, letter);
@@ -280,7 +291,8 @@ impl Shares {
         records: Bytes,
     ) -> Result<(), ErrorCode> {
         self.node.replicas.logs().wait_for_journal_space().await;
-        let (acks, clock) = (Acks::All, &self.node.env.clock);
+        let acks = Acks::All;
+        let clock = &self.node.env.clock;
         let request = AppendRequest {
             topic,
             partition,
@@ -314,10 +326,14 @@ impl Shares {
 
 /// Returns the records at the sorted `offsets`, and the offset up to which `batches` were searched.
 fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>) {
-    let (mut found, mut position, mut end, mut kept) = (BTreeMap::new(), 0, 0, 0);
+    let mut found = BTreeMap::new();
+    let mut position = 0;
+    let mut end = 0;
+    let mut kept = 0;
     for (_, header) in BatchIter::new(batches).map_while(Result::ok) {
         let batch = batches.slice(position..position + header.size());
-        (position, end) = (position + header.size(), header.next_offset());
+        position += header.size();
+        end = header.next_offset();
         let next = offsets.partition_point(|offset| *offset < header.base_offset);
         if offsets.get(next).is_none_or(|offset| *offset >= end) {
             continue;

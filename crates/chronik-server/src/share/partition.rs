@@ -149,10 +149,8 @@ impl SharePartition {
         change: impl FnOnce(&mut Delivery, &DeliverySettings) -> T,
     ) -> T {
         let state = &mut *self.state.lock();
-        let (before, changes) = (
-            state.delivery.next_offset(&state.settings),
-            state.delivery.changes(),
-        );
+        let before = state.delivery.next_offset(&state.settings);
+        let changes = state.delivery.changes();
         let result = change(&mut state.delivery, &state.settings);
         if chronik_types::IS_DEBUG_BUILD {
             state.delivery.check_invariants();
@@ -170,7 +168,8 @@ impl SharePartition {
     /// Records that a request has used the partition, and applies the group's current configuration.
     pub(crate) fn touch(&self, config: &ShareConfig, now: Instant) {
         let mut state = self.state.lock();
-        (state.settings, state.used_at) = (config.delivery, now);
+        state.settings = config.delivery;
+        state.used_at = now;
     }
 
     pub(crate) fn acknowledge(
@@ -224,7 +223,8 @@ impl SharePartition {
     /// Takes the next snapshot. Also returns the value to pass to [`Self::saved`] once the snapshot is committed.
     pub(super) fn snapshot(&self, now: Instant) -> (ShareSnapshot, u64) {
         let mut state = self.state.lock();
-        (state.sequence, state.snapshot_at) = (state.sequence.wrapping_add(1), now);
+        state.sequence = state.sequence.wrapping_add(1);
+        state.snapshot_at = now;
         let snapshot = ShareSnapshot {
             owner: self.owner,
             sequence: state.sequence,
@@ -247,7 +247,8 @@ impl SharePartition {
     /// Expires record locks, skips the records that retention has deleted, and closes the partition if it is idle.
     /// Returns whether there are changes that no request has tried to save for `pause`.
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
-        let (now, start) = (shares.node.env.clock.now(), self.log.known_start());
+        let now = shares.node.env.clock.now();
+        let start = self.log.known_start();
         self.state.lock().settings = config.delivery;
         self.change(shares, |delivery, settings| {
             count(&shares.counters.timed_out, delivery.expire(now, settings));
@@ -294,9 +295,11 @@ impl SharePartition {
         wanted: &mut Wanted,
         deadline: Instant,
     ) -> Result<Option<Acquisition>, ErrorCode> {
-        let (node, clock) = (&shares.node, &shares.node.env.clock);
+        let node = &shares.node;
+        let clock = &shares.node.env.clock;
         let mut sizes = self.reading.lock().await;
-        let (mut previous, mut awaited) = (None, None);
+        let mut previous = None;
+        let mut awaited = None;
         let mut turn = None;
         loop {
             let positions = self

@@ -96,10 +96,12 @@ impl Shares {
         let sessions = &mut *self.sessions.lock();
         let connection = connection.get_or_init(|| {
             sessions.last_connection += 1;
-            let (shares, id) = (Arc::clone(self), sessions.last_connection);
+            let shares = Arc::clone(self);
+            let id = sessions.last_connection;
             ShareConnection { shares, id }
         });
-        let (open, budget) = (&mut sessions.open, &self.node.budgets.connections);
+        let open = &mut sessions.open;
+        let budget = &self.node.budgets.connections;
         let key = (request.group.clone(), request.member.clone());
         let own_bytes = SESSION_BYTES + key.0.len();
         if request.epoch == -1 {

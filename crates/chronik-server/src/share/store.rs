@@ -43,7 +43,8 @@ impl Shares {
         let Ok(_guard) = group.loading.try_lock() else {
             return Vec::new();
         };
-        let (mut refused, mut starts) = (Vec::new(), Vec::new());
+        let mut refused = Vec::new();
+        let mut starts = Vec::new();
         for log in logs
             .iter()
             .filter(|log| group.partition(log.key()).is_none())
@@ -57,9 +58,10 @@ impl Shares {
                 let start = Box::pin(self.first_offset(log, config));
                 // A partition whose reads are known to fail gets a short timeout, so that it does not delay the group's
                 // other partitions again.
-                let start = match self.remote.has_read_problem(log) {
-                    true => tokio::time::timeout(FAILING_START_MAX, start).await.ok()?,
-                    false => start.await,
+                let start = if self.remote.has_read_problem(log) {
+                    tokio::time::timeout(FAILING_START_MAX, start).await.ok()?
+                } else {
+                    start.await
                 };
                 Some((Arc::clone(log), leader_epoch, start?, memory))
             });
@@ -71,7 +73,9 @@ impl Shares {
         while !loads.is_empty() {
             length = length.min(loads.len());
             let operations = loads[..length].iter().map(|(log, leader_epoch, start, _)| {
-                let ((topic, partition), leader_epoch, start) = (log.key(), *leader_epoch, *start);
+                let (topic, partition) = log.key();
+                let leader_epoch = *leader_epoch;
+                let start = *start;
                 (
                     topic,
                     partition,
@@ -96,7 +100,8 @@ impl Shares {
             for ((log, led_since, _, memory), result) in loads.drain(..length).zip(results) {
                 match result {
                     Ok(Some(snapshot)) => {
-                        let (key, now) = (log.key(), self.node.env.clock.now());
+                        let key = log.key();
+                        let now = self.node.env.clock.now();
                         let loaded = SharePartition::new(
                             (log, led_since),
                             &snapshot,
@@ -124,7 +129,12 @@ impl Shares {
             .warnings
             .should_log(group.id.to_string(), reason.to_owned())
         {
-            tracing::warn!(event = "share_state_not_loaded", group = ?group.id.as_str(), reason, "a share group gets no records of a partition; raise chronik.memory.budget.bytes");
+            tracing::warn!(
+                event = "share_state_not_loaded",
+                group = ?group.id.as_str(),
+                reason,
+                "a share group gets no records of a partition; raise chronik.memory.budget.bytes"
+            );
         }
     }
 
@@ -173,10 +183,12 @@ impl Shares {
         let deadline = clock.now() + SAVE_TIMEOUT;
         let mut saved = Vec::with_capacity(partitions.len());
         while saved.len() < partitions.len() {
-            let (mut operations, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut operations = Vec::new();
+            let mut changes = Vec::new();
+            let mut bytes = 0;
             for partition in &partitions[saved.len()..] {
-                let ((topic, index), (snapshot, snapshot_changes)) =
-                    (partition.key(), partition.snapshot(clock.now()));
+                let (topic, index) = partition.key();
+                let (snapshot, snapshot_changes) = partition.snapshot(clock.now());
                 bytes += 128 + group.len() + 24 * snapshot.ranges.len();
                 operations.push((topic, index, ShareOperation::Write(snapshot)));
                 changes.push(snapshot_changes);

@@ -54,13 +54,15 @@ pub(super) fn decode_operations(bytes: &[u8]) -> Result<(Str, Operations), Decod
     FORMAT.decode(bytes, |r| {
         let group = r.str()?.into();
         let operations = r.list(|r| {
-            let (topic, partition) = (TopicId::new(r.uuid()?), PartitionId::new(r.i32()?));
-            let operation = match r.bool()? {
-                true => ShareOperation::Write(read_snapshot(r)?),
-                false => ShareOperation::Load {
+            let topic = TopicId::new(r.uuid()?);
+            let partition = PartitionId::new(r.i32()?);
+            let operation = if r.bool()? {
+                ShareOperation::Write(read_snapshot(r)?)
+            } else {
+                ShareOperation::Load {
                     leader_epoch: LeaderEpoch::new(r.i32()?),
                     start: Offset::new(r.i64()?),
-                },
+                }
             };
             Ok((topic, partition, operation))
         })?;
@@ -178,10 +180,8 @@ mod tests {
 
     #[test]
     fn stored_messages_of_version_0_are_read() {
-        let (topic, partition) = (
-            TopicId::new(Uuid::from_bytes([b'a'; 16])),
-            PartitionId::new(2),
-        );
+        let topic = TopicId::new(Uuid::from_bytes([b'a'; 16]));
+        let partition = PartitionId::new(2);
         let snapshot = ShareSnapshot {
             owner: ShareOwner {
                 leader_epoch: 1,

@@ -52,7 +52,7 @@ impl Tables {
             let pause = node
                 .replicas
                 .logs()
-                .upkeep()
+                .maintenance()
                 .cleaner_backoff
                 .min(node.config.retention_check_interval);
             sleep(pause.clamp(POLL_MIN, POLL_MAX)).await;
@@ -62,7 +62,8 @@ impl Tables {
     /// Waits until the tables have the records that a client is about to delete. The wait is limited to half of the
     /// client's timeout, clamped to [`DELETION_WAIT_MIN`] and [`DELETION_WAIT_MAX`].
     pub(crate) async fn catch_up(&self, mut deletions: Deletions, timeout_ms: i32) {
-        let (image, clock) = (self.node.image(), &self.node.env.clock);
+        let image = self.node.image();
+        let clock = &self.node.env.clock;
         deletions.retain(|id, _| {
             image.topic_by_id(*id).is_some_and(|topic| {
                 image.table(topic).is_some() && !image.is_importing(&topic.name)
@@ -71,7 +72,8 @@ impl Tables {
         let began = clock.now();
         let caught_up = async {
             while !deletions.is_empty() {
-                let (image, waited) = (self.node.image(), clock.now().since(began));
+                let image = self.node.image();
+                let waited = clock.now().since(began);
                 let topics: Vec<_> = deletions
                     .keys()
                     .filter_map(|id| image.topic_by_id(*id))
@@ -90,12 +92,16 @@ impl Tables {
                 }
             }
         };
-        let patience = Duration::from_millis(u64::try_from(timeout_ms / 2).unwrap_or(0))
+        let wait_limit = Duration::from_millis(u64::try_from(timeout_ms / 2).unwrap_or(0))
             .clamp(DELETION_WAIT_MIN, DELETION_WAIT_MAX)
             .min(self.node.config.table_wait_max);
-        let _ = timeout(patience, Box::pin(caught_up)).await;
+        let _ = timeout(wait_limit, Box::pin(caught_up)).await;
         for topic in deletions.keys().filter_map(|id| image.topic_by_id(*id)) {
-            tracing::warn!(event = "table_not_awaited", topic = %topic.name, "a client deletes records that the table may lack: the table has not caught up within {patience:?}");
+            tracing::warn!(
+                event = "table_not_awaited",
+                topic = %topic.name,
+                "a client deletes records that the table may lack: the table has not caught up within {wait_limit:?}"
+            );
         }
     }
 

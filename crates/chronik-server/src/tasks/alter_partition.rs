@@ -36,9 +36,14 @@ pub(crate) async fn run(node: Arc<Broker>) {
             };
             let result = result.unwrap_or(Err(ErrorCode::RequestTimedOut));
             if let Err(code) = &result {
-                tracing::debug!(event = "isr_refused", partition = %partition.name(), %code, "an ISR change (AlterPartition) failed");
+                tracing::debug!(
+                    event = "isr_refused",
+                    partition = %partition.name(),
+                    %code,
+                    "an ISR change (AlterPartition) failed"
+                );
             }
-            partition.on_proposal_answered(proposal, result.as_ref().map_err(|code| *code));
+            partition.on_proposal_response(proposal, result.as_ref().map_err(|code| *code));
         }
     }
 }
@@ -73,8 +78,8 @@ async fn propose(
         node.published(index).await;
         Ok::<_, ControllerError>(response)
     };
-    let answered = tokio::time::timeout(REQUEST_TIMEOUT, submitted).await;
-    let response = answered
+    let responded = tokio::time::timeout(REQUEST_TIMEOUT, submitted).await;
+    let response = responded
         .map_err(|_| ErrorCode::RequestTimedOut)?
         .map_err(|error| error.code())?;
     let topics = response.map_err(|error| error.code)?;

@@ -36,10 +36,11 @@ type DownSince = BTreeMap<(NodeId, BrokerEpoch), i64>;
 /// Runs until it is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
     let path = node.config.data_dir.join(FILE);
-    let (disk, file) = (Arc::clone(&node.env.disk), path.clone());
+    let disk = Arc::clone(&node.env.disk);
+    let file = path.clone();
     let mut down = task::blocking(move || read(&*disk, &file).unwrap_or_default()).await;
     loop {
-        let backoff = node.replicas.logs().upkeep().cleaner_backoff;
+        let backoff = node.replicas.logs().maintenance().cleaner_backoff;
         tokio::time::sleep(backoff.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         let image = node.image();
         // The image may be outdated until it contains this process's registration.
@@ -53,12 +54,15 @@ pub(crate) async fn run(node: Arc<Broker>) {
             now.map(|now| still_down(&down, fenced.map(|b| (b.node, b.broker_epoch)), now));
         if let Some(current) = current.filter(|current| *current != down) {
             down = current;
-            let (disk, file, text) = (Arc::clone(&node.env.disk), path.clone(), format(&down));
+            let disk = Arc::clone(&node.env.disk);
+            let file = path.clone();
+            let text = format(&down);
             if let Err(error) = task::blocking(move || write(&*disk, &file, text)).await {
                 tracing::debug!(path = %path.display(), %error, "cannot store the times at which brokers went down");
             }
         }
-        let (image, config) = (&*image, &*node.config);
+        let image = &*image;
+        let config = &*node.config;
         let limit = BrokerSettings { image, config }.replica_absence_max();
         let down_for = |other| time_down(&down, other, now);
         for partition in node.replicas.all() {

@@ -50,7 +50,12 @@ async fn create_admin(node: &Broker) {
         biased;
         _ = has_level() => {}
         () = node.health.reached(Stage::Ready) => {
-            tracing::warn!(event = "admin_pending", user, "the first admin cannot be created below level 3 of chronik.version; upgrade all nodes, then run `chronik cluster upgrade`");
+            tracing::warn!(
+                event = "admin_pending",
+                user,
+                "the first admin cannot be created below level 3 of chronik.version; upgrade all nodes, then run \
+                 `chronik cluster upgrade`"
+            );
         }
     }
     let request = ControllerRequest::CreateAdmin(Box::new(CreateAdmin {

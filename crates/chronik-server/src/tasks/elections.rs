@@ -22,14 +22,13 @@ const ELECTIONS_MAX: usize = 2000;
 
 /// Runs for ever. A timer runs only while an election is pending.
 pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
-    let (mut images, mut leadership) = (raft.image(), raft.leadership());
+    let mut images = raft.image();
+    let mut leadership = raft.leadership();
     let key = |election: &PendingElection| (election.topic, election.partition);
     let mut deadlines = BTreeMap::new();
     loop {
-        let (image, now) = (
-            Arc::clone(&images.borrow_and_update()),
-            node.env.clock.now(),
-        );
+        let image = Arc::clone(&images.borrow_and_update());
+        let now = node.env.clock.now();
         let mut pending = Vec::new();
         if leadership.borrow_and_update().is_local && image.has_level(ChronikVersion::DiskFaults) {
             pending.extend(image.pending_elections());

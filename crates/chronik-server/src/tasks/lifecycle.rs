@@ -86,7 +86,8 @@ pub(crate) async fn run(
 /// Waits until the broker is registered and unfenced. Returns its broker epoch, and the startup topics that wait for
 /// more brokers.
 async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<CreatableTopic>) {
-    let (mut pause, mut logged_code) = (RETRY_MIN, None);
+    let mut pause = RETRY_MIN;
+    let mut logged_code = None;
     let mut duplicate = Duplicate::new(node.env.clone(), node.config.registration_timeout);
     log_first_steps(node).await;
     let mut warn_at = Some(node.env.clock.now() + DELAY_WARNING);
@@ -107,18 +108,37 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
             Err(Failed::Refused(error)) if logged_code == Some(error.code) => {}
             Err(Failed::Refused(error)) if error.code == ErrorCode::DuplicateBrokerRegistration => {
                 logged_code = Some(error.code);
-                tracing::warn!(event = "duplicate_node", %error, "duplicate node.id: it is registered with a different data directory; waiting for that broker's session to expire");
+                tracing::warn!(
+                    event = "duplicate_node",
+                    %error,
+                    "duplicate node.id: it is registered with a different data directory; waiting for that broker's \
+                     session to expire"
+                );
             }
             Err(Failed::Refused(error)) if error.code == ErrorCode::InvalidRegistration => {
                 logged_code = Some(error.code);
-                tracing::warn!(event = "duplicate_directory", %error, "duplicate directory id: the data directory was copied from another node; start this node with an empty one, or unregister the other node if it is permanently gone");
+                tracing::warn!(
+                    event = "duplicate_directory",
+                    %error,
+                    "duplicate directory id: the data directory was copied from another node; start this node with \
+                     an empty one, or unregister the other node if it is permanently gone"
+                );
             }
             Err(Failed::Refused(error)) if error.code == ErrorCode::UnsupportedVersion => {
                 logged_code = Some(error.code);
-                tracing::warn!(event = "features_unsupported", %error, "this version of Chronik does not support the cluster's feature levels; run the same version as the other nodes");
+                tracing::warn!(
+                    event = "features_unsupported",
+                    %error,
+                    "this version of Chronik does not support the cluster's feature levels; run the same version as \
+                     the other nodes"
+                );
             }
             Err(failed) if warn_at.take_if(|at| *at <= node.env.clock.now()).is_some() => {
-                tracing::warn!(event = "start_delayed", stage = %node.health.stage(), "this broker cannot join the cluster yet; retrying: {failed}");
+                tracing::warn!(
+                    event = "start_delayed",
+                    stage = %node.health.stage(),
+                    "this broker cannot join the cluster yet; retrying: {failed}"
+                );
             }
             Err(failed) => {
                 tracing::debug!(event = "lifecycle_retry", stage = %node.health.stage(), "{failed}");
@@ -133,7 +153,12 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
 async fn log_first_steps(node: &Broker) {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
-    tracing::info!(event = "in_cluster", %cluster_id, node_id = %node.config.node_id, "this node is a member of a cluster");
+    tracing::info!(
+        event = "in_cluster",
+        %cluster_id,
+        node_id = %node.config.node_id,
+        "this node is a member of a cluster"
+    );
     let leader = node.controller.leader().await;
     tracing::info!(event = "leader_known", %leader, "the metadata quorum has a leader");
 }
@@ -163,7 +188,13 @@ async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Fai
     form(node, cluster_id).await?;
     node.health.enter(Stage::Registering);
     let (index, broker_epoch) = register(node, previous, cluster_id).await?;
-    tracing::info!(event = "registered", node_id = %node.config.node_id, incarnation = %broker_epoch, index = %index, "broker registered with a new broker epoch");
+    tracing::info!(
+        event = "registered",
+        node_id = %node.config.node_id,
+        incarnation = %broker_epoch,
+        index = %index,
+        "broker registered with a new broker epoch"
+    );
     // The broker epoch is published before the wait, because this node stops receiving the metadata log if another
     // process replaces it now.
     node.broker_epoch.send_replace(Some(broker_epoch));
@@ -237,7 +268,8 @@ fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStat
 /// gives up after [`LEAVE_MAX`], because no acknowledged write depends on it.
 pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
     // Raft's image is used, because the published image may not have the other brokers yet.
-    let (image, me) = (Arc::clone(&raft.image().borrow()), node.config.node_id);
+    let image = Arc::clone(&raft.image().borrow());
+    let me = node.config.node_id;
     let others: Vec<NodeId> = image
         .brokers()
         .filter(|broker| broker.is_active() && broker.node != me)
@@ -357,7 +389,9 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
                 event = "min_isr_kept",
                 asked = own,
                 value = kept,
-                "ignoring min.insync.replicas in this node's settings, because the cluster has a different value; correct the settings, or change the cluster's value with `chronik config set --cluster min.insync.replicas=N`"
+                "ignoring min.insync.replicas in this node's settings, because the cluster has a different value; \
+                 correct the settings, or change the cluster's value with `chronik config set --cluster \
+                 min.insync.replicas=N`"
             );
         }
         return Ok(());
@@ -374,7 +408,12 @@ async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
     let (index, response) = submit(node, request).await?;
     for (_, result) in response {
         if let Err(error) = result {
-            tracing::warn!(event = "min_isr_not_shared", value = own, %error, "min.insync.replicas in this node's settings was rejected as the cluster default and has no effect");
+            tracing::warn!(
+                event = "min_isr_not_shared",
+                value = own,
+                %error,
+                "min.insync.replicas in this node's settings was rejected as the cluster default and has no effect"
+            );
         }
     }
 

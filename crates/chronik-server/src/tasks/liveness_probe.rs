@@ -24,7 +24,8 @@ pub(crate) async fn probe_suspects(node: Arc<Broker>, sessions: Arc<BrokerSessio
     loop {
         for suspect in sessions.suspects().await {
             if suspect != node.config.node_id {
-                let (node, sessions) = (Arc::clone(&node), Arc::clone(&sessions));
+                let node = Arc::clone(&node);
+                let sessions = Arc::clone(&sessions);
                 chronik_io::task::spawn(async move { probe(&node, &sessions, suspect).await });
             }
         }
@@ -55,6 +56,11 @@ async fn probe(node: &Broker, sessions: &BrokerSessions, suspect: NodeId) {
     if refused < REFUSED {
         return;
     }
-    tracing::info!(event = "broker_gone", node = %suspect, incarnation = %broker_epoch, "a broker refuses connections, so its process has ended; fencing it");
+    tracing::info!(
+        event = "broker_gone",
+        node = %suspect,
+        incarnation = %broker_epoch,
+        "a broker refuses connections, so its process has ended; fencing it"
+    );
     sessions.gone(suspect, broker_epoch, node.env.clock.now());
 }

@@ -48,7 +48,8 @@ pub(crate) async fn publish(
         replicas.apply(&update.image, &update.delta).await;
         // Changes from before this process registered are only replayed, and are not counted.
         if replicas.broker_epoch(&update.before).is_some() {
-            let (replication, images) = (replicas.replication(), [&*update.before, &*update.image]);
+            let replication = replicas.replication();
+            let images = [&*update.before, &*update.image];
             let changes = &replication.changes;
             changes.count(replication.node, images, &update.delta);
         }

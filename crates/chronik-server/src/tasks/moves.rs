@@ -166,9 +166,10 @@ async fn rebalance(mut watch: Watch<'_>) {
                 "rebalancing because the set of nodes has changed"
             );
         }
-        match is_busy || plan.refusal.is_some() {
-            true => clock.sleep_until(clock.now() + PLAN_RETRY).await,
-            false => auto.accepted(nodes),
+        if is_busy || plan.refusal.is_some() {
+            clock.sleep_until(clock.now() + PLAN_RETRY).await
+        } else {
+            auto.accepted(nodes)
         }
     }
 }

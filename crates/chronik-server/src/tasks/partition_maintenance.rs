@@ -35,7 +35,8 @@ const STABLE_INTERVALS: u32 = 3;
 
 /// Periodically moves leaderships back to the preferred replicas.
 async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
-    let (clock, interval) = (&node.env.clock, node.config.leader_balance_interval);
+    let clock = &node.env.clock;
+    let interval = node.config.leader_balance_interval;
     if !node.config.leader_balance {
         return;
     }
@@ -70,7 +71,11 @@ async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
 /// Elects the preferred leaders that are not on these brokers.
 async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
     for broker in relapsing {
-        tracing::info!(event = "leader_balance_postponed", node = %broker, "a broker has stepped aside or dropped out repeatedly; its leaderships return once it has been stable");
+        tracing::info!(
+            event = "leader_balance_postponed",
+            node = %broker,
+            "a broker has stepped aside or dropped out repeatedly; its leaderships return once it has been stable"
+        );
     }
     elect_preferred_leaders(node, |preferred| !relapsing.contains(&preferred)).await;
 }
@@ -78,7 +83,8 @@ async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
 /// Adds replicas to a coordinator's topic when the cluster has grown.
 async fn raise_replication_factor(node: &Broker, raft: &RaftNode, topic: &str, factor: i16) {
     let factor = usize::try_from(factor).unwrap_or(1);
-    let (mut images, mut leadership) = (node.image.clone(), raft.leadership());
+    let mut images = node.image.clone();
+    let mut leadership = raft.leadership();
     let mut has_logged = false;
     loop {
         let image = Arc::clone(&images.borrow_and_update());

@@ -79,9 +79,10 @@ pub(crate) async fn run(node: Arc<Broker>) {
     let requests = &node.replicas.replication().rebuilds;
     let mut turns = Turns::default();
     loop {
-        match turns.rebuilds.is_empty() {
-            true => requests.marked().await,
-            false => drop(tokio::time::timeout(INTERVAL, requests.marked()).await),
+        if turns.rebuilds.is_empty() {
+            requests.marked().await
+        } else {
+            drop(tokio::time::timeout(INTERVAL, requests.marked()).await)
         }
         let node = Arc::clone(&node);
         turns = task::blocking(move || {
@@ -142,10 +143,12 @@ impl Turns {
         for (at, (_, partition, _)) in queue.iter().enumerate() {
             partition.set_rebuild_turn(at < running);
         }
-        let (before, mut reported) = (self.shortage.take(), None);
+        let before = self.shortage.take();
+        let mut reported = None;
         if let Some((demand, partition, dir)) = queue.first().filter(|_| running == 0) {
-            let (now, needed, free_bytes) =
-                (node.env.clock.now(), demand.needed(), free_bytes(*demand));
+            let now = node.env.clock.now();
+            let needed = demand.needed();
+            let free_bytes = free_bytes(*demand);
             let before = before.filter(|shortage| {
                 free_bytes.saturating_sub(shortage.free_bytes) < FREEING_BYTES_MIN
             });
@@ -154,7 +157,15 @@ impl Turns {
             });
             let is_logged = now.since(since) >= SHORTAGE_MIN;
             if is_logged && !was_logged {
-                tracing::error!(event = "rebuild_lacks_space", partition = %partition.name(), needed, available = free_bytes, old_log = %dir.display(), "the replica cannot be rebuilt beside its old log; grow the volume, or delete the old log while the partition's other replicas are in sync");
+                tracing::error!(
+                    event = "rebuild_lacks_space",
+                    partition = %partition.name(),
+                    needed,
+                    available = free_bytes,
+                    old_log = %dir.display(),
+                    "the replica cannot be rebuilt beside its old log; grow the volume, or delete the old log while \
+                     the partition's other replicas are in sync"
+                );
             }
             reported = is_logged.then_some((needed, free_bytes));
             self.shortage = Some(Shortage {

@@ -109,7 +109,16 @@ async fn repair_partition(round: &mut Round<'_>, partition: &Partition, episode:
             Failure::Other(reason) => reason,
         };
         if logged.remove(&from).as_ref() != Some(&reason) {
-            tracing::error!(event = "segment_not_repaired", partition = %partition.name(), %from, upto = %finding.upto, reason, "cannot repair a corrupt range; it is kept, and the other records are still served. If neither a replica nor the backup has it, `chronik topic salvage {}` drops only this range", partition.topic);
+            tracing::error!(
+                event = "segment_not_repaired",
+                partition = %partition.name(),
+                %from,
+                upto = %finding.upto,
+                reason,
+                "cannot repair a corrupt range; it is kept, and the other records are still served. If neither a \
+                 replica nor the backup has it, `chronik topic salvage {}` drops only this range",
+                partition.topic
+            );
         }
         episode.failures.insert(from, reason);
     }
@@ -138,7 +147,14 @@ async fn repair_range(
             }
         };
         if upto == end {
-            tracing::warn!(event = "segment_repaired", partition = %partition.name(), from = %first, %upto, %source, "repaired a corrupt range with the batches of another replica or the backup");
+            tracing::warn!(
+                event = "segment_repaired",
+                partition = %partition.name(),
+                from = %first,
+                %upto,
+                %source,
+                "repaired a corrupt range with the batches of another replica or the backup"
+            );
             return Ok(());
         }
         *from = upto;
@@ -200,7 +216,8 @@ async fn repair_piece(
     damage: &Damage,
     end: Offset,
 ) -> Result<(NodeId, Offset), Failure> {
-    let (image, key) = (node.image(), partition.key());
+    let image = node.image();
+    let key = partition.key();
     let topic = image.topic_by_id(key.0);
     let registration = topic.and_then(|topic| topic.partition(key.1));
     let registration = registration.ok_or(Failure::Busy)?;
@@ -209,10 +226,11 @@ async fn repair_piece(
     others.retain(|id| *id != node.config.node_id);
     if !others.is_empty() && !image.has_level(ChronikVersion::Operations) {
         let reason = "a repair needs chronik.version 2; finalise the upgrade";
-        return Err(match others.iter().any(is_complete) {
-            true => Failure::Other(reason.to_owned()),
+        return Err(if others.iter().any(is_complete) {
+            Failure::Other(reason.to_owned())
+        } else {
             // The range is reported as lost, because a coordinator would otherwise keep waiting for it.
-            false => Failure::Lost(reason),
+            Failure::Lost(reason)
         });
     }
     // The second request uses the offset after the range as its witness. It comes second because the other replica may
@@ -228,9 +246,10 @@ async fn repair_piece(
         let fetch = |request| fetch(node, partition, other, request);
         // The removal offset never passes a replica that has all committed records, so two such replicas need not
         // compare their compaction state.
-        let compacted = match is_complete(&other) && is_complete(&node.config.node_id) {
-            true => Compacted::MIXES_WITH_ANY,
-            false => partition.compacted(),
+        let compacted = if is_complete(&other) && is_complete(&node.config.node_id) {
+            Compacted::MIXES_WITH_ANY
+        } else {
+            partition.compacted()
         };
         let request = RangeFetch {
             compacted: image
@@ -275,7 +294,8 @@ async fn fetch_piece<F: Future<Output = Result<Option<LogRead>, String>>>(
     mut request: RangeFetch,
     fetch: impl Fn(RangeFetch) -> F,
 ) -> Result<Option<LogRead>, String> {
-    let (start, mut batches) = (request.offsets.start, Vec::new());
+    let start = request.offsets.start;
+    let mut batches = Vec::new();
     while !request.offsets.is_empty() && batches.len() < PIECE_BYTES {
         match fetch(request.clone()).await {
             Ok(Some(read)) if read.next_offset > request.offsets.start => {
@@ -306,8 +326,10 @@ async fn fetch(
     };
     let not_live = || "the broker is not live".to_owned();
     let address = node.peers.address(other).filter(|_| is_live());
-    let (address, body) = (address.ok_or_else(not_live)?, request.encode());
-    let (channel, key) = (Channel::Control, PeerApiKey::RangeFetch);
+    let address = address.ok_or_else(not_live)?;
+    let body = request.encode();
+    let channel = Channel::Control;
+    let key = PeerApiKey::RangeFetch;
     let mut call = node.peers.call(other, &address, channel, key, body);
     while is_live() {
         if let Ok(response) = tokio::time::timeout(LIVENESS_INTERVAL, &mut call).await {
@@ -331,7 +353,8 @@ mod tests {
 
     #[test]
     fn complete_replicas_get_both_requests_before_any_other_gets_one() {
-        let (complete, stale) = (NodeId::new(2), NodeId::new(3));
+        let complete = NodeId::new(2);
+        let stale = NodeId::new(3);
         let order = attempts(&[complete, stale], &[1, 2], |id| *id == complete);
         let expected = [(complete, &1), (complete, &2), (stale, &1), (stale, &2)];
         assert_eq!(order, expected);

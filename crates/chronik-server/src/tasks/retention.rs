@@ -25,11 +25,12 @@ const EXPIRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Expires idle producers as often as retention runs, or four times per `producer.id.expiration.ms`.
 pub(crate) async fn expire_producers(node: &Broker) {
-    let (logs, interval) = (node.replicas.logs(), node.config.retention_check_interval);
+    let logs = node.replicas.logs();
+    let interval = node.config.retention_check_interval;
     let interval = interval.min(node.config.producer_check_interval);
     let mut pause_max = interval.min(FIRST_MAX);
     loop {
-        let expiration = Duration::from_millis(logs.upkeep().producer_expiration_ms);
+        let expiration = Duration::from_millis(logs.maintenance().producer_expiration_ms);
         tokio::time::sleep((expiration / 4).min(pause_max).max(EXPIRY_PAUSE_MIN)).await;
         logs.expire_producers().await;
         pause_max = interval;
@@ -92,18 +93,38 @@ async fn apply(node: &Broker, partition: &Partition) -> bool {
     // Without a trusted clock no record is too old; retention by size still applies.
     let now = node.env.clock.trusted_wall().unwrap_or_default();
     let has_rolled = partition.roll_if_in_reserve().unwrap_or_else(|error| {
-        tracing::warn!(event = "segment_not_closed", log = %partition.name(), %error, "cannot roll the active segment; retrying later");
+        tracing::warn!(
+            event = "segment_not_closed",
+            log = %partition.name(),
+            %error,
+            "cannot roll the active segment; retrying later"
+        );
         false
     });
     match partition.apply_retention(now).await {
         Ok(retained) => {
             if let Some(last) = retained.last {
-                tracing::info!(event = "retention", topic = %partition.topic, partition = %partition.partition, freed = retained.freed, reason = last.reason, upto = %last.end, newest_timestamp = last.newest.as_millis(), "deleted old segments");
+                tracing::info!(
+                    event = "retention",
+                    topic = %partition.topic,
+                    partition = %partition.partition,
+                    freed = retained.freed,
+                    reason = last.reason,
+                    upto = %last.end,
+                    newest_timestamp = last.newest.as_millis(),
+                    "deleted old segments"
+                );
             }
             retained.wants_checkpoint || has_rolled
         }
         Err(error) => {
-            tracing::warn!(event = "retention_failed", topic = %partition.topic, partition = %partition.partition, %error, "cannot delete old segments");
+            tracing::warn!(
+                event = "retention_failed",
+                topic = %partition.topic,
+                partition = %partition.partition,
+                %error,
+                "cannot delete old segments"
+            );
             false
         }
     }

@@ -26,10 +26,8 @@ const SEGMENT_COST_BYTES: u64 = 64 << 10;
 pub(crate) async fn run(node: Arc<Broker>) {
     // The logs have their topics' settings once the node is ready.
     node.health.reached(Stage::Ready).await;
-    let (rate, interval) = (
-        node.config.scrub_bytes_per_second,
-        node.config.scrub_interval,
-    );
+    let rate = node.config.scrub_bytes_per_second;
+    let interval = node.config.scrub_interval;
     let mut pause = std::pin::pin!(tokio::time::sleep(interval.min(FIRST_PASS_MAX)));
     loop {
         tokio::select! {

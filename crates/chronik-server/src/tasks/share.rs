@@ -14,9 +14,11 @@ const TICK: Duration = Duration::from_millis(250);
 const WRITERS: usize = 4;
 
 pub(crate) async fn maintain(shares: Arc<Shares>) {
-    let (node, clock) = (&shares.node, &shares.node.env.clock);
+    let node = &shares.node;
+    let clock = &shares.node.env.clock;
     // At most one save per group, so that an unavailable coordinator delays only its own groups.
-    let (mut saves, mut saving) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut saves = FuturesUnordered::new();
+    let mut saving = BTreeSet::new();
     let mut due = clock.now() + TICK;
     loop {
         tokio::select! {
@@ -34,7 +36,8 @@ pub(crate) async fn maintain(shares: Arc<Shares>) {
         due = clock.now() + TICK;
         for group in groups {
             group.drop_outdated();
-            let (config, mut unsaved) = (group.config(node), group.partitions());
+            let config = group.config(node);
+            let mut unsaved = group.partitions();
             unsaved.retain(|partition| partition.maintain(&shares, &config, TICK));
             if !unsaved.is_empty() && saving.insert(group.id.clone()) {
                 let shares = &shares;
@@ -60,7 +63,8 @@ pub(crate) async fn write_dead_letters(shares: Arc<Shares>) {
                 .into_iter()
                 .filter(|partition| partition.has_dead_letters())
             {
-                let (shares, group) = (Arc::clone(&shares), Arc::clone(&group));
+                let shares = Arc::clone(&shares);
+                let group = Arc::clone(&group);
                 writes.push(async move { shares.write_dead_letters(&group, &partition).await });
             }
         }

@@ -24,7 +24,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     if let Some(first) = tls.listeners().first().filter(|_| tls.connects_with_tls)
         && let Some(host) = internal_host(&broker, first)
     {
-        let (stores, now) = (first.context.stores(), unix_seconds(&broker.env.clock));
+        let stores = first.context.stores();
+        let now = unix_seconds(&broker.env.clock);
         let own = task::blocking(move || stores.check_peer(stores.chain(), Some(&host), now));
         if let Err(why) = own.await {
             first.warn_of_refusal(&why);
@@ -51,7 +52,8 @@ async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bo
         return Ok(false);
     };
     if let Some(host) = internal_host(broker, listener) {
-        let (current, changed) = (listener.context.stores(), Arc::clone(&next));
+        let current = listener.context.stores();
+        let changed = Arc::clone(&next);
         let chain = current.chain().to_vec();
         let verdicts = broker.verdicts(&Candidate { host, chain }).await;
         let now = unix_seconds(&broker.env.clock);
@@ -64,7 +66,8 @@ async fn renew_trust_store(broker: &Broker, listener: &TlsListener) -> Result<bo
                 if let Err(why) = changed.check_peer(chain, None, now)
                     && current.check_peer(chain, None, now).is_ok()
                 {
-                    return Err(format!("with the new trust store, the certificate of {whose} {why}; keep a CA until no node uses it"));
+                    return Err(format!("with the new trust store, the certificate of {whose} {why}; keep a CA until \
+                                        no node uses it"));
                 }
             }
             Ok(())
@@ -117,13 +120,17 @@ async fn check_with_peers(
     let chain = next.chain().to_vec();
     let candidate = Candidate { host, chain };
     let verdicts = broker.verdicts(&candidate).await;
-    let refusal = |judge: &str, why: &str| match why.contains(chronik_tls::UNKNOWN_ISSUER) {
-        true => format!("for {judge}, the new certificate {why}; {OTHER_CA}"),
-        false => format!("for {judge}, the new certificate {why}"),
+    let refusal = |verifier: &str, why: &str| {
+        if why.contains(chronik_tls::UNKNOWN_ISSUER) {
+            format!("for {verifier}, the new certificate {why}; {OTHER_CA}")
+        } else {
+            format!("for {verifier}, the new certificate {why}")
+        }
     };
     // Here and below, the new certificate is not rejected for a fault that the current certificate has too.
     if objections(&verdicts).next().is_some() {
-        let (host, chain) = (candidate.host.clone(), current.chain().to_vec());
+        let host = candidate.host.clone();
+        let chain = current.chain().to_vec();
         let known = broker.verdicts(&Candidate { host, chain }).await;
         let is_new =
             |objection: &(NodeId, &str)| objections(&known).all(|known| known != *objection);
@@ -172,7 +179,8 @@ fn hosts(broker: &Broker, listener: &TlsListener) -> Vec<String> {
         return Vec::from_iter(internal_host(broker, listener).filter(|_| is_verified));
     }
     // The broker's registration takes precedence, because the advertised address may have been changed at run time.
-    let (image, is_http) = (broker.image(), listener.name == HTTP_LISTENER);
+    let image = broker.image();
+    let is_http = listener.name == HTTP_LISTENER;
     let registration = image.broker(broker.config.node_id);
     let advertised = broker.addresses.advertised.iter();
     let advertised = advertised.filter(|endpoint| is_http || endpoint.name == listener.name);

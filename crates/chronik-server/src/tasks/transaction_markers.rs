@@ -41,7 +41,8 @@ struct MarkerSender {
 
 /// Runs until the node stops.
 pub(crate) async fn run(node: Arc<Broker>) {
-    let (mut images, clock) = (node.image.clone(), node.env.clock.clone());
+    let mut images = node.image.clone();
+    let clock = node.env.clock.clone();
     let mut sender = MarkerSender {
         node,
         queue: MarkerQueue::default(),
@@ -140,17 +141,30 @@ impl MarkerSender {
     fn report(&self, transaction: &PreparedTransaction) {
         let metrics = &self.node.transactions.metrics;
         let transactional_id = transaction.transactional_id.as_str();
-        let (producer_id, partitions) = (transaction.producer.id, transaction.partitions.len());
+        let producer_id = transaction.producer.id;
+        let partitions = transaction.partitions.len();
         match transaction.cause {
             // The coordinator that prepared the transaction has already counted it.
             EndCause::Loaded => return,
             EndCause::Requested => {}
             EndCause::TimedOut => {
                 metrics.timeouts.inc();
-                tracing::warn!(event = "transaction_timed_out", transactional_id, %producer_id, partitions, "aborted a transaction that was open for longer than its transaction.timeout.ms");
+                tracing::warn!(
+                    event = "transaction_timed_out",
+                    transactional_id,
+                    %producer_id,
+                    partitions,
+                    "aborted a transaction that was open for longer than its transaction.timeout.ms"
+                );
             }
             EndCause::Fenced => {
-                tracing::info!(event = "transaction_fenced", transactional_id, %producer_id, partitions, "aborted an open transaction because its transactional id was initialized again");
+                tracing::info!(
+                    event = "transaction_fenced",
+                    transactional_id,
+                    %producer_id,
+                    partitions,
+                    "aborted an open transaction because its transactional id was initialized again"
+                );
             }
         }
         match transaction.result {
@@ -161,7 +175,8 @@ impl MarkerSender {
 
     /// Sends the marker batches that are ready, and completes the transactions whose markers are all written.
     fn dispatch(&mut self) {
-        let (image, now) = (self.node.image(), self.node.env.clock.now());
+        let image = self.node.image();
+        let now = self.node.env.clock.now();
         for batch in self.queue.take_batches(now, |p| route(&image, p)) {
             let node = Arc::clone(&self.node);
             self.events.spawn(async move {
@@ -213,7 +228,11 @@ async fn send(node: &Arc<Broker>, leader: NodeId, batch: &MarkerBatch) -> Vec<Er
     };
     let mut results = batch.partitions().zip(&codes);
     if let Some((partition, _)) = results.find(|(_, c)| **c == ErrorCode::InvalidProducerEpoch) {
-        tracing::warn!(event = "transaction_marker_refused", %partition, "a partition refused a transaction marker because it has a later epoch of the producer");
+        tracing::warn!(
+            event = "transaction_marker_refused",
+            %partition,
+            "a partition refused a transaction marker because it has a later epoch of the producer"
+        );
     }
     codes
 }

@@ -15,7 +15,8 @@ const TIMEOUT_MS: i32 = 5_000;
 /// Runs for ever. The node becomes a voter this way at most once per process, so that a later recovery of the quorum is
 /// not undone.
 pub(crate) async fn run(node: Arc<Broker>) {
-    let (me, clock) = (node.config.node_id, &node.env.clock);
+    let me = node.config.node_id;
+    let clock = &node.env.clock;
     let is_listed = node.config.voters.iter().any(|voter| voter.node_id == me);
     if is_listed && node.config.join.is_empty() {
         node.health.reached(Stage::Ready).await;
@@ -44,7 +45,8 @@ fn is_undecided(node: &Broker) -> bool {
 /// Whether adding this voter would make the quorum less available. A quorum of two stops when either voter does, so a
 /// single voter stays alone until a third can be added too.
 fn would_weaken_quorum(node: &Broker) -> bool {
-    let (listed, image) = (&node.config.voters, node.image());
+    let listed = &node.config.voters;
+    let image = node.image();
     let running = listed.iter().filter(|voter| image.is_active(voter.node_id));
     node.quorum.voters().len() == 1 && running.count() < listed.len().min(3)
 }

@@ -135,7 +135,8 @@ impl ClientMetrics {
         subscription: &Subscription,
         apply: impl FnOnce(&mut Instance) -> T,
     ) -> Result<Option<T>, Rejection> {
-        let (mut table, id) = (self.table.lock(), client.instance_id);
+        let mut table = self.table.lock();
+        let id = client.instance_id;
         table.expire(now);
         let known = table.instances.get(&id);
         if known.is_some_and(|instance| instance.principal != *client.principal) {

@@ -297,7 +297,8 @@ impl Entry {
             }
             ErrorCode::IllegalSaslState => Some((
                 Fault::SaslMismatch, listener(),
-                "the client uses SASL, and the listener does not, so it needs security.protocol=PLAINTEXT or SSL".to_owned(),
+                "the client uses SASL, and the listener does not, so it needs security.protocol=PLAINTEXT \
+                 or SSL".to_owned(),
             )),
             _ => None,
         }
@@ -307,7 +308,8 @@ impl Entry {
 impl Drop for ClientActivity {
     fn drop(&mut self) {
         let mut entry = self.entry.lock();
-        let (client, mut usage) = (entry.client.clone(), std::mem::take(&mut entry.usage));
+        let client = entry.client.clone();
+        let mut usage = std::mem::take(&mut entry.usage);
         drop(entry);
         let wrote_little = usage
             .apis
@@ -321,7 +323,8 @@ impl Drop for ClientActivity {
                 "",
             );
         }
-        (usage.connections, usage.closed_connections) = (0, 1);
+        usage.connections = 0;
+        usage.closed_connections = 1;
         let mut table = self.clients.0.table.lock();
         table.open.remove(&self.id);
         // A connection that sent at most ApiVersions is a port probe or a client that never logged in, and is not

@@ -111,10 +111,10 @@ impl Health {
         });
         // `node.rs` and `chronik start` log their own lines for the ready and stopping stages.
         let should_log = is_first && stage < Stage::Ready;
-        match entered {
-            true if should_log => tracing::info!(event = "stage", "{stage}"),
-            true => tracing::debug!(event = "stage", "{stage}"),
-            false => {}
+        if entered && should_log {
+            tracing::info!(event = "stage", "{stage}");
+        } else if entered {
+            tracing::debug!(event = "stage", "{stage}");
         }
     }
 

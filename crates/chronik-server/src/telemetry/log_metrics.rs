@@ -216,7 +216,9 @@ mod tests {
     #[test]
     fn the_sync_histogram_is_cumulative_and_ends_with_all_commits() {
         let mut buckets = vec![0; SYNC_MICROS_BOUNDS.len() + 1];
-        (buckets[1], buckets[3], buckets[12]) = (2, 3, 1);
+        buckets[1] = 2;
+        buckets[3] = 3;
+        buckets[12] = 1;
         let logs = LogStats {
             journal_commits: 6,
             sync_micros: 2_500_000,

@@ -163,7 +163,8 @@ impl Metrics {
 
     /// Counts every error code of a response, and returns whether it has any.
     pub(crate) fn errors<R: Response>(&self, response: &R) -> bool {
-        let (api, mut has_error) = (R::KEY.name(), false);
+        let api = R::KEY.name();
+        let mut has_error = false;
         response.visit_errors(&mut |code| {
             if code != ErrorCode::None.code() {
                 self.count_error(api, code);
@@ -253,7 +254,8 @@ impl Metrics {
 
     fn produce_latency(&self) -> Vec<(f64, u64)> {
         // A histogram exposes its buckets only to an encoder, so they are parsed from the encoded text.
-        let (mut registry, mut text) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut text = String::new();
         let api = ApiKey::Produce.name();
         if let Some(histogram) = self.latency.get(&ByApi { api }) {
             registry.register("latency", "", histogram.clone());

@@ -87,7 +87,8 @@ impl Counts {
     fn add(&mut self, before: &PartitionRegistration, after: &PartitionRegistration) {
         // Only the current replicas are checked, because a removal by a reassignment does not count as an ISR shrink.
         for node in &after.replicas {
-            let (was_in_sync, is_in_sync) = (before.isr.contains(node), after.isr.contains(node));
+            let was_in_sync = before.isr.contains(node);
+            let is_in_sync = after.isr.contains(node);
             let is_elected = after.leader == Some(*node) && before.leader.is_none();
             self.isr_expands += u64::from(!was_in_sync && is_in_sync && !is_elected);
             self.isr_shrinks += u64::from(was_in_sync && !is_in_sync);

@@ -46,7 +46,8 @@ impl Stall {
 
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, cause) = (self.waited.as_secs(), self.cause);
+        let seconds = self.waited.as_secs();
+        let cause = self.cause;
         write!(f, "requests have waited {seconds} s for {cause}")
     }
 }
@@ -64,7 +65,8 @@ pub(crate) async fn log(env: Env) {
     let mut seen: BTreeMap<WaitCause, (Instant, bool)> = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (stalls, now) = (Stall::all(&env), env.clock.now());
+        let stalls = Stall::all(&env);
+        let now = env.clock.now();
         seen.retain(|cause, (since, is_logged)| {
             let lasts = stalls.iter().any(|stall| stall.cause == *cause);
             if !lasts && *is_logged {

@@ -168,7 +168,8 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
         node.shutdown().await;
     }
     // Two of the three nodes are a quorum.
-    let (two, three) = (cluster.start(2).await, cluster.start(3).await);
+    let two = cluster.start(2).await;
+    let three = cluster.start(3).await;
     ready(&[&two, &three]).await;
     assert_eq!(brokers_and_topics(&two).await.1, all.1);
     let one = cluster.start(1).await;
@@ -210,7 +211,8 @@ async fn two_of_three_form_a_cluster_with_form_with_majority_and_the_third_votes
         })
     };
     // Node 1, which would form the cluster if all were running, is absent.
-    let (two, three) = (with_majority(2).await, with_majority(3).await);
+    let two = with_majority(2).await;
+    let three = with_majority(3).await;
     ready(&[&two, &three]).await;
     let on_two = |name: &str| NewTopic {
         name: name.to_owned(),
@@ -253,7 +255,8 @@ async fn two_of_three_form_a_cluster_with_form_with_majority_and_the_third_votes
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_of_three_wait_for_the_third_without_form_with_majority() {
     let cluster = Cluster::new();
-    let (one, two) = (cluster.start(1).await, cluster.start(2).await);
+    let one = cluster.start(1).await;
+    let two = cluster.start(2).await;
     // A node without a cluster makes a client wait before it disconnects it. These three waits together last longer
     // than a majority with `form_with_majority` waits for the other voters.
     for node in [&one, &two, &one] {
@@ -352,7 +355,8 @@ async fn read(client: Client, topic: &str) -> Vec<i32> {
     };
     let ranges: Vec<_> = (0..PARTITIONS).map(range).collect();
     let fetcher = Fetcher::open(client, &ranges, FetcherOptions::default()).await;
-    let (mut fetcher, mut values) = (fetcher.unwrap(), Vec::new());
+    let mut fetcher = fetcher.unwrap();
+    let mut values = Vec::new();
     while let Some(record) = fetcher.next().await.unwrap() {
         let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
         values.push(value.parse().unwrap());
@@ -435,7 +439,8 @@ async fn a_controller_that_stops_is_replaced_before_it_is_gone() {
     };
     let at = in_time("a node leads", led).await;
     let stopped = nodes.remove(at);
-    let (seen, member) = (stopped.inspector(), stopped.inspector().member());
+    let seen = stopped.inspector();
+    let member = stopped.inspector().member();
     stopped.shutdown().await;
     // Without a handover, the stopped node would still be the leader, and the others would have to wait for a timeout.
     assert_ne!(seen.leadership().leader, member);
@@ -469,7 +474,8 @@ async fn the_replica_that_stopped_last_leads_again_while_another_is_still_down()
         node.shutdown().await;
     }
 
-    let (one, three) = (cluster.start(1).await, cluster.start(3).await);
+    let one = cluster.start(1).await;
+    let three = cluster.start(3).await;
     ready(&[&one, &three]).await;
     in_sync(&one, "kept", 2).await;
     let image = three.inspector().image().unwrap();

@@ -21,11 +21,14 @@ const fn int(
 #[rustfmt::skip]
 pub(crate) const SETTINGS: &[Setting] = &[
     plain(PROTOCOLS, "classic,consumer,streams", Kind::Text,
-        "Protocols that groups may use: consumer and streams can be left out. Classic and share groups are always served."),
+        "Protocols that groups may use: consumer and streams can be left out. Classic and share groups are always \
+         served."),
     plain(ASSIGNORS, "uniform,range", Kind::Text,
-        "Assignors that members of consumer groups can choose from; the first is the default. Custom Java classes are ignored."),
+        "Assignors that members of consumer groups can choose from; the first is the default. Custom Java classes \
+         are ignored."),
     plain(MIGRATION_POLICY, "bidirectional", Kind::Text,
-        "Whether a group with members can change from the classic to the consumer protocol and back: bidirectional, upgrade, downgrade or disabled."),
+        "Whether a group with members can change from the classic to the consumer protocol and back: bidirectional, \
+         upgrade, downgrade or disabled."),
     plain("group.streams.rack.aware.assignment.tags", "", Kind::Text,
         "Client tags over whose values the standby replicas of a task are spread."),
     int("group.consumer.assignment.interval.ms", "1000", 0, MAX,

@@ -52,10 +52,15 @@ impl NodeConfig {
             [] => return Err("is empty; write `none` if the cluster had no secret".to_owned()),
             NO_SECRET if is_loopback => &[][..],
             NO_SECRET => {
-                return Err("is `none`, which would let other machines connect without a secret; keep the internal listener on loopback until this setting is removed".to_owned());
+                return Err("is `none`, which would let other machines connect without a secret; keep the internal \
+                            listener on loopback until this setting is removed".to_owned());
             }
             same if same == self.cluster_secret => {
-                return Err("equals the current secret; set the new secret in chronik.cluster.secret or its file".to_owned());
+                return Err(
+                    "equals the current secret; set the new secret in chronik.cluster.secret or \
+                            its file"
+                        .to_owned(),
+                );
             }
             previous => previous,
         };
@@ -135,7 +140,8 @@ impl Reader<'_> {
                 .filter(|own| own.is_loopback())
             {
                 let text = format!(
-                    "{other} cannot reach the loopback address {own}; pass --internal-listen with a routable address of this machine"
+                    "{other} cannot reach the loopback address {own}; pass --internal-listen with a routable address \
+                     of this machine"
                 );
                 return Err(self.invalid(LISTENER, &text));
             }
@@ -172,7 +178,8 @@ impl Reader<'_> {
             }
             (false, "", Some(setting)) if !internal.is_loopback() => {
                 let text = format!(
-                    "the internal listener {internal} is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
+                    "the internal listener {internal} is reachable from other machines, so nodes must authenticate \
+                     each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
                 );
                 Err(self.invalid(setting, &text))
             }
@@ -184,7 +191,8 @@ impl Reader<'_> {
     fn not_listed(&self, node_id: NodeId, listed: &[Listed]) -> InvalidSetting {
         let ids: Vec<_> = listed.iter().map(|v| v.node_id.to_string()).collect();
         let text = format!(
-            "node {node_id} is not among the voters ({}): pass one of these IDs with --node-id, or add this node to the list; to add a broker to an existing cluster, pass --internal-listen and --join",
+            "node {node_id} is not among the voters ({}): pass one of these IDs with --node-id, or add this node to \
+             the list; to add a broker to an existing cluster, pass --internal-listen and --join",
             ids.join(", ")
         );
         self.invalid(VOTERS, &text)
@@ -220,7 +228,8 @@ impl Reader<'_> {
             internal.port == own.port && (own.is_loopback() || !internal.is_loopback());
         if !is_reached && advertised.is_none() {
             let text = format!(
-                "{internal} differs from the address that other nodes connect to, {own}; behind NAT or port forwarding, pass --internal-advertise {}",
+                "{internal} differs from the address that other nodes connect to, {own}; behind NAT or port \
+                 forwarding, pass --internal-advertise {}",
                 shell_word(own)
             );
             return Err(self.invalid(LISTENER, &text));
@@ -259,7 +268,8 @@ impl Reader<'_> {
         };
         if let Some(listener) = listeners.first().filter(|_| listeners.iter().all(is_local)) {
             let text = format!(
-                "{listener} is a loopback address, but the cluster spans several machines and clients must reach every broker; pass --listen 0.0.0.0:{}",
+                "{listener} is a loopback address, but the cluster spans several machines and clients must reach \
+                 every broker; pass --listen 0.0.0.0:{}",
                 listener.port
             );
             return Err(self.invalid("listeners", &text));
@@ -359,7 +369,9 @@ mod tests {
         refused(
             &voters("2@a:1,3@b:1"),
             &expect![
-                "chronik.voters (command line): node 1 is not among the voters (2, 3): pass one of these IDs with --node-id, or add this node to the list; to add a broker to an existing cluster, pass --internal-listen and --join"
+                "chronik.voters (command line): node 1 is not among the voters (2, 3): pass one of these IDs with \
+                 --node-id, or add this node to the list; to add a broker to an existing cluster, pass \
+                 --internal-listen and --join"
             ],
         );
     }
@@ -371,14 +383,17 @@ mod tests {
         refused(
             &[remote, open],
             &expect![
-                "chronik.voters (command line): the internal listener [::]:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
+                "chronik.voters (command line): the internal listener [::]:9192 is reachable from other machines, so \
+                 nodes must authenticate each other: give all nodes the same cluster secret \
+                 (--cluster-secret-file FILE)"
             ],
         );
         let secret = ("chronik.cluster.secret", "fifteen letters");
         refused(
             &[remote, open, secret],
             &expect![
-                "chronik.cluster.secret (command line): is too short (15 bytes, the minimum is 16); generate one with `head -c 32 /dev/urandom | base64`"
+                "chronik.cluster.secret (command line): is too short (15 bytes, the minimum is 16); generate one \
+                 with `head -c 32 /dev/urandom | base64`"
             ],
         );
         let secret = ("chronik.cluster.secret", "nobody else knows it");
@@ -397,10 +412,8 @@ mod tests {
 
     #[test]
     fn a_previous_secret_needs_a_different_current_one_and_none_needs_loopback() {
-        let (local, new) = (
-            ("chronik.voters", LOCAL),
-            ("chronik.cluster.secret", "nobody else knows it"),
-        );
+        let local = ("chronik.voters", LOCAL);
+        let new = ("chronik.cluster.secret", "nobody else knows it");
         let previous = |value| {
             let config = resolve(&[local, new, (PREVIOUS_SECRET, value)]);
             config.map(|config| config.previous_cluster_secret)
@@ -411,7 +424,8 @@ mod tests {
             previous("nobody else knew it\n"),
             Ok(Some(b"nobody else knew it".to_vec()))
         );
-        let (none, file) = ((PREVIOUS_SECRET, "none"), (PREVIOUS_SECRET_FILE, "f"));
+        let none = (PREVIOUS_SECRET, "none");
+        let file = (PREVIOUS_SECRET_FILE, "f");
         let remote = [
             ("chronik.voters", REMOTE),
             ("listeners", ":9092"),
@@ -445,14 +459,17 @@ mod tests {
         refused(
             &[join, secret, open],
             &expect![
-                "chronik.internal.listener (default): a:9192 cannot reach the loopback address 127.0.0.1:9192; pass --internal-listen with a routable address of this machine"
+                "chronik.internal.listener (default): a:9192 cannot reach the loopback address 127.0.0.1:9192; pass \
+                 --internal-listen with a routable address of this machine"
             ],
         );
         let listener = ("chronik.internal.listener", "d:9192");
         refused(
             &[join, listener, open],
             &expect![
-                "chronik.join (command line): the internal listener d:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
+                "chronik.join (command line): the internal listener d:9192 is reachable from other machines, so \
+                 nodes must authenticate each other: give all nodes the same cluster secret \
+                 (--cluster-secret-file FILE)"
             ],
         );
         let config = resolve(&[join, listener, open, secret]).unwrap();
@@ -463,7 +480,9 @@ mod tests {
         refused(
             &[listener],
             &expect![
-                "chronik.internal.listener (command line): the internal listener d:9192 is reachable from other machines, so nodes must authenticate each other: give all nodes the same cluster secret (--cluster-secret-file FILE)"
+                "chronik.internal.listener (command line): the internal listener d:9192 is reachable from other \
+                 machines, so nodes must authenticate each other: give all nodes the same cluster secret \
+                 (--cluster-secret-file FILE)"
             ],
         );
     }
@@ -493,14 +512,16 @@ mod tests {
         refused(
             &[local, ("chronik.internal.listener", "127.0.0.1:9999")],
             &expect![
-                "chronik.internal.listener (command line): 127.0.0.1:9999 differs from the address that other nodes connect to, 127.0.0.1:9192; behind NAT or port forwarding, pass --internal-advertise 127.0.0.1:9192"
+                "chronik.internal.listener (command line): 127.0.0.1:9999 differs from the address that other nodes \
+                 connect to, 127.0.0.1:9192; behind NAT or port forwarding, pass --internal-advertise 127.0.0.1:9192"
             ],
         );
         let advertised = "chronik.internal.advertised.listener";
         refused(
             &[local, (advertised, "127.0.0.1:9999")],
             &expect![
-                "chronik.internal.advertised.listener (command line): 127.0.0.1:9999 differs from this node's address in chronik.voters, 127.0.0.1:9192"
+                "chronik.internal.advertised.listener (command line): 127.0.0.1:9999 differs from this node's \
+                 address in chronik.voters, 127.0.0.1:9192"
             ],
         );
         let forwarded = [
@@ -515,7 +536,8 @@ mod tests {
                 ("chronik.cluster.secret.file", "f"),
             ],
             &expect![
-                "listeners (default): 127.0.0.1:9092 is a loopback address, but the cluster spans several machines and clients must reach every broker; pass --listen 0.0.0.0:9092"
+                "listeners (default): 127.0.0.1:9092 is a loopback address, but the cluster spans several machines \
+                 and clients must reach every broker; pass --listen 0.0.0.0:9092"
             ],
         );
     }

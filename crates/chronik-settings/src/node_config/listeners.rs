@@ -142,7 +142,8 @@ impl Reader<'_> {
                 .split([',', '@'])
                 .filter_map(|part| Endpoint::parse(part.trim()).ok());
             if names.any(|endpoint| Endpoint::SECURED_NAMES.contains(&endpoint.name.as_str())) {
-                let text = "a security protocol in this address has no effect; write HOST:PORT, and set chronik.internal.tls or chronik.http.tls";
+                let text = "a security protocol in this address has no effect; write HOST:PORT, and set \
+                            chronik.internal.tls or chronik.http.tls";
                 return Err(self.invalid(setting, text));
             }
         }

@@ -207,7 +207,8 @@ impl SaslConfig {
         let mut listeners = BTreeMap::new();
         let mut has_client_auth = false;
         for name in config.listeners.iter().map(|listener| &listener.name) {
-            let (lookup, protocol) = (Lookup::new(config, name), config.protocol_of(name));
+            let lookup = Lookup::new(config, name);
+            let protocol = config.protocol_of(name);
             has_client_auth |= config.client_auth(name) == ClientAuth::Required;
             if protocol.has_sasl() {
                 listeners.insert(name.clone(), lookup.listener()?);
@@ -334,7 +335,8 @@ impl<'a> Lookup<'a> {
             return Ok(BTreeMap::new());
         }
         let problem = format!(
-            "this login module is not supported, because Chronik has no Kerberos and loads no Java classes; {} uses {KAFKA_SECURITY}{}",
+            "this login module is not supported, because Chronik has no Kerberos and loads no Java classes; {} uses \
+             {KAFKA_SECURITY}{}",
             of.name(),
             of.login_module()
         );
@@ -348,7 +350,8 @@ impl<'a> Lookup<'a> {
             return Ok(());
         }
         let problem = format!(
-            "{class} is not supported, because Chronik loads no Java classes; remove the setting to use the built-in {}",
+            "{class} is not supported, because Chronik loads no Java classes; remove the setting to use the \
+             built-in {}",
             self.mechanism
         );
         Err(self.invalid(name, &problem))
@@ -371,7 +374,13 @@ impl<'a> Lookup<'a> {
             let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
             match required(&name) {
                 Err(_) if self.text(&waiver) == "true" => Ok(String::new()),
-                Err(_) => Err(self.invalid(&name, &format!("is required, because OAUTHBEARER is enabled; to accept any {claim}, set {waiver}=true"))),
+                Err(_) => Err(self.invalid(
+                    &name,
+                    &format!(
+                        "is required, because OAUTHBEARER is enabled; to accept \
+                    any {claim}, set {waiver}=true"
+                    ),
+                )),
                 value => value,
             }
         };

@@ -24,13 +24,15 @@ pub(crate) const SETTINGS: &[Setting] = &[
         HEARTBEAT_URL,
         "",
         Kind::Password,
-        "URL that gets a GET request every minute while any node runs, for a service that alerts when they stop. Set it on every node.",
+        "URL that gets a GET request every minute while any node runs, for a service that alerts when they stop. Set \
+         it on every node.",
     ),
     plain(
         FORMAT,
         "auto",
         Kind::Choice(&["auto", "json", "slack", "ntfy"]),
-        "Format of the requests to chronik.alerts.url; auto recognizes Slack and ntfy by the URL, and otherwise sends json.",
+        "Format of the requests to chronik.alerts.url; auto recognizes Slack and ntfy by the URL, and otherwise \
+         sends json.",
     ),
     plain(
         CLUSTER_NAME,
@@ -42,6 +44,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         INTERVAL,
         "30000",
         Kind::Int(100, 600_000),
-        "Interval at which a node checks for findings, in milliseconds. The times in all rules and between heartbeats are multiples of it, so shorten it only for tests.",
+        "Interval at which a node checks for findings, in milliseconds. The times in all rules and between \
+         heartbeats are multiples of it, so shorten it only for tests.",
     ),
 ];

@@ -13,7 +13,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         URL,
         "",
         Kind::Text,
-        "http or https URL of an external schema registry, which the console and the tables then use instead of the built-in one.",
+        "http or https URL of an external schema registry, which the console and the tables then use instead of the \
+         built-in one.",
     ),
     plain(
         USER,

@@ -26,7 +26,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         ISSUER,
         "",
         Kind::Text,
-        "Issuer URL of an OpenID Connect provider. It turns on single sign-on, whose users are the principals Oidc:NAME.",
+        "Issuer URL of an OpenID Connect provider. It turns on single sign-on, whose users are the principals \
+         Oidc:NAME.",
     ),
     plain(
         CLIENT_ID,
@@ -50,7 +51,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         CONSOLE_URL,
         "",
         Kind::Text,
-        "URL at which users open the console. The provider must allow the redirect URI URL/oidc-callback. Default: that of the page on which a login begins.",
+        "URL at which users open the console. The provider must allow the redirect URI URL/oidc-callback. Default: \
+         that of the page on which a login begins.",
     ),
     plain(
         PROVIDER_NAME,
@@ -62,7 +64,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         SCOPE,
         "",
         Kind::Text,
-        "Scopes that the console requests besides the usual ones, separated by spaces or commas. A list with openid, profile, email or offline_access replaces those.",
+        "Scopes that the console requests besides the usual ones, separated by spaces or commas. A list with openid, \
+         profile, email or offline_access replaces those.",
     ),
     plain(
         NAME_CLAIM,
@@ -74,19 +77,22 @@ pub(crate) const SETTINGS: &[Setting] = &[
         GROUPS_CLAIM,
         "",
         Kind::Text,
-        "Claim that lists the groups of a single sign-on. Default: chronik.sasl.oauthbearer.groups.claim, or else groups, with Cognito's and Zitadel's claims as fallbacks.",
+        "Claim that lists the groups of a single sign-on. Default: chronik.sasl.oauthbearer.groups.claim, or else \
+         groups, with Cognito's and Zitadel's claims as fallbacks.",
     ),
     plain(
         CLI_CLIENT_ID,
         DEFAULT_CLI_CLIENT,
         Kind::Text,
-        "Id of the provider's client for `chronik login`. On a listener with OAUTHBEARER, its tokens are single sign-ons too.",
+        "Id of the provider's client for `chronik login`. On a listener with OAUTHBEARER, its tokens are single \
+         sign-ons too.",
     ),
     plain(
         APPLICATION_USERS,
         "",
         Kind::Text,
-        "Comma-separated names that OAuth tokens may have although they are those of super users or of users with a password. With single sign-on, other such tokens are refused.",
+        "Comma-separated names that OAuth tokens may have although they are those of super users or of users with a \
+         password. With single sign-on, other such tokens are refused.",
     ),
     plain(
         LOGIN_PARAMETERS,
@@ -98,12 +104,14 @@ pub(crate) const SETTINGS: &[Setting] = &[
         TRUSTSTORE,
         "",
         Kind::Path,
-        "PEM file with the CA certificates that verify the provider, also for a listener's JWKS at the issuer's host. Default: the system's.",
+        "PEM file with the CA certificates that verify the provider, also for a listener's JWKS at the issuer's \
+         host. Default: the system's.",
     ),
     plain(
         REFRESH_INTERVAL,
         "180000",
         Kind::Int(500, 180_000),
-        "Interval at which the provider must confirm a console session that is in use, in milliseconds. A confirmation holds for three intervals.",
+        "Interval at which the provider must confirm a console session that is in use, in milliseconds. A \
+         confirmation holds for three intervals.",
     ),
 ];

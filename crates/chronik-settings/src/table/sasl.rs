@@ -10,19 +10,22 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "sasl.enabled.mechanisms",
         "SCRAM-SHA-256,SCRAM-SHA-512",
         Kind::Text,
-        "Mechanisms that clients of a SASL listener may use: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER. GSSAPI (Kerberos) is not supported.",
+        "Mechanisms that clients of a SASL listener may use: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER. \
+         GSSAPI (Kerberos) is not supported.",
     ),
     plain(
         "sasl.jaas.config",
         "",
         Kind::Password,
-        "JAAS entry of a mechanism: user_NAME=\"PASSWORD\" options list users of PLAIN, and ssl.* options configure the connection to the JWKS endpoint of OAUTHBEARER.",
+        "JAAS entry of a mechanism: user_NAME=\"PASSWORD\" options list users of PLAIN, and ssl.* options configure \
+         the connection to the JWKS endpoint of OAUTHBEARER.",
     ),
     plain(
         "sasl.server.callback.handler.class",
         "",
         Kind::Text,
-        "Only Kafka's own handlers for PLAIN and SCRAM and its OAuthBearerValidatorCallbackHandler are accepted; none is needed.",
+        "Only Kafka's own handlers for PLAIN and SCRAM and its OAuthBearerValidatorCallbackHandler are accepted; \
+         none is needed.",
     ),
     plain(
         "sasl.server.max.receive.size",
@@ -46,7 +49,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "connections.max.reauth.ms",
         "0",
         Kind::Int(-1, i64::MAX),
-        "Maximum lifetime of a SASL session, in milliseconds; the client must re-authenticate within it. 0 sets no maximum.",
+        "Maximum lifetime of a SASL session, in milliseconds; the client must re-authenticate within it. 0 sets no \
+         maximum.",
     ),
     plain(
         "chronik.admin.user",
@@ -58,7 +62,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.admin.password",
         "",
         Kind::Password,
-        "Initial password of the first admin. It becomes SCRAM credentials once; a later password change or deletion of the user stays in effect.",
+        "Initial password of the first admin. It becomes SCRAM credentials once; a later password change or deletion \
+         of the user stays in effect.",
     ),
     plain(
         "chronik.admin.password.file",
@@ -76,19 +81,24 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.registry.allow.anonymous",
         "false",
         Kind::Bool,
-        "Whether the schema registry also serves clients without a login and without TLS, as a PLAINTEXT listener does. They have the ACLs of User:ANONYMOUS. For the time in which a running cluster is being secured.",
+        "Whether the schema registry also serves clients without a login and without TLS, as a PLAINTEXT listener \
+         does. They have the ACLs of User:ANONYMOUS. For the time in which a running cluster is being secured.",
     ),
     plain(
         "chronik.console.mode",
         "auto",
         Kind::Choice(&["auto", "read-only", "read-write", "off"]),
-        "What the web console and its API allow. With auto, changes need a login or a browser on the node's own machine, and so does reading if all Kafka listeners are on loopback. With read-only, anonymous users can read from anywhere; with read-write, they can also make changes. ACLs apply in every mode.",
+        "What the web console and its API allow. With auto, changes need a login or a browser on the node's own \
+         machine, and so does reading if all Kafka listeners are on loopback. With read-only, anonymous users can \
+         read from anywhere; with read-write, they can also make changes. ACLs apply in every mode.",
     ),
     plain(
         "chronik.console.hosts",
         "",
         Kind::Text,
-        "Further host names under which the console, and an HTTP listener or schema registry on loopback, are served, separated by commas, or * for any. IP addresses, localhost, the machine's name and the node's advertised hosts always work.",
+        "Further host names under which the console, and an HTTP listener or schema registry on loopback, are \
+         served, separated by commas, or * for any. IP addresses, localhost, the machine's name and the node's \
+         advertised hosts always work.",
     ),
     plain(
         "sasl.oauthbearer.jwks.endpoint.url",
@@ -118,7 +128,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "sasl.oauthbearer.allow.unverified.audience",
         "false",
         Kind::Bool,
-        "Whether sasl.oauthbearer.expected.audience may be unset. A token with any aud claim, or none, is then accepted.",
+        "Whether sasl.oauthbearer.expected.audience may be unset. A token with any aud claim, or none, is then \
+         accepted.",
     ),
     plain(
         "sasl.oauthbearer.sub.claim.name",
@@ -130,7 +141,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.sasl.oauthbearer.groups.claim",
         "",
         Kind::Text,
-        "Claim of a token that lists the user's groups, such as groups or realm_access.roles. With it, ACLs of Group:NAME apply.",
+        "Claim of a token that lists the user's groups, such as groups or realm_access.roles. With it, ACLs of \
+         Group:NAME apply.",
     ),
     plain(
         "sasl.oauthbearer.clock.skew.seconds",
@@ -142,7 +154,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         "3600000",
         POSITIVE,
-        "Interval between refreshes of the JWKS, in milliseconds. A token with an unknown key also causes one, at most once a second.",
+        "Interval between refreshes of the JWKS, in milliseconds. A token with an unknown key also causes one, at \
+         most once a second.",
     ),
     plain(
         "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
@@ -166,7 +179,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "delegation.token.secret.key",
         "",
         Kind::Password,
-        "Secret from which the HMACs of delegation tokens are computed; use the same value on every node. Unset, delegation tokens are disabled.",
+        "Secret from which the HMACs of delegation tokens are computed; use the same value on every node. Unset, \
+         delegation tokens are disabled.",
     ),
     plain(
         "delegation.token.max.lifetime.ms",

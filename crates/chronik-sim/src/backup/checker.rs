@@ -186,9 +186,10 @@ impl Checker {
                     .get(&topic)
                     .is_some_and(|at| *at < self.horizon);
                 let partition = self.partitions.entry(partition_key).or_default();
-                match is_stored {
-                    true => partition.stored.insert(suffix),
-                    false => partition.stored.remove(&suffix),
+                if is_stored {
+                    partition.stored.insert(suffix)
+                } else {
+                    partition.stored.remove(&suffix)
                 };
                 if let (true, Ok(version)) = (is_stored, version) {
                     expect_ready(partition.add(&all, partition_key, version))
@@ -210,7 +211,8 @@ impl Checker {
         let Some(mut backup) = Backup::open(live.clone(), at, OnDamage::Fail).await? else {
             return Ok(());
         };
-        let (mut topics, mut covered) = (backup.catalog.topics.clone(), backup.written);
+        let mut topics = backup.catalog.topics.clone();
+        let mut covered = backup.written;
         topics.retain(|topic| {
             self.deleted
                 .get(&topic.id)
@@ -324,10 +326,8 @@ impl Checker {
             return self.report(Err("the store is empty".to_owned()));
         };
         for (partition_key, partition) in std::mem::take(&mut self.partitions) {
-            let (is_clean, leader) = (
-                !watch.was_led_uncleanly(partition_key),
-                leaders.get(&partition_key),
-            );
+            let is_clean = !watch.was_led_uncleanly(partition_key);
+            let leader = leaders.get(&partition_key);
             if leader.is_some() && self.deleted.contains_key(&partition_key.0) {
                 self.report(Err(format!(
                     "a catalog records {partition_key:?} as deleted"
@@ -438,7 +438,8 @@ impl Partition {
         is_clean: bool,
         leader: Option<&Replica>,
     ) -> Result<(), String> {
-        let (committed, mut chunks) = (&self.committed, BTreeMap::<u64, Chunk>::new());
+        let committed = &self.committed;
+        let mut chunks = BTreeMap::<u64, Chunk>::new();
         let visible = is_clean.then(|| committed.visible());
         for entry in self.manifests.values().flat_map(|landed| &landed.chunks) {
             if let btree_map::Entry::Vacant(vacant) = chunks.entry(entry.suffix) {
@@ -451,10 +452,8 @@ impl Partition {
             }
         }
         let compare = |version: &Version, landed: &StoredManifest, log: &[&Row], from: Offset| {
-            let (manifest, parts) = (
-                &landed.manifest,
-                landed.chunks.iter().map(|entry| &chunks[&entry.suffix]),
-            );
+            let manifest = &landed.manifest;
+            let parts = landed.chunks.iter().map(|entry| &chunks[&entry.suffix]);
             // A new generation may have cut a chunk short.
             let parts = parts.zip(&landed.chunks);
             let rows = parts.clone().flat_map(|(chunk, entry)| {
@@ -484,10 +483,8 @@ impl Partition {
             let (rows, end) =
                 contents::read(&leader.log, Offset::ZERO, leader.log.offsets().log_end);
             if newest.manifest.end() <= end {
-                let (mut local, start) = (
-                    contents::visible(rows.iter(), |_| true),
-                    leader.log.offsets().log_start,
-                );
+                let mut local = contents::visible(rows.iter(), |_| true);
+                let start = leader.log.offsets().log_start;
                 local.retain(|row| row.offset >= start.get());
                 compare(version, newest, &local, start)?;
             }

@@ -30,7 +30,8 @@ impl Row {
 
 /// Decodes the batches up to the first damaged one. Also returns the offset after the last intact batch.
 pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
-    let (mut rows, mut end) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut end = None;
     for (at, header) in BatchIter::new(batches).map_while(Result::ok) {
         let batch = batches.slice(at..at + header.size());
         let records =
@@ -54,7 +55,8 @@ pub(super) fn rows(batches: &Bytes) -> (Vec<Row>, Option<Offset>) {
 /// Reads a replica's records from `from` up to `upto`, as far as they are readable. Also returns the offset at which
 /// reading stopped.
 pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>, Offset) {
-    let (mut all, mut from) = (Vec::new(), from.max(log.offsets().log_start));
+    let mut all = Vec::new();
+    let mut from = from.max(log.offsets().log_start);
     while from < upto
         && let Ok(read) = log.read(from, 1 << 20, upto, true)
         // No CRC covers a batch's leader epoch. Without this check, the checker would keep a corrupted epoch even after

@@ -109,7 +109,8 @@ impl SimStore {
         let rng = Rng::seeded(seed ^ 0x0057_04e5);
         let choose = |values: &[u64]| pick(&rng, values).unwrap_or_default();
         let window_ms = pick(&rng, &["1500", "4000", "8000"]).unwrap_or_default();
-        let (interval, window) = (choose(&[200, 500]), window_ms.parse().unwrap_or_default());
+        let interval = choose(&[200, 500]);
+        let window = window_ms.parse().unwrap_or_default();
         let sizes = (
             choose(&[4 << 10, 64 << 10]),
             pick(&rng, &[4, 8]).unwrap_or(4),
@@ -149,7 +150,8 @@ impl SimStore {
             machine,
             clock: Some(clock.clone()),
         });
-        (config.remote_url, config.backup_sizes) = (Some(store.url.clone()), Some(self.sizes));
+        config.remote_url = Some(store.url.clone());
+        config.backup_sizes = Some(self.sizes);
         config.upload_interval = self.interval;
         store
     }
@@ -251,7 +253,8 @@ impl SimStore {
     }
 
     fn names(&self, prefix: &str) -> Vec<String> {
-        let (state, mut names) = (self.lock(), Vec::new());
+        let state = self.lock();
+        let mut names = Vec::new();
         let prefix = if prefix.is_empty() {
             String::new()
         } else {
@@ -287,13 +290,15 @@ fn failure() -> io::Error {
 
 impl Remote {
     fn fate(&self, now: Duration, is_put: bool) -> RequestOutcome {
-        let (period, rng) = (self.store.period(self.machine, now), &self.store.rng);
+        let period = self.store.period(self.machine, now);
+        let rng = &self.store.rng;
         // The clients get no minimum latency during the faults. The restore window is so short that a slow restore
         // would hardly ever finish before the nodes delete its objects.
         let is_near = self.machine == CLIENTS && !self.store.lock().is_healed;
         let distance = self.store.distance * u32::from(!is_near);
         let leg = || distance + millis(rng, 0, if period == Period::Slow { 400 } else { 3 });
-        let (there, mut back) = (leg(), leg());
+        let there = leg();
+        let mut back = leg();
         let (lands, succeeds) = match (period, rng.below(20)) {
             (Period::Down, _) | (Period::Flaky, 0) => (None, false),
             (Period::Full, _) if is_put => (None, false),
@@ -313,10 +318,8 @@ impl Remote {
     }
 
     fn write(&self, write: Write) -> IoFuture<()> {
-        let (store, now) = (
-            self.store.clone(),
-            turmoil::sim_elapsed().unwrap_or_default(),
-        );
+        let store = self.store.clone();
+        let now = turmoil::sim_elapsed().unwrap_or_default();
         let fate = self.fate(now, write.1.is_some());
         if let (key, Some(object)) = &write
             && !fate.succeeds

@@ -14,7 +14,10 @@ use chronik_sim::variants::{self, CASES, Case};
 use chronik_sim::{Report, Scenario, parallel};
 use tracing::Level;
 
-const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | comparison | flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] [--debug] [--only KIND] [--variant NAME]
+const USAGE: &str = "usage: sim [node | cluster | transactions | absences | groups | registry | backup | migration | \
+                     flipped-bits | damage | matrix | mistakes | all-mistakes | lost-tail | liveness | comparison | \
+                     flapping | intermittent-loss] [--seed N | --seeds A..B] [--minutes M] [--jobs N] [--log] \
+                     [--debug] [--only KIND] [--variant NAME]
        sim variants [NAME...]
        sim probe NAME SEED
   node          one node only
@@ -82,7 +85,8 @@ fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, Stri
     if cases.is_empty() {
         cases.extend(CASES);
     }
-    let (search, mut missed) = (variants::Search::default(), 0);
+    let search = variants::Search::default();
+    let mut missed = 0;
     let find = |case: &'static Case| {
         let begun = Instant::now();
         let found = search.find(case, |seed| probe_in_child(case, seed));
@@ -90,7 +94,9 @@ fn search_variants(names: impl Iterator<Item = String>) -> Result<ExitCode, Stri
         (case, found)
     };
     parallel::map_in_order(cores(), cases.iter().copied(), find, |(case, found)| {
-        let (name, scenario, seeds) = (case.name, case.scenario.name(), case.seeds);
+        let name = case.name;
+        let scenario = case.scenario.name();
+        let seeds = case.seeds;
         match found {
             Ok(variants::Finding { seed, violation }) => {
                 println!("{name}: found by {scenario} seed {seed} of {seeds}: {violation}");

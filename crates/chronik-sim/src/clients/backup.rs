@@ -58,7 +58,8 @@ impl BackupClients {
     /// Restores the topic repeatedly until the other clients stop. Each restored partition must be a prefix of the
     /// original.
     pub(crate) async fn restore_repeatedly(self) -> turmoil::Result {
-        let (rng, clients) = (self.clients.rng(91), &self.clients);
+        let rng = self.clients.rng(91);
+        let clients = &self.clients;
         let stopping = || async {
             while !clients.is_stopping() {
                 sleep(Duration::from_millis(100)).await;
@@ -117,7 +118,8 @@ impl BackupClients {
         at: Option<Timestamp>,
         is_whole: bool,
     ) -> Result<(), String> {
-        let (recorder, mut outcome) = (&self.clients.recorder, Ok(()));
+        let recorder = &self.clients.recorder;
+        let mut outcome = Ok(());
         for _ in 0..ATTEMPTS {
             outcome = Box::pin(self.restore(at)).await;
             recorder.note(format_args!("the restore at {at:?} ends with {outcome:?}"));
@@ -134,13 +136,15 @@ impl BackupClients {
                     .await
                     .map_err(|error| error.to_string())
             };
-            let (restored, original) = (read(RESTORED).await?, read(TOPIC).await?);
+            let restored = read(RESTORED).await?;
+            let original = read(TOPIC).await?;
             // Only the common prefix is compared, because a new leader of the original topic may not yet expose all
             // committed records.
             let is_prefix = (restored.iter().zip(&original))
                 .all(|(a, b)| (a.offset, &a.value) == (b.offset, &b.value));
             if !is_prefix || (is_whole && restored.len() != original.len()) {
-                let (got, all) = (restored.len(), original.len());
+                let got = restored.len();
+                let all = original.len();
                 recorder.violation(format_args!(
                     "I18: the {got} restored records of partition {partition} differ from its {all} records"
                 ));
@@ -161,7 +165,8 @@ impl BackupClients {
             replication_factor: Some(2),
             ..RestoreOptions::default()
         };
-        let (store, client) = (self.store.for_clients(), self.clients.connect().await);
+        let store = self.store.for_clients();
+        let client = self.clients.connect().await;
         let source = Source {
             at: at.map(|time| Moment { time, age: None }),
             ..Source::default()

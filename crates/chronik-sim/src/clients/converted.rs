@@ -66,7 +66,8 @@ impl Clients {
 
     /// Switches the topic between compacted and tiered in an endless loop.
     pub(super) async fn convert_repeatedly(&self) {
-        let (rng, mut model) = (self.rng(98), Model::default());
+        let rng = self.rng(98);
+        let mut model = Model::default();
         self.make_topic(CONVERTED, 1, &COMPACTED[..1]).await;
         loop {
             self.alter(CONVERTED, &COMPACTED).await;

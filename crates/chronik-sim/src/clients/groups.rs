@@ -147,7 +147,8 @@ impl GroupClients {
 
     /// Runs all clients, and checks the groups once the scenario stops the clients.
     pub(crate) async fn run(self) -> turmoil::Result {
-        let (mut members, mut checks) = (JoinSet::new(), JoinSet::new());
+        let mut members = JoinSet::new();
+        let mut checks = JoinSet::new();
         for (protocol, first) in [(Protocol::Consumer, 50), (Protocol::Streams, 60)] {
             let roles = [Role::Lasting, Role::Lasting, Role::Temporary];
             for (process, role) in (first..).zip(roles) {
@@ -190,7 +191,8 @@ impl GroupClients {
         while !self.clients.is_stopping() {
             sleep(HEARTBEAT_INTERVAL).await;
         }
-        let (rng, mut late) = (self.clients.rng(process + 1), JoinSet::new());
+        let rng = self.clients.rng(process + 1);
+        let mut late = JoinSet::new();
         let mut result = self.until_stable(protocol, 2, &rng).await;
         if result.is_ok() {
             late.spawn(Member::run(self.clone(), protocol, process, Role::Lasting));
@@ -242,7 +244,8 @@ impl GroupClients {
 
     /// After the producer has ended, the share group's start offsets must reach the log end offsets.
     async fn check_completion(&self) {
-        let (client, recorder) = (self.clients.connect().await, &self.clients.recorder);
+        let client = self.clients.connect().await;
+        let recorder = &self.clients.recorder;
         let Some(ends) = self.clients.log_ends(&client, 73).await else {
             return recorder.violation("the log ends cannot be found");
         };
@@ -252,10 +255,12 @@ impl GroupClients {
             while start() < end.offset.get() && now() < deadline {
                 sleep(Duration::from_millis(50)).await;
             }
-            let (start, end) = (start(), end.offset.get());
+            let start = start();
+            let end = end.offset.get();
             if start < end {
                 recorder.violation(format_args!(
-                    "I12: the share group's start offset of {TOPIC}-{partition} stays at {start}, and the log ends at {end}"
+                    "I12: the share group's start offset of {TOPIC}-{partition} stays at {start}, and the log ends \
+                     at {end}"
                 ));
             }
         }

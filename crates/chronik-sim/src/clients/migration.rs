@@ -77,7 +77,8 @@ impl Observer for MigrationClients {
 fn skipped_offsets(warning: &str) -> Option<u32> {
     let (_, range) = warning.split_once("the source deleted offsets ")?;
     let mut offsets = range.split(' ').filter_map(|word| word.parse::<u32>().ok());
-    let (first, last) = (offsets.next()?, offsets.next()?);
+    let first = offsets.next()?;
+    let last = offsets.next()?;
     Some(last - first + 1)
 }
 
@@ -193,7 +194,8 @@ impl MigrationClients {
     }
 
     async fn connect(&self) -> Migration<'_> {
-        let (source, target) = (self.source.connect().await, self.target.connect().await);
+        let source = self.source.connect().await;
+        let target = self.target.connect().await;
         Migration::new(source, target, self)
     }
 
@@ -273,10 +275,13 @@ impl MigrationClients {
     /// promoted, the crash point restarts at the first step.
     async fn promote_with_crashes(&self, rng: &Rng, is_forced: bool) {
         let stride_max = if coin(rng) { 1 } else { 8 };
-        let (mut steps, mut moved, mut failures) = (0, None, 0);
+        let mut steps = 0;
+        let mut moved = None;
+        let mut failures = 0;
         loop {
             self.progress.runs.fetch_add(1, Relaxed);
-            let (migration, target) = (self.connect().await, self.target.connect().await);
+            let migration = self.connect().await;
+            let target = self.target.connect().await;
             let standby = Standby::new(target);
             let options = PromoteOptions {
                 replication_factor: None,
@@ -289,9 +294,10 @@ impl MigrationClients {
                 brings_transactions: true,
             };
             let command = async {
-                match is_forced {
-                    true => (standby.force(&standby.plan_force(&selection()).await?)).await,
-                    false => migration.promote(&selection(), options).await.map(drop),
+                if is_forced {
+                    (standby.force(&standby.plan_force(&selection()).await?)).await
+                } else {
+                    migration.promote(&selection(), options).await.map(drop)
                 }
             };
             let ended = crash_after(steps, Box::pin(command)).await;
@@ -304,9 +310,10 @@ impl MigrationClients {
                 (status.topics.iter()).any(|topic| topic.state == TopicState::Promoted);
             if is_promoted && moved.is_none() {
                 steps = 0;
-                moved = Some(match is_forced {
-                    true => Commits::new(),
-                    false => Box::pin(self.move_application()).await,
+                moved = Some(if is_forced {
+                    Commits::new()
+                } else {
+                    Box::pin(self.move_application()).await
                 });
             }
             if let Some(Err(error)) = &ended {

@@ -71,7 +71,8 @@ impl Clients {
     /// unknown.
     async fn request(&self, operation: &Operation, insists: bool, rng: &Rng) -> (Response, bool) {
         let now = || turmoil::sim_elapsed().unwrap_or_default();
-        let (deadline, mut is_in_doubt) = (now() + RETRY_MAX, false);
+        let deadline = now() + RETRY_MAX;
+        let mut is_in_doubt = false;
         let options = ConnectionOptions {
             connect_timeout: Duration::from_millis(500),
             request_timeout: RETRY_MAX,

@@ -133,7 +133,8 @@ impl Clients {
     /// Sends several records together, so that they share a batch. Sometimes also deletes earlier records with
     /// DeleteRecords.
     async fn write_some(&self, rng: &Rng, partition: PartitionId) -> Result<(), ClientError> {
-        let (client, is_safe) = (self.connect().await, coin(rng));
+        let client = self.connect().await;
+        let is_safe = coin(rng);
         let options = ProducerOptions {
             acks: if is_safe { Acks::All } else { Acks::Leader },
             // Only some producers are idempotent, because compaction keeps an idempotent producer's last batch and so

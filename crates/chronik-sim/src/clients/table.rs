@@ -204,7 +204,8 @@ impl TableWriter {
     /// Chooses the records of the next transaction, and whether it commits.
     fn plan(&mut self) -> (Vec<Write>, bool) {
         self.transactions += 1;
-        let (process, number) = (self.process, self.transactions);
+        let process = self.process;
+        let number = self.transactions;
         let value = Some(Bytes::from(format!("value-{number}")));
         let mut writes = vec![(format!("often-{process}").into(), value.clone())];
         // Some transactions have no write-once key, so that compaction leaves nothing of them but the marker.

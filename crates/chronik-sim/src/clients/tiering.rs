@@ -48,7 +48,8 @@ impl TieringClients {
     }
 
     async fn tier_and_read(&self) {
-        let (rng, mut known) = (self.clients.rng(97), BTreeMap::new());
+        let rng = self.clients.rng(97);
+        let mut known = BTreeMap::new();
         // In half of the runs, the topics already have records and a backup when they become tiered.
         sleep(millis(&rng, 0, 6_000) * u32::from(coin(&rng))).await;
         self.clients.alter(TOPIC, &EAGER).await;
@@ -89,7 +90,8 @@ impl TieringClients {
         }
         let records = read_all(client, TOPIC, id, IsolationLevel::ReadCommitted).await?;
         if let Some((now, before)) = records.iter().zip(&*known).find(|(a, b)| a != b) {
-            let (now, before) = (now.offset, before.offset);
+            let now = now.offset;
+            let before = before.offset;
             self.violation(
                 id,
                 &format!("a read gives offset {now} in place of {before}"),

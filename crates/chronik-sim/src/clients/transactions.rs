@@ -109,7 +109,7 @@ impl TransactionClients {
         loop {
             let options = ClientOptions {
                 patience: Duration::from_secs(600),
-                unknown_topic_patience: Duration::from_secs(600),
+                unknown_topic_timeout: Duration::from_secs(600),
                 backoff_max: Duration::from_millis(250),
                 ..self.clients.connect().await.options().clone()
             };
@@ -137,7 +137,8 @@ impl TransactionClients {
     pub(crate) async fn write(self) -> turmoil::Result {
         let mut writers = JoinSet::new();
         for process in 1..=WRITERS {
-            let (shared, stop) = (self.clone(), self.stop.subscribe());
+            let shared = self.clone();
+            let stop = self.stop.subscribe();
             writers.spawn(async move {
                 let writer = TransactionWriter::connect(shared, process).await;
                 Box::pin(writer.run(stop)).await;
@@ -145,7 +146,8 @@ impl TransactionClients {
         }
         // A retry after the producer has expired is a duplicate, in Kafka too.
         if self.clients.settings.producer_expiration_ms.is_none() {
-            let (stop, client) = (self.stop.subscribe(), self.connect_patiently().await);
+            let stop = self.stop.subscribe();
+            let client = self.connect_patiently().await;
             let writer = Writer {
                 process: 4,
                 interval: Duration::from_millis(300),
@@ -160,7 +162,8 @@ impl TransactionClients {
 
     /// Runs one member of the group that copies the input topic to the output topic.
     pub(crate) async fn process(self, index: u32) -> turmoil::Result {
-        let (process, stop) = (40 + index, self.stop_processors.subscribe());
+        let process = 40 + index;
+        let stop = self.stop_processors.subscribe();
         let producer = self.producer(self.clients.connect().await, process);
         let options = ProcessorOptions {
             addresses: self.clients.addresses.clone(),
@@ -168,7 +171,8 @@ impl TransactionClients {
             interval: Duration::from_millis(100),
             lifetime_max: Duration::from_secs(6),
         };
-        let (client, rng) = (self.connect_patiently().await, self.clients.rng(process));
+        let client = self.connect_patiently().await;
+        let rng = self.clients.rng(process);
         let processor = Processor::new(&self.group, &self.workload, client, producer, options, rng);
         Box::pin(processor.run(stop)).await;
         Ok(())
@@ -208,7 +212,8 @@ impl TransactionClients {
     }
 
     async fn poll_offsets(&self) {
-        let (client, group) = (self.clients.connect().await, self.group.name());
+        let client = self.clients.connect().await;
+        let group = self.group.name();
         loop {
             sleep(Duration::from_millis(250)).await;
             let invoked = self.clients.recorder.stamp();
@@ -221,7 +226,8 @@ impl TransactionClients {
 
     /// Makes the internal topics compact eagerly, and then sends DeleteRecords regardless of open transactions.
     pub(crate) async fn clean_up(self) -> turmoil::Result {
-        let (stop, rng) = (self.stop.subscribe(), self.clients.rng(81));
+        let stop = self.stop.subscribe();
+        let rng = self.clients.rng(81);
         let client = self.clients.connect().await;
         let set = |(name, value): (&str, &str)| ConfigChange::Set(name.into(), value.into());
         let changes = [set(("segment.ms", "1000")), set(EAGER_COMPACTION)];

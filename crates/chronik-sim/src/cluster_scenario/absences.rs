@@ -193,7 +193,8 @@ fn start(world: &mut World<'_>, clients: &Clients) -> Result<Table, Stuck> {
 /// Keeps a node down or cut off, and returns its machine.
 fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck> {
     let at = any(world);
-    let (is_cut_off, jumps) = (world.rng.below(3) == 0, world.rng.below(4) == 0);
+    let is_cut_off = world.rng.below(3) == 0;
+    let jumps = world.rng.below(4) == 0;
     let lasts = millis(&world.rng, 3500, 6000);
     let name = world.machines[at].name;
     world.note(&format!(
@@ -202,9 +203,10 @@ fn stay_away(world: &mut World<'_>, jumped_ms: &mut i64) -> Result<usize, Stuck>
     if !is_cut_off {
         world.kill_without_restart(at);
     }
-    let links = match is_cut_off {
-        true => links_of(world, at),
-        false => Vec::new(),
+    let links = if is_cut_off {
+        links_of(world, at)
+    } else {
+        Vec::new()
     };
     world.cut_for(&links, lasts / 2)?;
     if jumps {
@@ -274,13 +276,15 @@ fn first_difference(found: &Contents, model: &Outcomes) -> Option<String> {
 /// transaction indexes.
 fn read_committed(log: &Arc<PartitionLog>) -> Result<Contents, String> {
     let offsets = log.offsets();
-    let (start, end) = (offsets.log_start, offsets.log_end);
+    let start = offsets.log_start;
+    let end = offsets.log_end;
     let read = || log.read_aborted(start..end, log.stable_view(end));
     // The first read of a corrupt index rebuilds it.
     let aborted = read().and_then(|first| first.map_or_else(read, |found| Ok(Some(found))));
     let aborted = aborted.map_err(|error| error.to_string())?;
     let aborted = aborted.ok_or("its aborted transactions cannot be read")?;
-    let (bytes, mut found) = (contents(log, start)?, Contents::new());
+    let bytes = contents(log, start)?;
+    let mut found = Contents::new();
     for batch in BatchIter::new(&bytes) {
         let (at, header) = batch.map_err(|error| error.to_string())?;
         let is_aborted = aborted.iter().any(|transaction| {

@@ -110,7 +110,8 @@ fn depose_leader(
     world.start_in_background("deposed-writer", move || writer.clone().write_deposed());
     clients.set_writing(true);
     let state = |world: &World<'_>| {
-        let (topic, id) = (world.watch.newest()?.topic(DEPOSED)?, PartitionId::new(0));
+        let topic = world.watch.newest()?.topic(DEPOSED)?;
+        let id = PartitionId::new(0);
         Some(((topic.id, id), topic.partition(id)?.clone()))
     };
     let leader = |world: &World<'_>| state(world)?.1.leader.map(machine_index);
@@ -118,10 +119,8 @@ fn depose_leader(
         let newest = state(world).and_then(|(key, _)| world.backup.as_ref()?.newest(key));
         newest.is_some_and(|manifest| manifest.may_have_evicted) && is_whole(world)
     })?;
-    let (deposed, key) = (
-        leader(world).expect("the cluster is whole"),
-        state(world).expect("it is tiered").0,
-    );
+    let deposed = leader(world).expect("the cluster is whole");
+    let key = state(world).expect("it is tiered").0;
     let machines = 0..world.nodes().len();
     (machines.clone()).for_each(|at| store.script(at, Some(Period::Down)));
     world.run_for(millis(&world.rng, 1_500, 3_000))?;
@@ -166,7 +165,8 @@ fn lose_records(
     });
     clients.set_writing(true);
     let state = |world: &World<'_>| {
-        let (topic, id) = (world.watch.newest()?.topic(LOSSY)?, PartitionId::new(0));
+        let topic = world.watch.newest()?.topic(LOSSY)?;
+        let id = PartitionId::new(0);
         Some(((topic.id, id), topic.partition(id)?.clone()))
     };
     let last_chunk = |world: &World<'_>| {

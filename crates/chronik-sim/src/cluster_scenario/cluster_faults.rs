@@ -36,7 +36,7 @@ pub enum Kind {
     /// A second process claims the identity of a running node.
     Double,
     /// An unauthenticated peer connects to the internal listener, or a client claims to be a replica.
-    Stranger,
+    Unauthenticated,
     /// A machine comes back with an empty disk.
     Loss,
     /// Two of three disks are lost, and found again.
@@ -65,7 +65,7 @@ const KINDS: [(&str, Kind, u64); 17] = [
     ("stall", Kind::Stall, 3),
     ("clock", Kind::Clock, 2),
     ("double", Kind::Double, 1),
-    ("stranger", Kind::Stranger, 2),
+    ("stranger", Kind::Unauthenticated, 2),
     ("loss", Kind::Loss, 3),
     ("majority", Kind::Majority, 1),
     ("copy", Kind::Copy, 1),
@@ -139,7 +139,7 @@ pub(super) enum Fault {
         lasts: Duration,
     },
     /// An unauthenticated peer connects to a machine while these links are cut.
-    Stranger {
+    Unauthenticated {
         at: usize,
         links: Vec<Link>,
         lasts: Duration,
@@ -200,24 +200,24 @@ impl Fault {
                 at: draw_target(world),
                 lasts: millis(&world.rng, 500, 6_000),
             },
-            Kind::Stranger => {
+            Kind::Unauthenticated => {
                 // Half of these faults target a leader that is waiting for its followers, because a false follower
                 // could mislead that leader.
-                let (at, links) = match coin(&world.rng) {
-                    true => {
-                        let at = leader(world);
-                        (at, links_of(world, at))
-                    }
-                    false => (draw_target(world), Vec::new()),
+                let (at, links) = if coin(&world.rng) {
+                    let at = leader(world);
+                    (at, links_of(world, at))
+                } else {
+                    (draw_target(world), Vec::new())
                 };
                 let lasts = millis(&world.rng, 500, 6_000);
-                Self::Stranger { at, links, lasts }
+                Self::Unauthenticated { at, links, lasts }
             }
             Kind::Loss => {
                 let at = draw_target(world);
-                let may_lose = match world.plan.keeps_two_copies() {
-                    true => may_lose_disk(world, at),
-                    false => is_whole(world) && world.is_powered(),
+                let may_lose = if world.plan.keeps_two_copies() {
+                    may_lose_disk(world, at)
+                } else {
+                    is_whole(world) && world.is_powered()
                 };
                 return may_lose.then_some(Self::Loss { at });
             }
@@ -268,7 +268,7 @@ impl Fault {
             | Self::Silence { lasts, .. }
             | Self::Stall { lasts, .. }
             | Self::Double { lasts, .. }
-            | Self::Stranger { lasts, .. } => Some(*lasts),
+            | Self::Unauthenticated { lasts, .. } => Some(*lasts),
             Self::Machine { .. } | Self::Down { .. } | Self::Clock { .. } | Self::Loss { .. } => {
                 Some(Duration::from_secs(1))
             }
@@ -277,21 +277,23 @@ impl Fault {
     }
 
     pub(super) fn inject(self, world: &mut World<'_>) -> Result<(), Stuck> {
-        world.note(&format!("blow: {self:?}"));
+        world.note(&format!("fault: {self:?}"));
         if let Some(lasts) = self.concurrent_power_cut_period(world)
             && world.rng.below(3) == 0
         {
             let most = u64::try_from(lasts.as_millis()).unwrap_or(0);
-            let (at, wait) = (draw_target(world), millis(&world.rng, 0, most));
+            let at = draw_target(world);
+            let wait = millis(&world.rng, 0, most);
             world.cut_power_after(at, wait);
         }
         match self {
             Self::Machine { at, trouble } => world.inject_fault(at, trouble),
             Self::Down { at, is_killed } => {
                 for at in at {
-                    match is_killed {
-                        true => world.kill(at),
-                        false => world.cut_power(at),
+                    if is_killed {
+                        world.kill(at)
+                    } else {
+                        world.cut_power(at)
                     }
                 }
                 Ok(())
@@ -304,7 +306,7 @@ impl Fault {
                 Ok(())
             }
             Self::Double { at, lasts } => world.double(at, lasts),
-            Self::Stranger { at, links, lasts } => {
+            Self::Unauthenticated { at, links, lasts } => {
                 unauthenticated::start_peer(world, at, lasts);
                 world.cut_for(&links, lasts)
             }
@@ -373,9 +375,10 @@ fn is_disk_loss_known(world: &World<'_>, at: usize) -> bool {
 /// Draws a duration that is either shorter or longer than a broker session.
 fn long_or_short(world: &World<'_>) -> Duration {
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
-    match coin(&world.rng) {
-        true => millis(&world.rng, 50, session / 2),
-        false => longer_than_session(world),
+    if coin(&world.rng) {
+        millis(&world.rng, 50, session / 2)
+    } else {
+        longer_than_session(world)
     }
 }
 

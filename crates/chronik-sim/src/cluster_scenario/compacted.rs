@@ -34,7 +34,7 @@ pub(super) fn records(log: &PartitionLog, start: Offset) -> Result<Records, Stri
 }
 
 /// Compares the replicas, and fails with a description of the first violation.
-pub(super) fn judge(
+pub(super) fn evaluate(
     replicas: &[Records],
     acknowledged: &[Record],
     was_unclean: bool,
@@ -90,9 +90,9 @@ mod tests {
             (["aba", "bba"], "", false, false),
         ] {
             let acknowledged: Vec<_> = log(acknowledged).into_values().collect();
-            let judged =
-                [false, true].map(|was| judge(&replicas.map(log), &acknowledged, was).is_ok());
-            assert_eq!(judged, [is_right, is_right_if_unclean], "{replicas:?}");
+            let violations =
+                [false, true].map(|was| evaluate(&replicas.map(log), &acknowledged, was).is_ok());
+            assert_eq!(violations, [is_right, is_right_if_unclean], "{replicas:?}");
         }
     }
 }

@@ -59,7 +59,8 @@ fn unfinished(world: &World<'_>, operations: &Operations) -> Vec<String> {
     };
     let moves = image.planned_moves().map(|(topic, id, planned)| {
         let topic = image.topic_by_id(topic);
-        let (name, state) = (topic.map(|t| &t.name), topic.and_then(|t| t.partition(id)));
+        let name = topic.map(|t| &t.name);
+        let state = topic.and_then(|t| t.partition(id));
         format!("partition {id} of {name:?} still has {planned:?} in {state:?}")
     });
     let mut left: Vec<_> = moves.collect();
@@ -78,7 +79,8 @@ fn unfinished(world: &World<'_>, operations: &Operations) -> Vec<String> {
 }
 
 fn unfinished_on(world: &World<'_>, image: &MetadataImage, at: usize) -> Option<String> {
-    let (node, inspector) = (node_at(at), world.machines[at].inspector());
+    let node = node_at(at);
+    let inspector = world.machines[at].inspector();
     let intent = image.node_intent(node);
     let holds_replicas = || {
         let held = inspector.as_ref().map(Inspector::replicas);

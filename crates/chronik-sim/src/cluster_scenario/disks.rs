@@ -175,12 +175,11 @@ fn spoil_journal(disk: &SimDisk, rng: &Rng, is_tail: bool) -> String {
             .filter(is_frame)
             .collect();
         let below = |bound: usize| usize::try_from(rng.below(bound as u64)).unwrap_or(0);
-        let spoilt = match is_tail {
-            true => frames.len().saturating_sub(1 + below(5))..frames.len(),
-            false => {
-                let one = below(frames.len().saturating_sub(2));
-                one..frames.len().min(one + 1)
-            }
+        let spoilt = if is_tail {
+            frames.len().saturating_sub(1 + below(5))..frames.len()
+        } else {
+            let one = below(frames.len().saturating_sub(2));
+            one..frames.len().min(one + 1)
         };
         what = format!(
             "frames {spoilt:?} of {} in the journal are noise",

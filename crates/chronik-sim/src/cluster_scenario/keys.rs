@@ -31,7 +31,7 @@ pub(super) fn compare(world: &World<'_>, clients: &Clients) {
         let text = format!("I2: {} replicas of {KEYED} are there", found.len());
         world.recorder.violation(text);
     }
-    for text in judge(&clients.keys.acknowledged(), &found) {
+    for text in evaluate(&clients.keys.acknowledged(), &found) {
         world.recorder.violation(text);
     }
 }
@@ -53,7 +53,7 @@ fn last_records(log: &PartitionLog) -> Result<LastRecords, String> {
 }
 
 /// Compares the replicas' last records with the acknowledged ones and with each other, and describes each violation.
-fn judge(acknowledged: &LastRecords, replicas: &[LastRecords]) -> Vec<String> {
+fn evaluate(acknowledged: &LastRecords, replicas: &[LastRecords]) -> Vec<String> {
     let mut wrong = Vec::new();
     for (at, found) in replicas.iter().enumerate() {
         for (key, last) in acknowledged {
@@ -82,7 +82,8 @@ mod tests {
 
     fn last(records: &[(&'static str, i64, Option<u64>)]) -> LastRecords {
         let record = |(key, offset, version): &(&'static str, i64, Option<u64>)| {
-            let (offset, version) = (Offset::new(*offset), version.map(Value));
+            let offset = Offset::new(*offset);
+            let version = version.map(Value);
             let key = Bytes::from_static(key.as_bytes());
             (key, KeyedRecord { offset, version })
         };
@@ -92,19 +93,19 @@ mod tests {
     #[test]
     fn the_last_acknowledged_record_or_a_later_one_has_to_be_on_every_replica() {
         let acknowledged = last(&[("a", 7, Some(3)), ("b", 9, None)]);
-        let judged = |replicas: &[LastRecords]| judge(&acknowledged, replicas).len();
+        let violations = |replicas: &[LastRecords]| evaluate(&acknowledged, replicas).len();
         let same = acknowledged.clone();
         let later = last(&[("a", 8, Some(4)), ("b", 9, None), ("c", 1, Some(1))]);
-        assert_eq!(judged(&[same.clone(), same.clone()]), 0);
-        assert_eq!(judged(&[later.clone(), later.clone()]), 0);
-        assert_eq!(judged(&[same.clone(), later]), 1, "they differ");
+        assert_eq!(violations(&[same.clone(), same.clone()]), 0);
+        assert_eq!(violations(&[later.clone(), later.clone()]), 0);
+        assert_eq!(violations(&[same.clone(), later]), 1, "they differ");
         for wrong in [
             last(&[("a", 5, Some(2)), ("b", 9, None)]),
             last(&[("a", 7, Some(2)), ("b", 9, None)]),
             last(&[("a", 7, Some(3))]),
         ] {
-            assert_eq!(judged(std::slice::from_ref(&wrong)), 1, "{wrong:?}");
-            assert_eq!(judged(&[same.clone(), wrong]), 2);
+            assert_eq!(violations(std::slice::from_ref(&wrong)), 1, "{wrong:?}");
+            assert_eq!(violations(&[same.clone(), wrong]), 2);
         }
     }
 }

@@ -196,9 +196,10 @@ impl Schedule {
             self.queue(world, vec![Operation::Upgrade]);
         }
         for _ in 0..=world.rng.below(3) {
-            let job = match allowed == Allowed::Everything && coin(&world.rng) {
-                true => self.draw_membership_change(world),
-                false => self.draw_move(world),
+            let job = if allowed == Allowed::Everything && coin(&world.rng) {
+                self.draw_membership_change(world)
+            } else {
+                self.draw_move(world)
             };
             self.queue(world, job);
         }
@@ -211,11 +212,13 @@ impl Schedule {
     }
 
     fn draw_move(&self, world: &World<'_>) -> Vec<Operation> {
-        let (rng, image) = (&world.rng, newest(world));
+        let rng = &world.rng;
+        let image = newest(world);
         let topics = user_topics(&image);
-        let topic = match coin(rng) {
-            true => TOPIC.to_owned(),
-            false => pick(rng, &topics).unwrap_or_default(),
+        let topic = if coin(rng) {
+            TOPIC.to_owned()
+        } else {
+            pick(rng, &topics).unwrap_or_default()
         };
         let factor = pick(rng, &[self.replication_factor_min, 2, 3, 3, 4]).unwrap_or(2);
         let node = node_at(draw_target(world));
@@ -279,11 +282,13 @@ impl Schedule {
     }
 
     fn draw_membership_change(&self, world: &mut World<'_>) -> Vec<Operation> {
-        let at = match coin(&world.rng) {
-            true => controller(world),
-            false => any(world),
+        let at = if coin(&world.rng) {
+            controller(world)
+        } else {
+            any(world)
         };
-        let (node, operations) = (node_at(at), &self.operations);
+        let node = node_at(at);
+        let operations = &self.operations;
         let may_leave = redundancy::may_take_vote(world, operations, at);
         let dead = redundancy::dead(world);
         match (world.rng.below(10), dead) {
@@ -294,9 +299,10 @@ impl Schedule {
             }
             (4 | 5, None) if redundancy::may_impair(world, operations, at) => {
                 world.retire(at);
-                match coin(&world.rng) {
-                    true => world.kill(at),
-                    false => world.cut_power(at),
+                if coin(&world.rng) {
+                    world.kill(at)
+                } else {
+                    world.cut_power(at)
                 }
                 self.with_preparation(world, Operation::RemoveNode(node))
             }
@@ -424,9 +430,10 @@ fn join(world: &mut World<'_>) -> bool {
     let Some(at) = pick(&world.rng, &free) else {
         return false;
     };
-    let entry = match coin(&world.rng) {
-        true => Entry::Join,
-        false => Entry::Listed,
+    let entry = if coin(&world.rng) {
+        Entry::Join
+    } else {
+        Entry::Listed
     };
     world.join(at, entry);
     true

@@ -146,7 +146,7 @@ fn finish(
     world.until("not all partitions are led and in sync", is_whole)?;
     world.run_for(Duration::from_millis(300))?;
     clients.stopping.store(true, Ordering::Relaxed);
-    world.start("judge", transactional.clone().finish());
+    world.start("evaluate", transactional.clone().finish());
     world.until_clients_end("the clients do not end")?;
     until_transactions_end(world)?;
     let equal = world.until("not all replicas come to the same end", ends_are_equal);
@@ -180,7 +180,8 @@ pub(super) fn until_transactions_end(world: &mut World<'_>) -> Result<(), Stuck>
 fn open_transactions(world: &World<'_>) -> Vec<String> {
     let all = replicas(world).into_iter().flatten();
     all.filter_map(|replica| {
-        let (key, first) = (replica.log.key(), replica.log.first_open_transaction()?);
+        let key = replica.log.key();
+        let first = replica.log.first_open_transaction()?;
         let name = name(&key.topic, key.partition);
         Some(format!(
             "a replica of {name} has an open transaction from {first}"
@@ -201,7 +202,7 @@ fn compare(replicas: &[Replica]) -> Result<(), String> {
             .map(|replica| compacted::records(&replica.log, start));
         // Each replica removes aborted records on its own schedule, so a missing record is allowed and only differing
         // records count.
-        return compacted::judge(&records.collect::<Result<Vec<_>, _>>()?, &[], true);
+        return compacted::evaluate(&records.collect::<Result<Vec<_>, _>>()?, &[], true);
     }
     by_bytes(replicas, start)?;
     // A replica whose log starts in the middle of a transaction does not know that transaction's first offset.

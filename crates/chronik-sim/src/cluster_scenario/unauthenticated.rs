@@ -59,13 +59,13 @@ pub(super) fn start_peer(world: &mut World<'_>, at: usize, lasts: Duration) {
     let newest = images.max_by_key(|image| image.applied());
     let free = HOSTS.into_iter().find(|host| !world.is_taken(host));
     if let (Some(image), Some(host)) = (newest, free) {
-        let stranger = UnauthenticatedPeer {
+        let peer = UnauthenticatedPeer {
             recorder: world.recorder.clone(),
             rng: Rng::seeded(world.rng.next_u64()),
             node: world.machines[at].name,
             image,
         };
-        world.start(host, stranger.call(lasts));
+        world.start(host, peer.call(lasts));
     }
 }
 
@@ -151,8 +151,8 @@ impl UnauthenticatedPeer {
             return;
         };
         let handshake = self.handshake(broker);
-        let answered = timeout(PEER_TIMEOUT, exchange(&mut socket, &handshake)).await;
-        let Ok(Ok(response)) = answered else {
+        let responded = timeout(PEER_TIMEOUT, exchange(&mut socket, &handshake)).await;
+        let Ok(Ok(response)) = responded else {
             return;
         };
         let proof = &response[response.len().saturating_sub(PROOF_BYTES)..];
@@ -175,15 +175,17 @@ impl UnauthenticatedPeer {
         };
         let member = Member {
             node_id: broker.node,
-            directory_id: match coin(&self.rng) {
-                true => broker.directory_id,
-                false => DirectoryId::new(self.rng.uuid()),
+            directory_id: if coin(&self.rng) {
+                broker.directory_id
+            } else {
+                DirectoryId::new(self.rng.uuid())
             },
         };
         // A target of -1 matches any node.
-        let target_node = match coin(&self.rng) {
-            true => -1,
-            false => i32::try_from(self.rng.below(4)).unwrap_or(0),
+        let target_node = if coin(&self.rng) {
+            -1
+        } else {
+            i32::try_from(self.rng.below(4)).unwrap_or(0)
         };
         frame(|handshake| {
             handshake.u8(HANDSHAKE_VERSION);
@@ -204,9 +206,11 @@ impl UnauthenticatedPeer {
         if let Ok(Ok(count)) = heard
             && count > 0
         {
-            let (node, response) = (self.node, &response[..count]);
-            self.recorder
-                .violation(format_args!("{node} answers a stranger: {response:?}"));
+            let node = self.node;
+            let response = &response[..count];
+            self.recorder.violation(format_args!(
+                "{node} responds to an unauthenticated peer: {response:?}"
+            ));
         }
     }
 }

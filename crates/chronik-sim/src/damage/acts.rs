@@ -77,7 +77,8 @@ impl OperatorAction {
         random: usize,
     ) -> Vec<PathBuf> {
         let disk = machine.disk.clone();
-        let (mut old, new) = (contents(older), contents(&disk));
+        let mut old = contents(older);
+        let new = contents(&disk);
         old.retain(|path, bytes| new.get(path) != Some(bytes));
         match self {
             Self::OldFilesDeleted | Self::OldFilesDeletedEverywhere => {

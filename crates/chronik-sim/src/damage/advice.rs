@@ -94,7 +94,8 @@ pub(super) fn salvage_topics(
 ) -> Result<Vec<(String, Range<i64>)>, Stuck> {
     let addresses = nodes.addresses();
     let dropped = nodes.run_client("I12: corrupt ranges remain", async move {
-        let (client, mut dropped) = (connect(&addresses).await, Vec::new());
+        let client = connect(&addresses).await;
+        let mut dropped = Vec::new();
         loop {
             let found = client.find_damage(&[], false).await?;
             if found.ranges.is_empty() && found.failures.is_empty() {

@@ -47,7 +47,8 @@ fn run_steps(nodes: &mut Nodes<'_, '_>, evidence: Evidence) -> Result<(), Stuck>
     records.write(nodes, 1)?;
     let replicas = replicas_of(nodes, PLAIN)?;
     let first = usize::from(nodes.draw(2) == 0);
-    let (victim, late) = (replicas[first], replicas[1 - first]);
+    let victim = replicas[first];
+    let late = replicas[1 - first];
     let earlier = nodes.world.machines[machine_index(victim)].copy_disk();
     records.write(nodes, 1)?;
     if evidence == Evidence::Both {

@@ -145,7 +145,8 @@ fn run_steps(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     let victim = order[cell.stop_position % order.len()];
     let before = [stored(nodes, PLAIN)?, stored(nodes, KEYED)?];
     let stopped = stop(nodes, cell, &order, victim)?;
-    let (since, original) = (nodes.world.recorder.noted(), nodes.disk(victim));
+    let since = nodes.world.recorder.noted();
+    let original = nodes.disk(victim);
     let random = usize::try_from(nodes.draw(1 << 20)).unwrap_or(0);
     for node in stopped
         .iter()
@@ -282,13 +283,11 @@ fn stop(
     };
     for (at, node) in stopped.iter().enumerate() {
         if cell.stop == Stop::OneByOne && at == 1 {
-            let (addresses, topic) = (
-                nodes.addresses(),
-                NewTopic {
-                    name: "late".to_owned(),
-                    ..NewTopic::default()
-                },
-            );
+            let addresses = nodes.addresses();
+            let topic = NewTopic {
+                name: "late".to_owned(),
+                ..NewTopic::default()
+            };
             let created = nodes.run_client("a topic is not created", async move {
                 connect(&addresses).await.create_topic(&topic).await
             })?;

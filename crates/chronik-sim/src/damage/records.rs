@@ -187,7 +187,8 @@ async fn read(client: Client, topic: &str) -> Result<Vec<(Offset, Bytes)>, Clien
         isolation: IsolationLevel::ReadCommitted,
         ..FetcherOptions::default()
     };
-    let (mut fetcher, mut values) = (Fetcher::open(client, &range, options).await?, Vec::new());
+    let mut fetcher = Fetcher::open(client, &range, options).await?;
+    let mut values = Vec::new();
     while let Some(record) = fetcher.next().await? {
         values.extend(
             record

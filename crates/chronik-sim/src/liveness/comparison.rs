@@ -90,15 +90,13 @@ fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
         if on.lost_alone_since.is_some_and(was_stalled) {
             continue;
         }
-        let is_more_exposed = on.exposed > off.exposed + ENDING / 3
+        let has_lost_redundancy = on.time_without_redundancy
+            > off.time_without_redundancy + FINAL_PERIOD / 3
             && off.is_online
             && !on.alone_since.is_some_and(was_stalled);
         writes[0] += on.writes;
         writes[1] += off.writes;
-        if on.longest_outage > off.longest_outage + BOUND
-            || (on.time_without_redundancy > off.time_without_redundancy + FINAL_PERIOD / 3
-                && off.is_online)
-        {
+        if on.longest_outage > off.longest_outage + BOUND || has_lost_redundancy {
             worse.push(format!(
                 "{TOPIC}-{id} had {on:?}, and without stepping aside {off:?}"
             ));

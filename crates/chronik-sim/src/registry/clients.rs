@@ -142,9 +142,10 @@ impl RegistryClients {
     fn pick(&self) -> Option<(u32, String)> {
         let ledger = self.ledger();
         let (newest, _) = ledger.names.last_key_value()?;
-        let from = match coin(&self.rng) {
-            true => *newest,
-            false => u32::try_from(self.rng.below(u64::from(*newest) + 1)).ok()?,
+        let from = if coin(&self.rng) {
+            *newest
+        } else {
+            u32::try_from(self.rng.below(u64::from(*newest) + 1)).ok()?
         };
         let (id, name) = ledger.names.range(from..).next()?;
         Some((*id, name.clone()))

@@ -56,7 +56,8 @@ fn assert_nodes_clean(seeds: impl Iterator<Item = u64>) -> bool {
 }
 
 fn assert_repeats(run: impl Fn(u64) -> Report) {
-    let (first, again) = (run(1), run(1));
+    let first = run(1);
+    let again = run(1);
     let lines = first.log.text().lines().zip(again.log.text().lines());
     for (first, again) in lines {
         assert_eq!(first, again);
@@ -95,7 +96,9 @@ fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
         return seeds.take(2).for_each(run);
     }
     let further = seeds.start() + 1000..=seeds.end() + 1000;
-    let (mut snapshots, mut compacted, mut large) = (0, false, false);
+    let mut snapshots = 0;
+    let mut compacted = false;
+    let mut large = false;
     let mut unseen = vec![
         "compacted",
         "durability_changed",

@@ -62,7 +62,9 @@ impl Catalog {
         cutoff: i64,
     ) -> Result<i64, Error> {
         let _turn = self.counts.acquire().await;
-        let (mut rows, mut bytes_left, mut files_left) = (0, READ_BYTES_MAX, READ_FILES_MAX);
+        let mut rows = 0;
+        let mut bytes_left = READ_BYTES_MAX;
+        let mut files_left = READ_FILES_MAX;
         for manifest in table.current(metadata).await?.manifests {
             for entry in table.live_files(Some(&manifest)).await? {
                 let statistics = &entry.statistics;
@@ -77,7 +79,8 @@ impl Catalog {
                         statistics.rows - statistics.nulls.get(&TIMESTAMP_COLUMN_ID).unwrap_or(&0);
                     continue;
                 }
-                (bytes_left, files_left) = (bytes_left - entry.bytes, files_left - 1);
+                bytes_left -= entry.bytes;
+                files_left -= 1;
                 let stored = table.data_file(&entry).await?;
                 let older = blocking(move || rows::older_than(stored, cutoff)).await;
                 rows += older

@@ -237,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_key_of_another_schema_version_is_found() {
-        let (same, other) = (Some(Match::Same(0)), Some(Match::OtherVersion(0)));
+        let same = Some(Match::Same(0));
+        let other = Some(Match::OtherVersion(0));
         for (given, stored, expected) in [
             (r#"{"id":1,"shop":2}"#, r#"{"shop":2,"id":1}"#, same),
             (r#"{"id":1}"#, r#"{"id":1,"shop":null}"#, same),

@@ -62,7 +62,8 @@ impl Table {
         };
         let greatest = Arc::new(Mutex::new(hinted));
         for folder in [names::MANIFESTS, names::DATA] {
-            let (prefix, found) = (self.key(folder), Arc::clone(&greatest));
+            let prefix = self.key(folder);
+            let found = Arc::clone(&greatest);
             let visit = move |name: &str| {
                 // A commit writes its files before its metadata, so files of the next version may belong to an
                 // unfinished commit.
@@ -125,7 +126,8 @@ impl Table {
         version: u64,
         referenced: &Arc<BTreeSet<String>>,
     ) -> Result<Vec<String>, Error> {
-        let (orphans, referenced) = (Arc::new(Mutex::new(Vec::new())), Arc::clone(referenced));
+        let orphans = Arc::new(Mutex::new(Vec::new()));
+        let referenced = Arc::clone(referenced);
         let found = Arc::clone(&orphans);
         let visit = move |name: &str| {
             let is_settled = names::version_of_file(name).is_some_and(|own| own <= version);

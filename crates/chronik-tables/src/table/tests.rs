@@ -63,7 +63,9 @@ impl Memory {
             let bound = if rng.below(40) == 0 { 1_500 } else { 10 };
             Duration::from_millis(rng.below(bound))
         };
-        let (before, after, fate) = (delay(), delay(), rng.below(60));
+        let before = delay();
+        let after = delay();
+        let fate = rng.below(60);
         let effect = tokio::spawn(async move {
             sleep(before).await;
             match fate {
@@ -113,7 +115,8 @@ impl ObjectStore for Memory {
     }
 
     fn create(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()> {
-        let (key, flaw) = (key.to_owned(), self.flaw);
+        let key = key.to_owned();
+        let flaw = self.flaw;
         let version = names::version_of_metadata(names::file_name(&key));
         // In the simulation, the flaw affects only version files, so that the store still passes the probe.
         let is_conditional =
@@ -270,9 +273,10 @@ async fn check(table: &Table, seen: &mut BTreeMap<u64, Metadata>) -> Result<(), 
         let rows = reader.get_row_iter(None).unwrap();
         offsets.extend(rows.map(|row| row.unwrap().get_long(1).unwrap()));
     }
-    match offsets.iter().copied().eq(0..position(&newest)) && newest.rows() == position(&newest) {
-        true => Ok(()),
-        false => Err(format!("version {} has {offsets:?}", newest.version())),
+    if offsets.iter().copied().eq(0..position(&newest)) && newest.rows() == position(&newest) {
+        Ok(())
+    } else {
+        Err(format!("version {} has {offsets:?}", newest.version()))
     }
 }
 
@@ -284,7 +288,8 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
     };
     let began = tokio::time::Instant::now();
     let writer = |index: u64| write(&store, seed * 4 + index, began);
-    let (reader, mut seen) = (store.without_faults(), BTreeMap::new());
+    let reader = store.without_faults();
+    let mut seen = BTreeMap::new();
     let watch = async {
         loop {
             check(&reader, &mut seen).await?;
@@ -306,9 +311,10 @@ async fn simulate(seed: u64, flaw: Option<Flaw>) -> Result<(), String> {
     check(&reader, &mut seen).await?;
     let files = reader.current(&newest).await.unwrap().small_files.len();
     // The five other objects are two versions, the hint, the manifest list and the manifest.
-    match (position(&newest), store.objects.lock().len()) == (RECORDS, files + 5) {
-        true => Ok(()),
-        false => Err(format!("left: {:?}", store.objects.lock().keys())),
+    if (position(&newest), store.objects.lock().len()) == (RECORDS, files + 5) {
+        Ok(())
+    } else {
+        Err(format!("left: {:?}", store.objects.lock().keys()))
     }
 }
 
@@ -467,7 +473,10 @@ async fn a_stored_table_of_format_2_keeps_its_aliases_its_second_column_and_its_
     }
     let merged = SerializedFileReader::new(merged.finish().unwrap().bytes).unwrap();
     let row = merged.get_row_iter(None).unwrap().next().unwrap().unwrap();
-    assert!(row.to_string().ends_with(r#"kafka_schema_id: 2, kafka_schema_guid: null, kafka_type: "R", price: 2, total: null}"#), "{row}");
+    assert!(
+        row.to_string().ends_with(r#"kafka_schema_id: 2, kafka_schema_guid: null, kafka_type: "R", price: 2, total: null}"#),
+        "{row}"
+    );
 }
 
 #[tokio::test]

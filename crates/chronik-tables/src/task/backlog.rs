@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn records_behind_an_open_transaction_count_until_the_table_has_them() {
-        let (mut backlog, zero) = (Backlog::default(), PartitionId::new(0));
+        let mut backlog = Backlog::default();
+        let zero = PartitionId::new(0);
         // Each tuple holds the position, the last stable offset, the high watermark, whether a partition is
         // unavailable, and the expected times.
         let rounds = [

@@ -85,10 +85,8 @@ impl Task {
         }
         erasure.progress.obstacle = error.map(|error| error.to_string().into());
         if erasure.progress.is_done && !erasure.is_dry_run {
-            let (rows, files) = (
-                erasure.progress.rows.iter().sum::<i64>(),
-                erasure.progress.matching_files,
-            );
+            let rows = erasure.progress.rows.iter().sum::<i64>();
+            let files = erasure.progress.matching_files;
             tracing::info!(
                 event = "table_rows_erased",
                 topic = self.topic,
@@ -165,11 +163,13 @@ impl Task {
         entry: &Entry,
     ) -> Result<Examined, Error> {
         let stored = self.table.data_file(entry).await?;
-        let (keys, searched) = (Arc::clone(&erasure.keys), stored.clone());
-        let (erases_other_versions, is_dry_run) =
-            (erasure.erases_other_versions, erasure.is_dry_run);
+        let keys = Arc::clone(&erasure.keys);
+        let searched = stored.clone();
+        let erases_other_versions = erasure.erases_other_versions;
+        let is_dry_run = erasure.is_dry_run;
         let search = move || {
-            let (mut counts, mut matcher) = (Counts::default(), keys.matcher());
+            let mut counts = Counts::default();
+            let mut matcher = keys.matcher();
             let is_erased = |value: &Value<'_>| {
                 let Value::Bytes(key) = value else {
                     return false;

@@ -159,7 +159,8 @@ impl Task {
         let cutoff = cutoff_ms.map_or(i64::MIN, |millis| millis.saturating_mul(1_000));
         let cutoff = *self.maintenance.cutoff.get_or_insert(cutoff);
         let mut base = self.load_own().await?;
-        let (mut current, mut oldest) = (self.table.current(&base).await?, None);
+        let mut current = self.table.current(&base).await?;
+        let mut oldest = None;
         let times = |entry: &Entry| entry.statistics.long_bounds(TIMESTAMP_COLUMN_ID);
         for manifest in current.manifests.clone() {
             let entries = self.table.live_files(Some(&manifest)).await?;

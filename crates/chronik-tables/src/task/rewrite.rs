@@ -27,10 +27,8 @@ impl Task {
         stored: Bytes,
         removed: Selection,
     ) -> Result<Option<DataFile>, Error> {
-        let (schema, left) = (
-            base.schema().clone(),
-            entry.statistics.rows - removed.count(),
-        );
+        let schema = base.schema().clone();
+        let left = entry.statistics.rows - removed.count();
         if left == 0 {
             return Ok(None);
         }

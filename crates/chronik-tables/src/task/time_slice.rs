@@ -108,7 +108,8 @@ async fn search(
         time: now_ms,
         offsets: ahead(progress, best),
     };
-    let (mut low, mut time) = (None, 0);
+    let mut low = None;
+    let mut time = 0;
     for probe in 0..PROBES_MAX {
         let specs: Vec<_> = best
             .keys()
@@ -142,7 +143,8 @@ async fn search(
                 offsets: distances.sum(),
             });
         } else {
-            (*best, high) = (stops, Bound { time, offsets });
+            *best = stops;
+            high = Bound { time, offsets };
         }
         let Some(low) =
             low.filter(|low| high.time - low.time > 1 && high.offsets > wanted + wanted / 4)

@@ -173,7 +173,8 @@ impl State {
     fn place(&mut self, columns: &mut Vec<Field>, fields: &[ColumnField]) -> Vec<Option<usize>> {
         let index = self.origins.index(columns);
         let candidates: Vec<_> = fields.iter().map(|field| index.candidates(field)).collect();
-        let (mut positions, mut claimed) = (vec![None; fields.len()], BTreeSet::new());
+        let mut positions = vec![None; fields.len()];
+        let mut claimed = BTreeSet::new();
         let lists: Vec<_> = candidates
             .iter()
             .map(|of| [&of.certain, &of.likely, &of.by_name])
@@ -361,9 +362,12 @@ fn type_name(of: &ColumnType) -> String {
 /// Returns an unused column name for a field. Case is ignored, as in Spark and DuckDB. Dots and quotes are replaced,
 /// because Iceberg reads a dot as a path into a struct, and query engines fail to escape quotes.
 fn unique_name(field: &str, suffix: Option<String>, taken: &mut BTreeSet<String>) -> String {
-    let plain = |c: char| match c.is_control() || ".`\"'\\".contains(c) {
-        true => '_',
-        false => c,
+    let plain = |c: char| {
+        if c.is_control() || ".`\"'\\".contains(c) {
+            '_'
+        } else {
+            c
+        }
     };
     let mut base: String = field.chars().take(NAME_CHARS_MAX).map(plain).collect();
     if base.is_empty() || suffix.is_some() {

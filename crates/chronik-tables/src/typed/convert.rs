@@ -18,17 +18,17 @@ const ENTRIES_PER_VALUE: usize = 8;
 /// Parses JSON, and also returns a description of any data that parsing lost. A value whose tree would be too large is
 /// rejected before the tree is built.
 pub(super) fn parse(json: &str) -> Result<(Json, Option<String>), String> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let begins_value = |byte: &u8| {
         is_quoted ^= *byte == b'"' && !is_escaped;
         is_escaped = *byte == b'\\' && !is_escaped;
         !is_quoted && b",[{".contains(byte)
     };
-    match json.len() > TREE_VALUES_MAX
-        && json.bytes().filter(begins_value).count() > TREE_VALUES_MAX
-    {
-        true => Err(format!("it has more than {TREE_VALUES_MAX} values")),
-        false => Json::parse_with_loss(json).map_err(|cause| cause.to_string()),
+    if json.len() > TREE_VALUES_MAX && json.bytes().filter(begins_value).count() > TREE_VALUES_MAX {
+        Err(format!("it has more than {TREE_VALUES_MAX} values"))
+    } else {
+        Json::parse_with_loss(json).map_err(|cause| cause.to_string())
     }
 }
 

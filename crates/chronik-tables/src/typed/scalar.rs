@@ -132,19 +132,18 @@ fn micros(
 ) -> Option<(i64, Option<&'static str>)> {
     const CUT: &str = "is cut to microseconds";
     if let Json::Number(number) = json {
-        let (micros, per_second) = (
-            i128::from(integer(number)?) * 1_000_000,
-            10_i128.pow(fraction_digits?),
-        );
+        let micros = i128::from(integer(number)?) * 1_000_000;
+        let per_second = 10_i128.pow(fraction_digits?);
         return Some((
             micros.div_euclid(per_second).try_into().ok()?,
             (micros % per_second != 0).then_some(CUT),
         ));
     }
     let text = json.as_str()?;
-    let time = match is_utc {
-        true => DateTime::parse_from_rfc3339(text).ok()?.to_utc(),
-        false => text.parse::<NaiveDateTime>().ok()?.and_utc(),
+    let time = if is_utc {
+        DateTime::parse_from_rfc3339(text).ok()?.to_utc()
+    } else {
+        text.parse::<NaiveDateTime>().ok()?.and_utc()
     };
     let fraction = text
         .split_once('.')

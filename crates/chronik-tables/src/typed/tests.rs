@@ -252,7 +252,11 @@ async fn only_the_widest_parts_of_a_change_event_lack_columns() {
             .map(|n| json!({"name": format!("f{n}"), "type": "int", "default": 1}))
             .collect();
         let value = json!({"type": "record", "name": "V", "fields": fields});
-        let source = json!({"type": "record", "name": "S", "fields": [{"name": "db", "type": "int"}, {"name": "lsn", "type": "int"}]});
+        let source = json!({
+            "type": "record",
+            "name": "S",
+            "fields": [{"name": "db", "type": "int"}, {"name": "lsn", "type": "int"}]
+        });
         let text = avro(json!([
             ["before", ["null", value]],
             ["after", "V"],

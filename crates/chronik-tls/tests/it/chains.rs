@@ -79,7 +79,8 @@ fn a_changed_certificate_or_signature_is_refused() {
         let leaf = &chain[0];
         let subject = leaf.windows(9).position(|bytes| bytes == b"localhost");
         for index in [subject.unwrap(), leaf.len() - 1] {
-            let (mut changed, mut bytes) = (chain.clone(), leaf.to_vec());
+            let mut changed = chain.clone();
+            let mut bytes = leaf.to_vec();
             bytes[index] ^= 0x20;
             changed[0] = bytes.into();
             let error = check(&changed).unwrap_err();

@@ -48,7 +48,8 @@ fn a_certificate_cannot_replace_the_previous_one_if_existing_clients_would_rejec
 #[test]
 fn a_half_written_store_is_refused_and_does_not_hold_up_the_other_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (keys, trusted) = (dir.path().join("keys"), dir.path().join("trusted"));
+    let keys = dir.path().join("keys");
+    let trusted = dir.path().join("trusted");
     let jks = include_bytes!("../data/chains/node.jks");
     std::fs::write(&keys, jks).unwrap();
     std::fs::write(&trusted, include_bytes!("../data/root.pem")).unwrap();

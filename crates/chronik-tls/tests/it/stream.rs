@@ -28,7 +28,8 @@ async fn connect(
     let mut config = ClientConfig::clone(&settings.client_config().unwrap());
     config.max_fragment_size = record_bytes;
     let (client, server) = tokio::io::duplex(pipe_bytes);
-    let ((read, write), context) = (tokio::io::split(server), context());
+    let (read, write) = tokio::io::split(server);
+    let context = context();
     let connector = TlsConnector::from(Arc::new(config));
     let client = connector.connect("localhost".try_into().unwrap(), client);
     let (client, server) = tokio::join!(client, context.accept(read, write));
@@ -88,7 +89,9 @@ async fn a_connection_goes_on_after_a_key_update_and_ends_at_a_forged_record() {
 #[tokio::test]
 async fn two_contexts_agree_on_the_channel_binding() {
     let (a, b) = tokio::io::duplex(4096);
-    let (a, b, server) = (tokio::io::split(a), tokio::io::split(b), context());
+    let a = tokio::io::split(a);
+    let b = tokio::io::split(b);
+    let server = context();
     let client = TlsContext::new(
         settings("openssl.p12", "", "root.pem"),
         ClientAuth::None,
@@ -99,7 +102,8 @@ async fn two_contexts_agree_on_the_channel_binding() {
         client.connect("localhost", a.0, a.1),
         server.accept(b.0, b.1)
     );
-    let (a, b) = (a.unwrap(), b.unwrap());
+    let a = a.unwrap();
+    let b = b.unwrap();
     assert_eq!((a.binding.len(), a.binding), (32, b.binding));
 }
 

@@ -127,10 +127,8 @@ mod tests {
                 Groups::named(["y", "*", "x", "y"]),
             ),
         ] {
-            let (principal, mut w) = (
-                Principal::read_with_groups(&mut Reader::new(stored)).unwrap(),
-                Writer::default(),
-            );
+            let principal = Principal::read_with_groups(&mut Reader::new(stored)).unwrap();
+            let mut w = Writer::default();
             assert_eq!(
                 (&principal, principal.groups()),
                 (&Principal::user("a"), &groups)

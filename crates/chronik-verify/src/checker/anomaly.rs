@@ -334,7 +334,8 @@ impl fmt::Display for Anomaly {
                 later_generation,
             } => write!(
                 f,
-                "{group} accepted a commit of generation {generation} (entry {commit}) after {later_generation} was known (entry {later})"
+                "{group} accepted a commit of generation {generation} (entry {commit}) after {later_generation} was \
+                 known (entry {later})"
             ),
             Self::DoubleOwner {
                 group,

@@ -71,7 +71,8 @@ mod tests {
     /// a commit.
     fn anomalies(steps: &[(u32, Option<Outcome>)]) -> Vec<Vec<usize>> {
         let entry = |(step, (process, commit)): (u64, &(u32, Option<Outcome>))| {
-            let (group, topic) = ("g".to_owned(), "t".to_owned());
+            let group = "g".to_owned();
+            let topic = "t".to_owned();
             let at = TopicPartition {
                 topic,
                 partition: 0,
@@ -104,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_previous_owner_cannot_commit_while_the_next_owner_holds_the_partition() {
-        let (ok, unknown) = (Some(Outcome::Ok), Some(Outcome::Unknown));
+        let ok = Some(Outcome::Ok);
+        let unknown = Some(Outcome::Unknown);
         assert_eq!(
             anomalies(&[(1, None), (2, None), (1, ok), (2, ok)]),
             [[0, 1]]

@@ -45,13 +45,11 @@ mod tests {
     /// Counts the anomalies if group `g` has accepted offset 7 by 20 ns, and a fetch of that offset ends afterwards.
     fn anomalies(outcome: Outcome, fetching_group: &str, fetched_ns: u64) -> usize {
         let topic = "t".to_owned();
-        let (at, offsets) = (
-            TopicPartition {
-                topic,
-                partition: 0,
-            },
-            vec![7],
-        );
+        let at = TopicPartition {
+            topic,
+            partition: 0,
+        };
+        let offsets = vec![7];
         let accept = Entry {
             process: Process(1),
             invoked_ns: 10,

@@ -281,8 +281,11 @@ fn corrupt(history: &mut History, corruption: Corruption, pick: usize) -> bool {
                 _ => return false,
             };
             for entry in history.entries.iter_mut().rev() {
-                if let Operation::LogEnd { at: asked, offset } = &mut entry.operation
-                    && *asked == at
+                if let Operation::LogEnd {
+                    at: requested,
+                    offset,
+                } = &mut entry.operation
+                    && *requested == at
                 {
                     *offset = Some(0);
                     return true;
@@ -316,7 +319,8 @@ fn swap_acknowledgements(history: &mut History) -> bool {
             continue;
         };
         let key = (process, at.clone());
-        let (index_now, offset_now) = (index, *offset);
+        let index_now = index;
+        let offset_now = *offset;
         let Some((index_before, offset_before)) = first.insert(key, (index_now, offset_now)) else {
             continue;
         };

@@ -210,8 +210,10 @@ impl Processor {
         invoked: u64,
         offsets: BTreeMap<u8, i64>,
     ) -> Result<Reader, Interrupt> {
-        let (input, group) = (&self.workload.input, &self.membership.group);
-        let (process, mut ranges) = (self.producer.process(), Vec::new());
+        let input = &self.workload.input;
+        let group = &self.membership.group;
+        let process = self.producer.process();
+        let mut ranges = Vec::new();
         for (index, offset) in offsets {
             let partition = PartitionId::new(index.into());
             let fetched = Operation::FetchTxnOffset {
@@ -236,8 +238,10 @@ impl Processor {
         result: TransactionResult,
         departure: Option<Departure>,
     ) -> Option<TransactionResult> {
-        let (input, output) = (&self.workload.input, &self.workload.output);
-        let (group, process) = (Arc::clone(&self.membership.group), self.producer.process());
+        let input = &self.workload.input;
+        let output = &self.workload.output;
+        let group = Arc::clone(&self.membership.group);
+        let process = self.producer.process();
         let member = GroupMetadata {
             group: group.name.clone(),
             generation: Some(generation),

@@ -44,7 +44,8 @@ impl Session {
     }
 
     async fn retry(&mut self) -> Result<(), String> {
-        let (protocol, mut reconciled) = (self.group.options.protocol, Reconciled::default());
+        let protocol = self.group.options.protocol;
+        let mut reconciled = Reconciled::default();
         while !*self.stop.borrow() {
             let ended = match protocol {
                 Protocol::Classic => self.serve().await,
@@ -158,7 +159,8 @@ impl Session {
             let partition = PartitionId::new((*partition).into());
             (partition, Offset::new(*position), Stop::Never)
         };
-        let (client, ranges) = (consumer.client.clone(), positions.iter().map(range));
+        let client = consumer.client.clone();
+        let ranges = positions.iter().map(range);
         let reader = Reader::open(
             client,
             &consumer.workload,
@@ -175,7 +177,8 @@ impl Session {
         generation: i32,
         partitions: &BTreeSet<u8>,
     ) -> Result<Positions, Interrupt> {
-        let (committed, invoked) = (self.group.committed.borrow().clone(), self.stamp());
+        let committed = self.group.committed.borrow().clone();
+        let invoked = self.stamp();
         let fetched = self.membership.fetch_offsets(coordinator, partitions);
         let mut positions = BTreeMap::new();
         for (partition, offset) in fetched.await? {

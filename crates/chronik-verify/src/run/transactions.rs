@@ -51,7 +51,8 @@ impl Run {
         let input = self.workload.clone();
         let output = Transactions::output_topic(&input.topic);
         let workload = TransactionWorkload::new(input, &output, partitions);
-        let (stop_writers, stop_members) = (watch::Sender::new(false), watch::Sender::new(false));
+        let stop_writers = watch::Sender::new(false);
+        let stop_members = watch::Sender::new(false);
         let members = self.start_processors(&workload, transactions, &stop_members);
         let members = Box::pin(members).await?;
         let mut producers = Vec::new();
@@ -61,7 +62,8 @@ impl Run {
         let interval = Duration::from_secs(self.options.producers.into()) / self.options.rate;
         let mut writers = JoinSet::new();
         for producer in producers {
-            let (input, stop) = (workload.input.clone(), stop_writers.subscribe());
+            let input = workload.input.clone();
+            let stop = stop_writers.subscribe();
             writers.spawn(write(producer, input, interval, stop));
         }
         let _ = timeout(self.options.duration, end_early).await;
@@ -95,7 +97,8 @@ impl Run {
         let groups = groups.flat_map(|group| (0..self.options.consumers).map(move |_| group));
         for (process, group) in (FIRST_MEMBER..).zip(groups.collect::<Vec<_>>()) {
             let producer = self.producer(workload, transactions, process).await?;
-            let (client, rng) = (self.connect().await?, Rng::from_entropy());
+            let client = self.connect().await?;
+            let rng = Rng::from_entropy();
             let processor = Processor::new(group, workload, client, producer, options.clone(), rng);
             members.spawn(processor.run(stop.subscribe()));
         }
@@ -138,7 +141,8 @@ async fn write(
     interval: Duration,
     stop: watch::Receiver<bool>,
 ) {
-    let (topics, rng) = ([input], Rng::from_entropy());
+    let topics = [input];
+    let rng = Rng::from_entropy();
     while !*stop.borrow() {
         if let Some(mut transaction) = producer.begin().await {
             transaction.send_some(&topics, &rng, interval).await;

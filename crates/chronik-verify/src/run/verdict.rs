@@ -102,14 +102,13 @@ impl Verdict {
         incomplete: Option<String>,
     ) -> Self {
         let mut anomalies = check(history);
-        match history.read_to_the_end {
+        if history.read_to_the_end {
             // `lost_writes` reports these anomalies instead, and also finds the records that a consumer read before
             // they were lost.
-            true => {
-                anomalies.retain(|a| !matches!(a, Anomaly::Lost { .. } | Anomaly::Unseen { .. }))
-            }
+            anomalies.retain(|a| !matches!(a, Anomaly::Lost { .. } | Anomaly::Unseen { .. }))
+        } else {
             // Sends that were still pending are not in the history, so their records would wrongly count as never sent.
-            false => anomalies.retain(|a| !matches!(a, Anomaly::NeverSent { .. })),
+            anomalies.retain(|a| !matches!(a, Anomaly::NeverSent { .. }))
         }
         anomalies.sort_by_key(Anomaly::entry);
         let mut findings: Vec<Finding> = lost_writes(history).into_iter().collect();
@@ -405,7 +404,8 @@ mod tests {
     #[test]
     fn the_final_read_lacks_aborted_records_and_a_run_needs_a_commit() {
         let transaction = |id, commit| {
-            let (transaction, value) = (Transaction(id), Value(id.into()));
+            let transaction = Transaction(id);
+            let value = Value(id.into());
             let produce = Operation::Produce {
                 at: at(),
                 value,

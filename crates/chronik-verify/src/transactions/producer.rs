@@ -102,7 +102,8 @@ impl RecordedProducer {
     /// Sends InitProducerId if the next transaction needs it.
     pub async fn initialise(&mut self) -> Result<(), TransactionError> {
         if self.idle.is_none() {
-            let (client, id) = (self.client.clone(), &self.transactional_id);
+            let client = self.client.clone();
+            let id = &self.transactional_id;
             let init = TransactionalProducer::init(client, id, self.options.clone());
             let producer = Box::pin(init).await.inspect_err(|error| self.note(error))?;
             self.idle = Some(producer);
@@ -117,7 +118,8 @@ impl RecordedProducer {
         }
         let producer = self.idle.take()?;
         let id = Transaction(self.next_transaction.fetch_add(1, Ordering::Relaxed));
-        let (identity, protocol) = (producer.identity(), producer.protocol());
+        let identity = producer.identity();
+        let protocol = producer.protocol();
         self.note(format_args!(
             "transaction {} begins as {}/{} in {protocol:?}",
             id.0, identity.id, identity.epoch
@@ -133,7 +135,8 @@ impl RecordedProducer {
     }
 
     fn note(&self, what: impl std::fmt::Display) {
-        let (process, id) = (self.process, &self.transactional_id);
+        let process = self.process;
+        let id = &self.transactional_id;
         self.recorder.note(format_args!("{process} {id}: {what}"));
     }
 }
@@ -146,7 +149,8 @@ impl OpenTransaction<'_> {
 
     /// Queues one record, and returns its value.
     pub async fn send(&mut self, workload: &Workload, partition: PartitionId) -> Value {
-        let (process, number) = (self.owner.process, self.owner.next_record);
+        let process = self.owner.process;
+        let number = self.owner.next_record;
         self.owner.next_record += 1;
         let invoked_ns = self.owner.recorder.stamp();
         let record = workload.record(process, number, VALUE_BYTES_MAX);

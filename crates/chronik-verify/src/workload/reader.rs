@@ -131,7 +131,8 @@ impl Workload {
         record: &FetchedRecord,
         sought: Option<Offset>,
     ) {
-        let (recorder, at) = (&self.recorder, self.at(record.partition));
+        let recorder = &self.recorder;
+        let at = self.at(record.partition);
         let offset = record.offset.get().unsigned_abs();
         let Some((process, number)) = record.value.as_deref().and_then(identify) else {
             let text = format!("the record at {at} offset {offset} is corrupt");

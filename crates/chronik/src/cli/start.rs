@@ -137,7 +137,8 @@ async fn serve(
         } else {
             os::notify("READY=1");
         }
-        let (http, registry) = (node.http_address(), node.registry_address());
+        let http = node.http_address();
+        let registry = node.registry_address();
         summary
             .announce(node.kafka_addresses(), http, registry)
             .await
@@ -156,10 +157,8 @@ async fn serve(
 /// Returns after a signal, but only if the start is waiting for the object store to complete salvaged logs. Any other
 /// start runs to its end, and the node then stops cleanly.
 async fn abandoned_start(salvaged_logs: std::path::PathBuf) -> Outcome {
-    let (mut terminate, mut interrupt) = (
-        signals(SignalKind::terminate())?,
-        signals(SignalKind::interrupt())?,
-    );
+    let mut terminate = signals(SignalKind::terminate())?;
+    let mut interrupt = signals(SignalKind::interrupt())?;
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
@@ -194,8 +193,14 @@ async fn stop(
             tracing::info!(event = "stopped", "stopped");
             Ok(())
         }
-        _ = terminate.recv() => Err(Failure::new(ExitCode::Failure, "shutdown interrupted before the final checkpoint")),
-        _ = interrupt.recv() => Err(Failure::new(ExitCode::Failure, "shutdown interrupted before the final checkpoint")),
+        _ = terminate.recv() => Err(Failure::new(
+            ExitCode::Failure,
+            "shutdown interrupted before the final checkpoint"
+        )),
+        _ = interrupt.recv() => Err(Failure::new(
+            ExitCode::Failure,
+            "shutdown interrupted before the final checkpoint"
+        )),
     }
 }
 
@@ -224,12 +229,11 @@ fn ownership_advice(config: &NodeConfig) -> Option<String> {
         .chain(journal)
         .map(|dir| shell_word(dir.display()))
         .collect();
-    let (user, group, dirs) = (
-        rustix::process::geteuid().as_raw(),
-        rustix::process::getegid().as_raw(),
-        dirs.join(" "),
-    );
+    let user = rustix::process::geteuid().as_raw();
+    let group = rustix::process::getegid().as_raw();
+    let dirs = dirs.join(" ");
     Some(format!(
-        ". If this is the right directory and another user has run this node, run as root: `{guard}chown -R {user}:{group} {dirs} && chmod -R u+rwX {dirs}`"
+        ". If this is the right directory and another user has run this node, run as root: `{guard}chown -R \
+         {user}:{group} {dirs} && chmod -R u+rwX {dirs}`"
     ))
 }

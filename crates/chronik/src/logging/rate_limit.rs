@@ -53,9 +53,10 @@ impl Allowance {
         }
         let identical = self.logged.iter().filter(|logged| **logged == line).count();
         let is_admitted = self.logged.len() < LINES_MAX && identical < IDENTICAL_MAX;
-        match is_admitted {
-            true => self.logged.push(line),
-            false => self.suppressed += 1,
+        if is_admitted {
+            self.logged.push(line)
+        } else {
+            self.suppressed += 1;
         }
         is_admitted
     }
@@ -80,7 +81,8 @@ impl<S> Filter<S> for RateLimit {
         }
         let mut line = Line::default();
         event.record(&mut line);
-        let (call_site, now) = (metadata.callsite(), Instant::now());
+        let call_site = metadata.callsite();
+        let now = Instant::now();
         let mut call_sites = self.0.lock();
         let allowance = call_sites
             .entry(call_site.clone())
@@ -90,7 +92,8 @@ impl<S> Filter<S> for RateLimit {
         }
         if allowance.suppressed == 1 {
             let name = line.event.unwrap_or_else(|| metadata.target().to_owned());
-            let (call_sites, due) = (Arc::clone(&self.0), allowance.since + WINDOW);
+            let call_sites = Arc::clone(&self.0);
+            let due = allowance.since + WINDOW;
             let reporter = chronik_io::thread::spawn("log-limit", move || {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
                 report(&call_sites, &call_site, &name);

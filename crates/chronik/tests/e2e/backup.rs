@@ -63,9 +63,10 @@ pub(crate) fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
     // A sweep may remove the directory meanwhile.
     for entry in std::fs::read_dir(dir).into_iter().flatten() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => found.extend(files(&path, part)),
-            false => found.extend(path.to_string_lossy().contains(part).then_some(path)),
+        if path.is_dir() {
+            found.extend(files(&path, part))
+        } else {
+            found.extend(path.to_string_lossy().contains(part).then_some(path))
         }
     }
     found.sort();
@@ -164,7 +165,8 @@ async fn a_restore_brings_back_configs_start_offsets_and_groups_and_overwrites_n
     ] {
         site.source.run(line, "");
     }
-    let (source, target) = (connect(&site.source).await, connect(&site.target).await);
+    let source = connect(&site.source).await;
+    let target = connect(&site.target).await;
     commit(&source, "billing", 2).await;
     commit(&source, "ahead", 9).await;
     commit(&source, "behind", 0).await;
@@ -251,9 +253,11 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
             .iter()
             .sum::<f64>()
     };
-    let (rounds, before) = (files(&site.store, "/nodes/").len(), requests());
+    let rounds = files(&site.store, "/nodes/").len();
+    let before = requests();
     site.backed_up();
-    let (requests, indexes) = (requests() - before, files(&site.store, "/nodes/"));
+    let requests = requests() - before;
+    let indexes = files(&site.store, "/nodes/");
     // A round makes six requests: one for the store's id, two for its topics, and one each for the catalogs, the
     // previous index and the new index.
     assert!(
@@ -323,7 +327,8 @@ async fn a_deleted_topic_is_restored_by_name_or_by_id_once_its_consumers_have_st
 
     site.source.run("produce orders", "c\n");
     site.backed_up();
-    let (id, newest) = (id.as_str().unwrap(), site.restore("--all"));
+    let id = id.as_str().unwrap();
+    let newest = site.restore("--all");
     assert!(newest["warnings"][0].as_str().unwrap().contains(id));
     site.restore(&format!("{id} --as deleted"));
     assert_eq!(read(&site.target, "orders"), "0=a 1=b 2=c");
@@ -338,12 +343,12 @@ fn a_missing_or_corrupt_object_is_named_and_a_resumed_restore_keeps_its_manifest
     site.source.run("produce orders", "b\n");
     site.backed_up();
     let newest = |part| files(&site.store, part).pop().unwrap();
-    let (manifest, chunk) = (newest("/manifests/"), newest("/chunks/"));
+    let manifest = newest("/manifests/");
+    let chunk = newest("/chunks/");
     site.fill("users", "u\n");
     site.backed_up();
-    let (aside, shown) = (site.dir.path().join("aside"), |path: &Path| {
-        path.display().to_string()
-    });
+    let aside = site.dir.path().join("aside");
+    let shown = |path: &Path| path.display().to_string();
     for (object, words) in [
         (&manifest, "--all"),
         (&chunk, "--all --dry-run"),

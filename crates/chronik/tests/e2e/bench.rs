@@ -122,7 +122,8 @@ fn clean(records: u64) -> Value {
 
 #[tokio::test]
 async fn s14_every_workload_measures_reads_back_and_removes_its_topic() {
-    let (data, dir) = (data_dir(), data_dir());
+    let data = data_dir();
+    let dir = data_dir();
     let node = Node::start(data.path());
     for (name, options, measured) in [
         (
@@ -184,7 +185,8 @@ async fn s14_every_workload_measures_reads_back_and_removes_its_topic() {
 
 #[test]
 fn s14_failover_kills_a_node_of_a_local_cluster_and_loses_nothing() {
-    let (data, dir) = (data_dir(), data_dir());
+    let data = data_dir();
+    let dir = data_dir();
     let words = "bench failover --duration 2s --fault-after 0 --warmup 500ms --rate 100 --partitions 3 --json";
     let last = ["--data-dir", data.path().to_str().unwrap()];
     let result = Running::start(dir.path(), words, &last).wait().json(0);
@@ -204,7 +206,8 @@ fn s14_failover_kills_a_node_of_a_local_cluster_and_loses_nothing() {
 
 #[tokio::test]
 async fn the_read_back_counts_lost_duplicated_and_corrupt_records_and_fails() {
-    let (data, dir) = (data_dir(), data_dir());
+    let data = data_dir();
+    let dir = data_dir();
     let node = Node::start(data.path());
     let client = connect(&node).await;
     // The benchmark waits for its `--command`, which waits until this test creates the file `done`.
@@ -267,9 +270,11 @@ async fn the_read_back_counts_lost_duplicated_and_corrupt_records_and_fails() {
 
 #[tokio::test]
 async fn an_interrupted_or_rejected_run_removes_its_topic() {
-    let (data, dir) = (data_dir(), data_dir());
+    let data = data_dir();
+    let dir = data_dir();
     let node = Node::start(data.path());
-    let (client, bootstrap) = (connect(&node).await, ["--bootstrap", &node.kafka]);
+    let client = connect(&node).await;
+    let bootstrap = ["--bootstrap", &node.kafka];
     let running = Running::start(
         dir.path(),
         "bench e2e --duration 1h --rate 100 --partitions 1 --report r.html",
@@ -294,7 +299,8 @@ async fn an_interrupted_or_rejected_run_removes_its_topic() {
 
 #[test]
 fn invalid_options_are_rejected_before_connecting() {
-    let (dir, closed) = (data_dir(), crate::node::Reserved::new().unwrap());
+    let dir = data_dir();
+    let closed = crate::node::Reserved::new().unwrap();
     let address = closed.address.to_string();
     for (words, expected) in [
         ("bench produce --record-size 10", "at least 24"),

@@ -51,7 +51,8 @@ async fn idle_transactional_ids_are_evicted_for_new_ones_but_not_within_an_hour(
     launcher.setting("chronik.memory.budget.bytes", "16777216");
     launcher.setting("transaction.state.log.num.partitions", "2");
     let node = Node(launcher.start().unwrap());
-    let (connection, mut count) = (connect(&node).await, 0);
+    let connection = connect(&node).await;
+    let mut count = 0;
     while init(&connection, count).await == 0 {
         count += 1;
     }

@@ -109,7 +109,8 @@ async fn a_subscribed_client_pushes_metrics_that_the_console_shows() {
     set_subscription(&connection, "b").await;
     assert_eq!(push(&connection, &request).await, "UNKNOWN_SUBSCRIPTION_ID");
     request.subscription_id = subscribe(&connection, id).await.subscription_id;
-    (request.terminating, request.compression_type) = (true, 1);
+    request.terminating = true;
+    request.compression_type = 1;
     let unsupported = push(&connection, &request).await;
     assert_eq!(unsupported, "UNSUPPORTED_COMPRESSION_TYPE");
     request.compression_type = 0;

@@ -97,7 +97,8 @@ impl Cluster {
 
     fn at(addresses: Addresses, more: &str) -> Self {
         let dir = data_dir();
-        let (secret, file) = (dir.path().join("secret"), dir.path().join("chronik.toml"));
+        let secret = dir.path().join("secret");
+        let file = dir.path().join("chronik.toml");
         write_secret(&secret, "of a test, and long enough");
         let text = settings(&addresses.voters(), secret.to_str().unwrap()) + more;
         std::fs::write(&file, text).unwrap();

@@ -179,12 +179,15 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
         let client = client.await.unwrap();
         client.topic(TOPIC, IfMissing::Fail).await.unwrap();
         let storage = client.partition_storage(TOPIC).await;
-        let told = storage[&PartitionId::new(0)].compaction.clone().unwrap();
-        assert!(told.upto.get() > 0 && told.last.is_some(), "{told:?}");
+        let reported = storage[&PartitionId::new(0)].compaction.clone().unwrap();
+        assert!(
+            reported.upto.get() > 0 && reported.last.is_some(),
+            "{reported:?}"
+        );
         // A compacted topic refuses a record without a key.
         let keyless = crate::wire::batch(Codec::None, b"value");
-        let answer = produce(&connection, TOPIC, keyless).await;
-        assert_eq!(answer.map(|a| a.0), Some(ErrorCode::InvalidRecord.code()));
+        let response = produce(&connection, TOPIC, keyless).await;
+        assert_eq!(response.map(|a| a.0), Some(ErrorCode::InvalidRecord.code()));
         drop(connection);
         assert_eq!(node.terminate(), Some(0));
         let node = start(dir.path());
@@ -239,10 +242,10 @@ async fn a_batch_larger_than_a_segment_is_refused_as_kafka_refuses_it() {
     ];
     create_topic(&connection, "small-segments", &configs).await;
     let large = crate::wire::batch(Codec::None, &vec![7; 1 << 20]);
-    let answer = produce(&connection, "small-segments", large).await;
+    let response = produce(&connection, "small-segments", large).await;
     let code = ErrorCode::RecordListTooLarge.code();
-    assert_eq!(answer.map(|answer| answer.0), Some(code));
+    assert_eq!(response.map(|response| response.0), Some(code));
     let fits = crate::wire::batch(Codec::None, &vec![7; 1_000_000]);
-    let answer = produce(&connection, "small-segments", fits).await;
-    assert_eq!(answer, Some((0, 0)));
+    let response = produce(&connection, "small-segments", fits).await;
+    assert_eq!(response, Some((0, 0)));
 }

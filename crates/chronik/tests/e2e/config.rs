@@ -96,20 +96,23 @@ fn settings_that_would_be_silently_misread_are_refused_with_the_cause() {
             "no security protocol for the listener OUT",
         ),
     ] {
-        let (code, said) = check("chronik.toml", text, &[]);
-        assert_eq!(code, Some(2), "{text}: {said}");
-        assert!(said.contains(cause), "{text}: {said}");
+        let (code, printed) = check("chronik.toml", text, &[]);
+        assert_eq!(code, Some(2), "{text}: {printed}");
+        assert!(printed.contains(cause), "{text}: {printed}");
     }
 }
 
 #[test]
 fn a_tilde_is_the_home_directory_and_a_controller_listener_serves_no_clients() {
     let text = "log.dirs = '~/data,'\nlisteners = 'PLAINTEXT://h:9092,controller://h:9093'";
-    let (code, said) = check("chronik.toml", text, &[("HOME", "/home/ada")]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("its data in /home/ada/data.\n"), "{said}");
-    assert_eq!(said.matches("Client listener").count(), 1, "{said}");
-    assert!(said.contains("h:9093 skipped"), "{said}");
+    let (code, printed) = check("chronik.toml", text, &[("HOME", "/home/ada")]);
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(
+        printed.contains("its data in /home/ada/data.\n"),
+        "{printed}"
+    );
+    assert_eq!(printed.matches("Client listener").count(), 1, "{printed}");
+    assert!(printed.contains("h:9093 skipped"), "{printed}");
 }
 
 #[test]
@@ -118,11 +121,11 @@ fn a_data_directory_that_exists_under_a_literal_name_stays_in_use() {
     let literal = dir.path().join("a,b");
     std::fs::create_dir(&literal).unwrap();
     std::fs::write(literal.join("meta.properties"), "").unwrap();
-    let (code, said) = check("chronik.toml", &format!("log.dirs = {literal:?}"), &[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = check("chronik.toml", &format!("log.dirs = {literal:?}"), &[]);
+    assert_eq!(code, Some(0), "{printed}");
     assert!(
-        said.contains("a,b.\n") && said.contains("literally"),
-        "{said}"
+        printed.contains("a,b.\n") && printed.contains("literally"),
+        "{printed}"
     );
 }
 
@@ -165,10 +168,13 @@ fn a_kafka_file_is_read_directly_and_means_the_same_as_its_import() {
         ("broker.conf", text),
         ("a.toml", &toml),
     ] {
-        let (code, said) = check(name, text, &[]);
-        assert_eq!(code, Some(0), "{name}: {said}");
-        assert!(said.contains(summary), "{name}: {said}");
-        assert_eq!(said.contains("no effect: num.io.threads"), name != "a.toml");
+        let (code, printed) = check(name, text, &[]);
+        assert_eq!(code, Some(0), "{name}: {printed}");
+        assert!(printed.contains(summary), "{name}: {printed}");
+        assert_eq!(
+            printed.contains("no effect: num.io.threads"),
+            name != "a.toml"
+        );
     }
 }
 
@@ -204,10 +210,10 @@ fn a_node_starts_in_the_environment_of_a_compose_file_or_a_pod() {
     assert_eq!(value_of(&node, "3", "num.partitions"), "4");
 
     let advertised = ("KAFKA_ADVERTISED_LISTENERS", "HOST://localhost:19092");
-    let (_, said) = check("empty.toml", "", &[advertised]);
+    let (_, printed) = check("empty.toml", "", &[advertised]);
     assert!(
-        said.contains("[::]:19092, advertised as localhost:19092"),
-        "{said}"
+        printed.contains("[::]:19092, advertised as localhost:19092"),
+        "{printed}"
     );
 }
 
@@ -231,7 +237,8 @@ fn a_clusters_settings_are_explained_and_its_secret_is_read_and_never_repeated()
     std::fs::write(&secret, "nobody else knows it\n").unwrap();
     let file = dir.path().join("chronik.toml");
     let text = format!(
-        "listeners = \"0.0.0.0:9092\"\nchronik.voters = [\"1@a:9192\", \"2@b:9192\", \"3@c:9192\"]\nchronik.cluster.secret.file = {secret:?}\n"
+        "listeners = \"0.0.0.0:9092\"\nchronik.voters = [\"1@a:9192\", \"2@b:9192\", \"3@c:9192\"]\n\
+         chronik.cluster.secret.file = {secret:?}\n"
     );
     std::fs::write(&file, text).unwrap();
     let check = |more: &[&str], environment: &[(&str, &str)]| {
@@ -240,33 +247,33 @@ fn a_clusters_settings_are_explained_and_its_secret_is_read_and_never_repeated()
         assert!(!format!("{out}{err}").contains("nobody else"), "{out}{err}");
         (code, out + &err)
     };
-    let (code, said) = check(&["--node-id", "2"], &[]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("2@b:9192  this node"), "{said}");
-    assert!(said.contains("chmod 600"), "{said}");
+    let (code, printed) = check(&["--node-id", "2"], &[]);
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("2@b:9192  this node"), "{printed}");
+    assert!(printed.contains("chmod 600"), "{printed}");
 
     // The file lists three voters, and this node is not one of them.
-    let (code, said) = check(&[], &[("CHRONIK_NODE_ID", "4")]);
-    assert_eq!(code, Some(2), "{said}");
+    let (code, printed) = check(&[], &[("CHRONIK_NODE_ID", "4")]);
+    assert_eq!(code, Some(2), "{printed}");
     assert!(
-        said.contains("node 4") && said.contains("--node-id"),
-        "{said}"
+        printed.contains("node 4") && printed.contains("--node-id"),
+        "{printed}"
     );
 
     let both = ("CHRONIK_CLUSTER_SECRET", "nobody else has it");
-    let (code, said) = check(&[], &[both]);
-    assert_eq!(code, Some(2), "{said}");
+    let (code, printed) = check(&[], &[both]);
+    assert_eq!(code, Some(2), "{printed}");
     std::fs::remove_file(&secret).unwrap();
-    let (code, said) = check(&[], &[]);
-    assert_eq!(code, Some(2), "{said}");
-    assert!(said.contains(secret.to_str().unwrap()), "{said}");
+    let (code, printed) = check(&[], &[]);
+    assert_eq!(code, Some(2), "{printed}");
+    assert!(printed.contains(secret.to_str().unwrap()), "{printed}");
 
     // An error names the line's number but does not quote the line, which may hold the secret.
     std::fs::write(&file, "\nchronik.cluster.secret = \"nobody else\n").unwrap();
-    let (code, said) = check(&[], &[]);
-    assert_eq!(code, Some(2), "{said}");
-    assert!(said.contains("line 2"), "{said}");
-    assert_eq!(said.lines().count(), 1, "{said}");
+    let (code, printed) = check(&[], &[]);
+    assert_eq!(code, Some(2), "{printed}");
+    assert!(printed.contains("line 2"), "{printed}");
+    assert_eq!(printed.lines().count(), 1, "{printed}");
 }
 
 #[test]

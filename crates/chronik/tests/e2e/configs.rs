@@ -316,7 +316,8 @@ async fn a_nodes_own_settings_give_topics_their_defaults() {
 #[test]
 fn a_file_that_differs_from_the_clusters_min_isr_causes_a_warning_at_startup() {
     let dir = data_dir();
-    let (file, data) = (dir.path().join("chronik.toml"), dir.path().join("data"));
+    let file = dir.path().join("chronik.toml");
+    let data = dir.path().join("data");
     let mut warnings = Vec::new();
     for value in [2, 2, 1] {
         std::fs::write(&file, format!("min.insync.replicas = {value}\n")).unwrap();

@@ -25,7 +25,8 @@ struct Browser {
 impl Browser {
     fn new(node: &Node, headers: &[(&str, &str)]) -> Self {
         let lines = headers.iter().map(|(k, v)| format!("{k}: {v}\r\n"));
-        let (address, headers) = (node.http.clone(), lines.collect());
+        let address = node.http.clone();
+        let headers = lines.collect();
         Self { address, headers }
     }
 
@@ -99,10 +100,10 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
     let local = Browser::new(&node, &[]);
     let page = local.send("GET", "/", "");
     assert_eq!(page.status(), Some(200));
-    assert!(
-        page.text
-            .contains("content-security-policy: default-src 'none'; script-src 'self' 'sha256-WbQE3Eel2DROsFJqqLfkLTi1tN/W2Sk+oXMwUIYvoDU=';")
-    );
+    assert!(page.text.contains(
+        "content-security-policy: default-src 'none'; script-src 'self' \
+                       'sha256-WbQE3Eel2DROsFJqqLfkLTi1tN/W2Sk+oXMwUIYvoDU=';"
+    ));
     assert_eq!(local.send("GET", "/nothing", "").status(), Some(404));
     let proxied = Browser::new(&node, &[("Origin", "https://kafka.example")]);
     assert_eq!(

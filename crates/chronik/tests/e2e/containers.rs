@@ -63,7 +63,8 @@ async fn a_node_needs_none_of_the_optional_system_calls() {
         return skip("a node in a sandbox", "strace is not installed");
     }
     let dir = data_dir();
-    let (data, trace) = (dir.path().join("data"), dir.path().join("trace"));
+    let data = dir.path().join("data");
+    let trace = dir.path().join("trace");
     let mut written = Vec::new();
     for error in ["ENOSYS", "EPERM"] {
         let mut launcher = Launcher::new(BINARY, &data);
@@ -98,7 +99,8 @@ fn the_highest_zstd_level_takes_little_memory_for_a_small_record() {
     let dir = data_dir();
     let node = Node::start(dir.path());
     let before = node.vm_hwm_kib();
-    let (codec, level) = ("compression.type=zstd", "compression.zstd.level=22");
+    let codec = "compression.type=zstd";
+    let level = "compression.zstd.level=22";
     create_and_produce(&node, 1, &["--config", codec, "--config", level]);
     let grown = node.vm_hwm_kib() - before;
     assert!(grown < 32 << 10, "{grown} KiB");
@@ -115,7 +117,8 @@ async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128
     let records = batch(Codec::None, &vec![b'.'; 1_000_000]);
     let mut clients = tokio::task::JoinSet::new();
     for partition in 0..200 {
-        let (address, records) = (node.kafka.clone(), records.clone());
+        let address = node.kafka.clone();
+        let records = records.clone();
         clients.spawn(async move {
             let connection = Connection::connect(&address).await.unwrap();
             let request = produce_request("t", partition, records);
@@ -153,7 +156,8 @@ fn a_data_directory_on_overlayfs_is_warned_about() {
         .args(["lower", "upper", "work", "merged"])
         .current_dir(dir.path()));
     // The mount is in the node's own mount namespace, so it disappears when the node exits.
-    let script = "cd \"$0\" && mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work none merged && exec \"$@\"";
+    let script = "cd \"$0\" && mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work none merged && exec \
+                  \"$@\"";
     let mut launcher = Launcher::new(BINARY, dir.path().join("merged/data"));
     launcher.wrapper([
         "unshare",

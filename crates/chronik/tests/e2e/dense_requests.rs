@@ -184,7 +184,9 @@ async fn the_densest_request_of_every_api_and_version_gets_a_response() {
     let lines = SCHEMA.lines();
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let messages = Line::parse_all(&lines.collect::<Vec<_>>(), 0);
-    let (mut socket, mut sent, mut refused) = (connect(&node.kafka), 0, Vec::new());
+    let mut socket = connect(&node.kafka);
+    let mut sent = 0;
+    let mut refused = Vec::new();
     for api in served.unwrap().api_keys {
         let key = format!("key={}", api.api_key);
         let mut messages = messages.iter();

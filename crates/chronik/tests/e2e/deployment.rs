@@ -25,7 +25,8 @@ fn health(http: &str, flags: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_development_node_prints_its_addresses_has_its_topics_and_leaves_no_data() {
-    let (dir, http) = (data_dir(), Reserved::new().unwrap());
+    let dir = data_dir();
+    let http = Reserved::new().unwrap();
     let address = http.address.to_string();
     let (code, text) = health(&address, &[]);
     assert_eq!(code, Some(1));
@@ -79,7 +80,8 @@ fn a_development_node_prints_its_addresses_has_its_topics_and_leaves_no_data() {
 
 #[tokio::test]
 async fn every_node_advertises_an_address_that_was_corrected_at_run_time() {
-    let (dir, unreachable) = (data_dir(), Reserved::new().unwrap());
+    let dir = data_dir();
+    let unreachable = Reserved::new().unwrap();
     let addresses = Addresses::loopback(1).unwrap();
     let own = addresses.kafka_of(2).to_owned();
     let mut cluster = Cluster::of_voters(addresses, Path::new(BINARY), dir.path());
@@ -89,10 +91,8 @@ async fn every_node_advertises_an_address_that_was_corrected_at_run_time() {
         .launcher_mut(2)
         .args(["--create-topic", "t:1:3,later:1:4"]);
     cluster.start_all().unwrap();
-    let (first, second) = (
-        Node(cluster.node(1).unwrap()),
-        Node(cluster.node(2).unwrap()),
-    );
+    let first = Node(cluster.node(1).unwrap());
+    let second = Node(cluster.node(2).unwrap());
     let log = second.log.lock().unwrap().join("\n");
     assert!(
         log.contains("\"startup_topic_postponed\" topic=\"later\""),

@@ -58,8 +58,8 @@ async fn below_the_disk_reserve_reads_work_and_produce_is_refused_until_space_is
     let mut acknowledged = Vec::new();
     for number in 0..10 {
         let value = value(number);
-        let answer = produce(&connection, "full", batch(Codec::None, &value)).await;
-        assert_eq!(answer, Some((0, number as i64)));
+        let response = produce(&connection, "full", batch(Codec::None, &value)).await;
+        assert_eq!(response, Some((0, number as i64)));
         acknowledged.push((number as i64, value));
     }
     disk.fill_but(12 * MIB);
@@ -76,8 +76,8 @@ async fn below_the_disk_reserve_reads_work_and_produce_is_refused_until_space_is
     disk.free();
     node.wait_for_line("event=\"disk_freed\"");
     let value = value(10);
-    let answer = produce(&connection, "full", batch(Codec::None, &value)).await;
-    assert_eq!(answer, Some((0, 10)));
+    let response = produce(&connection, "full", batch(Codec::None, &value)).await;
+    assert_eq!(response, Some((0, 10)));
     acknowledged.push((10, value));
     assert_eq!(read_all(&connection, "full").await, acknowledged);
     assert_eq!(node.terminate(), Some(0));
@@ -104,8 +104,8 @@ async fn a_disk_filled_to_its_last_byte_loses_nothing_that_was_acknowledged() {
     let connection = Connection::connect(&node.kafka).await.unwrap();
     let stored = read_all(&connection, "full").await;
     assert_eq!(stored[..acknowledged.len()], acknowledged);
-    let answer = produce(&connection, "full", batch(Codec::None, b"again")).await;
-    assert_eq!(answer.map(|(code, _)| code), Some(0));
+    let response = produce(&connection, "full", batch(Codec::None, b"again")).await;
+    assert_eq!(response.map(|(code, _)| code), Some(0));
 }
 
 #[tokio::test]
@@ -166,7 +166,8 @@ fn a_read_only_data_directory_is_refused_in_one_line_that_says_what_to_do() {
 async fn partitions_without_their_journal_or_metadata_are_refused_and_left_alone() {
     for part in ["journal", "metadata"] {
         let dir = crate::node::data_dir();
-        let (data, aside) = (dir.path().join("data"), dir.path().join("aside"));
+        let data = dir.path().join("data");
+        let aside = dir.path().join("aside");
         let node = Node::start(&data);
         let connection = Connection::connect(&node.kafka).await.unwrap();
         create_topic(&connection, "t", &[]).await;

@@ -518,7 +518,8 @@ async fn call_transaction_apis(c: &Connection, a: &[(i16, i16, i16)], covered: &
     };
     call_every_version(c, a, &mut Vec::new(), |_| init.clone()).await;
     let producer = c.call(&init, 4).await.unwrap();
-    let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
+    let producer_id = producer.producer_id;
+    let producer_epoch = producer.producer_epoch;
     let topics = vec![AddPartitionsToTxnTopic {
         name: TOPIC.into(),
         partitions: vec![0],

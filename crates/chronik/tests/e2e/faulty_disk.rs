@@ -94,10 +94,10 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
         inject_fault(&newest_journal_file(dir.path()));
         assert_eq!(log_command("check", dir.path()).0, 3);
         assert_start_fails(dir.path(), "chronik log salvage");
-        let (code, said) = log_command("salvage", dir.path());
+        let (code, printed) = log_command("salvage", dir.path());
         assert!(
-            code == 0 && said.contains("t-0: starts at offset 0 and continues at 2500"),
-            "{said}"
+            code == 0 && printed.contains("t-0: starts at offset 0 and continues at 2500"),
+            "{printed}"
         );
         let node = Node::start(dir.path());
         node.find_line("event=\"durability_changed\"");
@@ -163,8 +163,8 @@ fn a_missing_segment_is_reported_until_the_topic_is_trimmed_past_it() {
         let dir = data_dir();
         assert_eq!(with_records(dir.path(), 4000).terminate(), Some(0));
         std::fs::remove_file(&files(&dir.path().join("t-0"), "log")[missing]).unwrap();
-        let (code, said) = log_command("check", dir.path());
-        assert!(code == 3 && said.contains("are missing"), "{said}");
+        let (code, printed) = log_command("check", dir.path());
+        assert!(code == 3 && printed.contains("are missing"), "{printed}");
         let node = Node::start(dir.path());
         let upto =
             crate::node::field(&node.find_line("event=\"segment_not_repaired\""), "upto=").unwrap();
@@ -241,10 +241,10 @@ fn log_check_reports_no_corruption_after_a_power_cut() {
     node.kill();
     disk.restore_copy();
     cut(&files(&disk.data().join("t-0"), "snapshot")[0], 0);
-    let (code, said) = log_command("check", &disk.data());
+    let (code, printed) = log_command("check", &disk.data());
     assert!(
-        code == 0 && said.contains(".snapshot: incomplete"),
-        "{said}"
+        code == 0 && printed.contains(".snapshot: incomplete"),
+        "{printed}"
     );
     kcat::assert_holds(&Node::start(&disk.data()).kafka, "t", 0..2500);
 }
@@ -287,10 +287,10 @@ fn two_topics_never_share_a_directory_where_the_filesystem_ignores_case() {
         "{line}"
     );
     node.run("topic delete T", "");
-    let (code, said) = node.command(&["topic", "create", "T"]);
+    let (code, printed) = node.command(&["topic", "create", "T"]);
     assert!(
-        code == Some(1) && said.contains("'T' collides with existing topic: t"),
-        "{said}"
+        code == Some(1) && printed.contains("'T' collides with existing topic: t"),
+        "{printed}"
     );
     node.kill();
     kcat::assert_holds(&Node::start(&disk.data()).kafka, "t", 0..100);

@@ -211,7 +211,8 @@ impl Filesystem {
     pub(crate) fn fill_but(&self, left: u64) {
         let file = std::fs::File::create(self.ballast()).unwrap();
         assert!(self.space().0 >= left, "the volume is already fuller");
-        let (flags, mut taken) = (rustix::fs::FallocateFlags::empty(), 0);
+        let flags = rustix::fs::FallocateFlags::empty();
+        let mut taken = 0;
         // A running node uses space too, so the free space is measured again after each small step.
         while let excess @ 1.. = self.space().0.saturating_sub(left) {
             let step = excess.min(MIB);

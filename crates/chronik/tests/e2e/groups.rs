@@ -134,9 +134,9 @@ async fn join_with_assignment(
     assignment: Bytes,
 ) -> (String, i32) {
     let first = join_request(group, "", Bytes::new());
-    let asked = connection.call(&first, 9).await.unwrap();
-    assert_eq!(name(asked.error_code), "MEMBER_ID_REQUIRED");
-    let member = asked.member_id.to_string();
+    let requested = connection.call(&first, 9).await.unwrap();
+    assert_eq!(name(requested.error_code), "MEMBER_ID_REQUIRED");
+    let member = requested.member_id.to_string();
     let again = join_request(group, &member, Bytes::new());
     let joined = connection.call(&again, 9).await.unwrap();
     assert_eq!(name(joined.error_code), "NONE", "{joined:?}");
@@ -225,10 +225,10 @@ async fn a_commit_from_outside_the_current_generation_is_refused() {
         (of(generation, "somebody"), "UNKNOWN_MEMBER_ID"),
         (NO_MEMBER, "UNKNOWN_MEMBER_ID"),
     ];
-    for (membership, answer) in cases {
+    for (membership, response) in cases {
         assert_eq!(
             commit(&connection, "g", membership, "fenced", 3).await,
-            answer
+            response
         );
         assert_eq!(committed(&connection, "g", "fenced").await, -1);
     }
@@ -260,8 +260,8 @@ async fn any_group_name_and_a_megabyte_of_metadata_are_taken_or_refused_and_noth
     assert_eq!(name(refused.error_code), "INVALID_GROUP_ID");
 
     let blob = Bytes::from(vec![7; 1 << 20]);
-    let asked = join_request("blob", "", blob.clone());
-    let member = connection.call(&asked, 9).await.unwrap().member_id;
+    let requested = join_request("blob", "", blob.clone());
+    let member = connection.call(&requested, 9).await.unwrap().member_id;
     let joined = join_request("blob", &member, blob.clone());
     let joined = connection.call(&joined, 9).await.unwrap();
     assert_eq!(name(joined.error_code), "NONE");
@@ -290,8 +290,8 @@ async fn a_member_that_goes_silent_is_removed_and_the_events_say_so() {
     let dir = data_dir();
     let node = start(&dir);
     let connection = connect(&node).await;
-    let asked = join_request("silent", "", Bytes::new());
-    let member = connection.call(&asked, 9).await.unwrap().member_id;
+    let requested = join_request("silent", "", Bytes::new());
+    let member = connection.call(&requested, 9).await.unwrap().member_id;
     let mut joining = join_request("silent", &member, Bytes::new());
     joining.session_timeout_ms = 150;
     joining.rebalance_timeout_ms = 150;
@@ -318,8 +318,8 @@ async fn a_member_that_goes_silent_is_removed_and_the_events_say_so() {
     assert_eq!(group["members"][0]["id"], second.as_str());
     assert_eq!(group["members"][0]["assigned"], serde_json::json!([]));
     let events = group["events"].to_string();
-    for said in [&*member, "joined", second.as_str()] {
-        assert!(events.contains(said), "{said}: {events}");
+    for printed in [&*member, "joined", second.as_str()] {
+        assert!(events.contains(printed), "{printed}: {events}");
     }
 }
 
@@ -432,17 +432,17 @@ async fn come_and_go(connection: Connection) {
     let metadata = Bytes::from_static(&[1; 2000]);
     for joins in [false, true] {
         let first = join_request("crowd", "", metadata.clone());
-        let asked = connection.call(&first, 9).await.unwrap();
-        assert_eq!(name(asked.error_code), "MEMBER_ID_REQUIRED");
+        let requested = connection.call(&first, 9).await.unwrap();
+        assert_eq!(name(requested.error_code), "MEMBER_ID_REQUIRED");
         if joins {
-            let again = join_request("crowd", &asked.member_id, metadata.clone());
+            let again = join_request("crowd", &requested.member_id, metadata.clone());
             let joined = connection.call(&again, 9).await.unwrap();
             assert_eq!(name(joined.error_code), "NONE");
         }
         let leave = m::LeaveGroupRequest {
             group_id: "crowd".into(),
             members: vec![m::leave_group_request::MemberIdentity {
-                member_id: asked.member_id,
+                member_id: requested.member_id,
                 ..Default::default()
             }],
             ..Default::default()

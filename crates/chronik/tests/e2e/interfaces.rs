@@ -98,7 +98,8 @@ fn every_command_flag_and_variable_is_accepted() {
 #[test]
 fn every_setting_is_accepted_in_a_file_and_as_a_variable() {
     let dir = data_dir();
-    let (file, empty) = (dir.path().join("one.toml"), dir.path().join("empty.toml"));
+    let file = dir.path().join("one.toml");
+    let empty = dir.path().join("empty.toml");
     std::fs::write(&empty, "").unwrap();
     let check = |file: &Path| {
         let mut command = Command::new(BINARY);
@@ -106,7 +107,8 @@ fn every_setting_is_accepted_in_a_file_and_as_a_variable() {
         command
     };
     for (name, words) in section("settings") {
-        let (variable, value) = (words[0], words.get(1).copied().unwrap_or_default());
+        let variable = words[0];
+        let value = words.get(1).copied().unwrap_or_default();
         std::fs::write(&file, format!("{name:?} = {value:?}\n")).unwrap();
         let accepted = (Some(0), String::new());
         assert_eq!(run(&mut check(&file)), accepted, "{name}");

@@ -22,7 +22,9 @@ fn spawn(data: &Path, journal: Option<&Path>) -> Node {
 
 #[tokio::test]
 async fn the_journal_moves_with_its_setting_and_keeps_what_only_it_holds() {
-    let (data, first, second) = (data_dir(), data_dir(), data_dir());
+    let data = data_dir();
+    let first = data_dir();
+    let second = data_dir();
     let places = [
         Some(first.path()),
         Some(second.path()),

@@ -85,7 +85,9 @@ async fn churn(node: &Node, round: usize) {
 async fn memory_returns_after_clients_have_deleted_what_they_created() {
     const ROUNDS: usize = 4;
     let dir = data_dir();
-    let flags = "--dev --set offsets.topic.num.partitions=1 --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set super.users=User:ANONYMOUS";
+    let flags = "--dev --set offsets.topic.num.partitions=1 --set \
+                 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer --set \
+                 super.users=User:ANONYMOUS";
     let node = Node::start_with(dir.path(), &flags.split(' ').collect::<Vec<_>>());
     let heap = || node.metric("process_heap_bytes");
     let mut before = 0.0;

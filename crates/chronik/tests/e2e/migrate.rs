@@ -94,8 +94,9 @@ pub(crate) fn read(node: &Node<impl Borrow<chronik_testkit::Node>>, topic: &str)
 }
 
 async fn offset(client: &Client, topic: &str, spec: OffsetSpec) -> i64 {
-    let (asked, isolation) = ([(FIRST, spec)], IsolationLevel::ReadCommitted);
-    let listed = client.list_offsets_with(topic, &asked, isolation).await;
+    let requested = [(FIRST, spec)];
+    let isolation = IsolationLevel::ReadCommitted;
+    let listed = client.list_offsets_with(topic, &requested, isolation).await;
     listed.unwrap()[&FIRST].unwrap().offset.get()
 }
 
@@ -130,7 +131,7 @@ fn the_commands_of_the_guide_work_as_written() {
     shell.args(["60", "bash", "-ec", &format!("{script}\nwait $!")]);
     let output = shell.output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     for text in [
         "to copy",
         "importing",
@@ -138,7 +139,7 @@ fn the_commands_of_the_guide_work_as_written() {
         "promoted orders",
         "all are promoted",
     ] {
-        assert!(said.contains(text), "{said}");
+        assert!(printed.contains(text), "{printed}");
     }
     pair.target.run("produce orders", "c\n");
     assert_eq!(read(&pair.target, "orders"), "0=a 1=b 2=c");
@@ -156,10 +157,10 @@ fn a_topic_that_cannot_be_copied_is_refused_before_any_is_created() {
     pair.fails("verify orders", "no copy at the target: orders");
     assert!(!pair.target.run("topic list", "").contains("orders"));
     let words = ["migrate", "copy", "--all", "--from", &pair.source.kafka];
-    let (code, said) = pair.source.command(&words);
+    let (code, printed) = pair.source.command(&words);
     assert!(
-        code == Some(1) && said.contains("same cluster id"),
-        "{said}"
+        code == Some(1) && printed.contains("same cluster id"),
+        "{printed}"
     );
 
     pair.succeeds("copy --all --exclude users --once");
@@ -168,8 +169,8 @@ fn a_topic_that_cannot_be_copied_is_refused_before_any_is_created() {
         "topic trim orders --all",
         "config unset --topic orders chronik.import.source",
     ] {
-        let (code, said) = pair.target.command(&words.split(' ').collect::<Vec<_>>());
-        assert!(code == Some(1) && said.contains("POLICY"), "{said}");
+        let (code, printed) = pair.target.command(&words.split(' ').collect::<Vec<_>>());
+        assert!(code == Some(1) && printed.contains("POLICY"), "{printed}");
     }
 }
 
@@ -295,7 +296,8 @@ async fn a_batch_above_the_default_limit_and_records_beyond_their_retention_are_
 #[tokio::test]
 async fn a_promotion_waits_for_the_source_rewinds_no_group_and_reports_later_writes() {
     let pair = Pair::new();
-    let (source, target) = (connect(&pair.source).await, connect(&pair.target).await);
+    let source = connect(&pair.source).await;
+    let target = connect(&pair.target).await;
     let topic = Topic::create(&source, "orders", 1).await;
     let mut producer = producer(&source, "app", TransactionVersion::V2).await;
     pair.source.run("produce orders", "a\nb\n");

@@ -40,7 +40,8 @@ fn advised<'a>(text: &'a str, start: &str) -> &'a str {
 fn a_salvage_drops_only_the_corrupt_batch_and_is_needless_with_a_backup() {
     for is_backed_up in [false, true] {
         let dir = data_dir();
-        let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+        let data = dir.path().join("data");
+        let store = dir.path().join("store");
         let start = || {
             if is_backed_up {
                 start_backed_up(&data, &store)
@@ -129,7 +130,8 @@ fn a_salvage_of_the_offsets_topic_keeps_the_other_groups() {
 #[test]
 fn an_older_copy_of_the_metadata_deletes_no_topic() {
     let dir = data_dir();
-    let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
+    let data = dir.path().join("data");
+    let copy = dir.path().join("copy");
     assert_eq!(Node::start(&data).terminate(), Some(0));
     run(Command::new("cp")
         .arg("-a")

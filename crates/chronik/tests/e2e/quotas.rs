@@ -135,12 +135,14 @@ async fn a_producer_over_its_quota_is_served_and_then_muted_also_after_a_restart
     let throttle = produce_throttle(&connect(&node, "a").await, 150_000).await;
     assert!((5000..5050).contains(&throttle), "{throttle}");
 
-    let (slow, started) = (connect(&node, "b").await, Instant::now());
+    let slow = connect(&node, "b").await;
+    let started = Instant::now();
     assert!((300..350).contains(&produce_throttle(&slow, 103_000).await));
     assert!(is_served(&slow).await);
     assert!(started.elapsed() >= Duration::from_millis(300));
 
-    let (silent, started) = (connect(&node, "c").await, Instant::now());
+    let silent = connect(&node, "c").await;
+    let started = Instant::now();
     let mut request = produce_request(TOPIC, 0, batch(Codec::None, &vec![7; 103_000]));
     request.acks = 0;
     silent.send_oneway(&request, 9).unwrap();
@@ -159,7 +161,8 @@ async fn time_while_muted_is_not_idle_time() {
     let dir = data_dir();
     let node = start(&dir, &[("connections.max.idle.ms", "2000")]);
     create_topic(&connect(&node, "admin").await, TOPIC, &[]).await;
-    let (entity, admin) = (("client-id", Some("slow")), connect(&node, "admin").await);
+    let entity = ("client-id", Some("slow"));
+    let admin = connect(&node, "admin").await;
     set(&admin, entity, "producer_byte_rate", Some(1000.0)).await;
     let slow = connect(&node, "slow").await;
     assert!(produce_throttle(&slow, 12_200).await > 2200);
@@ -212,7 +215,8 @@ async fn request_time_throttles_any_api_for_at_most_one_sample() {
     let admin = connect(&node, "admin").await;
     let anonymous = ("user", Some("ANONYMOUS"));
     set(&admin, anonymous, "request_percentage", Some(1e-12)).await;
-    let (metadata, configs) = (connect(&node, "a").await, connect(&node, "b").await);
+    let metadata = connect(&node, "a").await;
+    let configs = connect(&node, "b").await;
     let metadata = metadata.call(&m::MetadataRequest::default(), 12).await;
     let configs = configs.call(&m::DescribeConfigsRequest::default(), 4).await;
     assert_eq!(metadata.unwrap().throttle_time_ms, 60_000);
@@ -318,7 +322,8 @@ async fn a_connection_beyond_its_address_rate_is_closed_and_beyond_the_nodes_rat
     // With a single sample there is no burst: at a rate of 1, a connection costs a second.
     let node = start(&dir, &[("quota.window.num", "1")]);
     let admin = connect(&node, "admin").await;
-    let (address, key) = (("ip", Some("127.0.0.1")), "connection_creation_rate");
+    let address = ("ip", Some("127.0.0.1"));
+    let key = "connection_creation_rate";
     set(&admin, ("ip", None), key, Some(1.0)).await;
     let started = Instant::now();
     assert!(!is_served(&connect(&node, "closed").await).await);

@@ -33,15 +33,18 @@ async fn a_fetch_visits_only_the_partitions_that_have_changed_with_a_session_and
     const FETCHES: i32 = 100;
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let (producer, consumer) = (connect(&node).await, connect(&node).await);
+    let producer = connect(&node).await;
+    let consumer = connect(&node).await;
     let visits = || node.metric("chronik_fetch_partition_visits_total");
     for (topic, has_session) in [("incremental", true), ("full", false)] {
         node.run(&format!("topic create {topic} -p {PARTITIONS}"), "");
         let mut request = fetch_partitions(topic, PARTITIONS, 1 << 20);
         request.session_epoch = if has_session { 0 } else { -1 };
         request.session_id = consumer.call(&request, 12).await.unwrap().session_id;
-        (request.min_bytes, request.max_wait_ms) = (1, FOR_EVER_MS);
-        let (mut all, before) = (request.topics[0].partitions.clone(), visits());
+        request.min_bytes = 1;
+        request.max_wait_ms = FOR_EVER_MS;
+        let mut all = request.topics[0].partitions.clone();
+        let before = visits();
         for partition in 0..FETCHES {
             // As librdkafka does, each request begins one partition further on.
             all.rotate_left(1);
@@ -88,7 +91,8 @@ async fn a_fetch_visits_only_the_partitions_that_have_changed_with_a_session_and
 async fn the_backlog_and_not_the_size_of_whole_batches_decides_whether_min_bytes_is_reached() {
     let dir = data_dir();
     let node = Node::start_with(dir.path(), &["--create-topic", "t"]);
-    let (producer, consumer) = (connect(&node).await, connect(&node).await);
+    let producer = connect(&node).await;
+    let consumer = connect(&node).await;
     let records = batch(Codec::None, &vec![7; 300_000]);
     for _ in 0..8 {
         produce(&producer, "t", records.clone()).await.unwrap();

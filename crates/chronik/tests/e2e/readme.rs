@@ -48,7 +48,8 @@ fn the_commands_of_the_guide_to_share_groups_work_as_written() {
         .iter()
         .filter(|output| output.starts_with("resize"))
         .collect();
-    let (two, third) = ("resize 1.png\nresize 2.png\n", "resize 3.png\n");
+    let two = "resize 1.png\nresize 2.png\n";
+    let third = "resize 3.png\n";
     assert_eq!(consumed, [two, &format!("{two}{third}")], "{outputs:?}");
 }
 

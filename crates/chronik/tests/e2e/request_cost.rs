@@ -25,7 +25,8 @@ fn cost<const N: usize>(node: &Node, count: impl Fn() -> [usize; N]) -> [f64; N]
         .unwrap()
         .into_bytes()
         .repeat(IN_FLIGHT);
-    let (mut socket, before) = (wire::connect(&node.kafka), count());
+    let mut socket = wire::connect(&node.kafka);
+    let before = count();
     for _ in 0..ROUNDS {
         socket.write_all(&requests).unwrap();
         for _ in 0..IN_FLIGHT {
@@ -36,7 +37,8 @@ fn cost<const N: usize>(node: &Node, count: impl Fn() -> [usize; N]) -> [f64; N]
                 .unwrap();
         }
     }
-    let (after, requests) = (count(), IN_FLIGHT * ROUNDS);
+    let after = count();
+    let requests = IN_FLIGHT * ROUNDS;
     let last = node.run(
         &format!(
             "consume t --partition 0 --offset {} --count 1",
@@ -111,7 +113,8 @@ fn a_consumer_at_the_end_of_the_log_causes_no_reads_of_the_file() {
             .find_map(|line| line.strip_prefix("rchar: ")?.parse::<usize>().ok())
             .unwrap()
     };
-    let (before, value) = (reads(), "x".repeat(20_000) + "\n");
+    let before = reads();
+    let value = "x".repeat(20_000) + "\n";
     for offset in 0..20 {
         node.run("produce t", &value);
         assert_eq!(

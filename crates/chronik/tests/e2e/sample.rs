@@ -44,7 +44,8 @@ fn read(node: &Node, topic: &str) -> Vec<String> {
 
 pub(crate) fn unpack(name: &str) -> TempDir {
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
-    let (sample, dir) = (samples.join(name), data_dir());
+    let sample = samples.join(name);
+    let dir = data_dir();
     let to = dir.path().to_str().unwrap();
     run("tar", &["-xzf", sample.to_str().unwrap(), "-C", to], None);
     dir
@@ -213,10 +214,8 @@ async fn committed_values(node: &Node, topic: &str) -> Value {
 async fn a_directory_of_release_0_3_0_serves_its_evicted_records_and_continues_its_backup() {
     let dir = unpack("release-0.3.0.tar.gz");
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let (settings, url) = (
-        path("chronik.toml"),
-        format!("chronik.remote.url=file://{}", path("backup")),
-    );
+    let settings = path("chronik.toml");
+    let url = format!("chronik.remote.url=file://{}", path("backup"));
     let node = Node::start_with(
         &dir.path().join("data"),
         &["--config", &settings, "--set", &url],

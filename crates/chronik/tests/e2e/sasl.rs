@@ -81,7 +81,8 @@ fn count(node: &Node, selector: &str) -> u64 {
 /// Stops the node, and asserts that neither its metrics nor its debug log contain any of the secrets.
 #[track_caller]
 fn assert_shows_none_of(node: Node, secrets: &[&str]) {
-    let (metrics, log) = (node.get("/metrics").unwrap().text, node.log.clone());
+    let metrics = node.get("/metrics").unwrap().text;
+    let log = node.log.clone();
     node.terminate().unwrap();
     let output = metrics + &log.lock().unwrap().join("\n");
     assert!(output.contains("audit_login") && output.contains("DEBUG"));
@@ -101,7 +102,8 @@ fn each_mechanism_logs_in_with_both_handshake_versions_and_no_secret_is_shown() 
     let key = ("delegation.token.secret.key", "key-hunter2");
     let node = launcher(dir.path(), &[key]).start().unwrap();
     let mut admin = log_in(&node, "admin", ADMIN_PASSWORD);
-    let (odd_name, odd_password) = ("a,b=2C \"ü\n", "pä ß,=\u{ad}hunter2");
+    let odd_name = "a,b=2C \"ü\n";
+    let odd_password = "pä ß,=\u{ad}hunter2";
     admin.set_password(odd_name, Some(odd_password));
 
     for is_raw in [false, true] {
@@ -278,7 +280,8 @@ fn the_first_admin_comes_from_a_file_once_and_its_deletion_closes_its_connection
         connect(&node).scram(SHA256, "root", "from file"),
         wrong_scram(SHA256)
     );
-    let (mut by_scram, mut by_plain) = (log_in(&node, "root", "changed"), connect(&node));
+    let mut by_scram = log_in(&node, "root", "changed");
+    let mut by_plain = connect(&node);
     by_plain.plain("root", "changed").unwrap();
     let mut other = connect(&node);
     other.scram(SHA512, "root", "from file").unwrap();

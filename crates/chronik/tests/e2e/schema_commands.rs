@@ -35,7 +35,8 @@ struct Ended {
 
 impl RegistryNode {
     fn start() -> Self {
-        let (dir, port) = (data_dir(), Reserved::new().unwrap());
+        let dir = data_dir();
+        let port = Reserved::new().unwrap();
         let flags = format!(
             "--dev --registry {} --set offsets.topic.num.partitions=1",
             port.address
@@ -179,7 +180,8 @@ fn a_schema_is_registered_checked_compared_and_deleted() {
 
 #[test]
 fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
-    let (site, dir) = (RegistryNode::start(), data_dir());
+    let site = RegistryNode::start();
+    let dir = data_dir();
     site.feed("schema register o -", &order(&[ID]));
     let other = Node::start(dir.path());
     for line in ["schema list", "produce t --encode"] {
@@ -190,7 +192,8 @@ fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
             "the cluster has no schema registry",
         );
     }
-    let (url, closed) = (site.url(), Reserved::new().unwrap());
+    let url = site.url();
+    let closed = Reserved::new().unwrap();
     site.write("client.properties", &format!("schema.registry.url={url}\n"));
     site.ok(&format!("profile set p --registry-url {url}"));
     for option in [
@@ -216,9 +219,11 @@ fn a_registry_is_named_by_a_flag_a_file_or_a_profile_and_is_never_guessed() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_registry_of_another_cluster_at_the_advertised_address_is_refused() {
-    let (site, dir) = (RegistryNode::start(), data_dir());
+    let site = RegistryNode::start();
+    let dir = data_dir();
     // As in a container, the second node has its own address, and only its Kafka port is forwarded.
-    let (kafka, port) = (Reserved::new().unwrap(), site.port.address.port());
+    let kafka = Reserved::new().unwrap();
+    let port = site.port.address.port();
     let own = format!("127.0.0.2:{}", kafka.address.port());
     let forwarder = std::net::TcpListener::bind(kafka.address).unwrap();
     let flags = format!(
@@ -231,7 +236,8 @@ fn the_registry_of_another_cluster_at_the_advertised_address_is_refused() {
             let Ok(server) = std::net::TcpStream::connect(&target) else {
                 continue;
             };
-            let (requests, responses) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            let requests = client.try_clone().unwrap();
+            let responses = server.try_clone().unwrap();
             for (mut from, mut to) in [(requests, server), (responses, client)] {
                 std::thread::spawn(move || std::io::copy(&mut from, &mut to));
             }

@@ -15,7 +15,8 @@ async fn a_stalled_write_shows_in_the_log_readiness_metrics_and_status_until_it_
         return;
     };
     let dir = data_dir();
-    let (data, file) = (dir.path().join("data"), dir.path().join("chronik.toml"));
+    let data = dir.path().join("data");
+    let file = dir.path().join("chronik.toml");
     std::fs::write(&file, SMALL_FILES).unwrap();
     let start = || Node::start_with(&data, &["--config", file.to_str().unwrap()]);
     assert_eq!(start().terminate(), Some(0));
@@ -34,7 +35,8 @@ async fn a_stalled_write_shows_in_the_log_readiness_metrics_and_status_until_it_
     let frozen = disk.freeze();
     let written = tokio::spawn(async move { produce(&connection, "t", record).await });
     let line = node.wait_for_line("event=\"stalled\"");
-    let (readiness, seconds) = (node.get("/readyz"), node.metric("chronik_stall_seconds"));
+    let readiness = node.get("/readyz");
+    let seconds = node.metric("chronik_stall_seconds");
     let (code, status) = node.command(&["cluster", "status"]);
     drop(frozen);
     assert!(line.contains("cause=journal_"), "{line}");

@@ -80,7 +80,8 @@ fn startup_logs_the_banner_first_and_readiness_once() {
     let node = Node::start(dir.path());
     let log = node.log.lock().unwrap().clone();
     let at = |text: &str| log.iter().position(|line| line.contains(text));
-    let (banner, first_stage) = (at("event=\"starting\""), at("event=\"stage\""));
+    let banner = at("event=\"starting\"");
+    let first_stage = at("event=\"stage\"");
     assert!(banner.is_some() && banner < first_stage, "{log:#?}");
     let ready = log.iter().filter(|line| line.contains("INFO ready"));
     assert_eq!(ready.count(), 1, "{log:#?}");

@@ -290,7 +290,8 @@ fn a_restored_topic_continues_its_table_only_after_resume_and_skips_no_new_recor
 fn a_typed_table_waits_for_its_registry_and_is_not_restored_without_it() {
     let dir = data_dir();
     let [data, store, lake] = ["data", "store", "lake"].map(|name| dir.path().join(name));
-    let (tables, backup) = (url("table", &lake), url("remote", &store));
+    let tables = url("table", &lake);
+    let backup = url("remote", &store);
     let registry = "chronik.registry.listener=127.0.0.1:0";
     let schemas = Node::start_with(
         &dir.path().join("schemas"),
@@ -331,10 +332,8 @@ fn a_typed_table_waits_for_its_registry_and_is_not_restored_without_it() {
 #[test]
 fn a_damaged_batch_blocks_only_its_partition_until_it_is_trimmed() {
     let dir = data_dir();
-    let (data, tables) = (
-        dir.path().join("data"),
-        url("table", &dir.path().join("lake")),
-    );
+    let data = dir.path().join("data");
+    let tables = url("table", &dir.path().join("lake"));
     let flags = [
         "--set",
         &tables,
@@ -367,10 +366,8 @@ fn a_damaged_batch_blocks_only_its_partition_until_it_is_trimmed() {
     let node = Node::start_with(&data, &flags);
     node.run("topic alter orders --config chronik.table=append", "");
     until("the table fails with the readable rows", || {
-        let (status, table) = (
-            attempt(&node, "table status --json"),
-            ["\"failing\"", "\"rows\":2"],
-        );
+        let status = attempt(&node, "table status --json");
+        let table = ["\"failing\"", "\"rows\":2"];
         table.iter().all(|part| status.stdout.contains(part))
     });
     node.run("topic trim orders --partition 0 --offset 2", "");

@@ -32,8 +32,8 @@ fn run(args: &[&str]) -> (Option<i32>, String) {
 /// Runs `chronik tls init` for the directory `name` below `dir`.
 pub(crate) fn init(dir: &Path, name: &str, more: &[&str]) -> PathBuf {
     let pki = dir.join(name);
-    let (code, said) = run(&[&["tls", "init", "--dir", pki.to_str().unwrap()], more].concat());
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = run(&[&["tls", "init", "--dir", pki.to_str().unwrap()], more].concat());
+    assert_eq!(code, Some(0), "{printed}");
     pki
 }
 
@@ -64,7 +64,8 @@ fn start(dir: &Path, pki: &Path, listeners: &str, more: &[&str]) -> Node {
 }
 
 fn address_of(node: &Node, listener: &str) -> String {
-    let (log, wanted) = (node.log.lock().unwrap(), Some(listener.to_owned()));
+    let log = node.log.lock().unwrap();
+    let wanted = Some(listener.to_owned());
     let line = log
         .iter()
         .find(|line| line.contains("listening for Kafka") && field(line, "listener=") == wanted);
@@ -123,11 +124,9 @@ async fn records_cross_a_tls_listener_unchanged_and_the_wrong_protocol_is_named_
         "SSL://127.0.0.1:0,PLAINTEXT://127.0.0.1:0",
         &[],
     );
-    let (secure, open, settings) = (
-        address_of(&node, "SSL"),
-        address_of(&node, "PLAINTEXT"),
-        client(&pki, None),
-    );
+    let secure = address_of(&node, "SSL");
+    let open = address_of(&node, "PLAINTEXT");
+    let settings = client(&pki, None);
     let connection = tunnel(&secure, &settings).await;
     create_topic(&connection, "t", &[]).await;
     for (offset, size) in (0..).zip([10, 900_000, 20_000, 900_001, 900_002, 300_000]) {
@@ -174,7 +173,8 @@ async fn a_client_certificate_gives_the_principal_and_a_bad_one_is_refused_with_
         "MUST://127.0.0.1:0,MAY://127.0.0.1:0",
         &settings,
     );
-    let (must, may) = (address_of(&node, "MUST"), address_of(&node, "MAY"));
+    let must = address_of(&node, "MUST");
+    let may = address_of(&node, "MAY");
     let ada = client(&pki, Some(pki.join("client-app-Ada.pem")));
     let untrusted = client(&pki, Some(foreign.join("client-app-Ada.pem")));
     let expired = TlsSettings {
@@ -242,17 +242,13 @@ async fn a_client_certificate_gives_the_principal_and_a_bad_one_is_refused_with_
 #[tokio::test]
 async fn a_changed_key_store_serves_new_connections_and_a_bad_one_changes_nothing() {
     let dir = data_dir();
-    let (old, new) = (
-        init(dir.path(), "old", &[]),
-        init(dir.path(), "new", &["--days", "7"]),
-    );
+    let old = init(dir.path(), "old", &[]);
+    let new = init(dir.path(), "new", &["--days", "7"]);
     let node = start(dir.path(), &old, "SSL://127.0.0.1:0", &[]);
     let expiry =
         || node.metric("chronik_tls_certificate_expiry_timestamp_seconds{store=\"keystore\"}");
-    let (first, mut established) = (
-        expiry(),
-        connect(&node.kafka, &client(&old, None)).await.unwrap(),
-    );
+    let first = expiry();
+    let mut established = connect(&node.kafka, &client(&old, None)).await.unwrap();
     let replace = |bytes: Vec<u8>| {
         std::fs::write(old.join("next"), bytes).unwrap();
         std::fs::rename(old.join("next"), old.join(NODE)).unwrap();
@@ -363,10 +359,8 @@ async fn a_client_certificate_is_a_login_for_the_http_pages_and_the_console() {
 #[test]
 fn a_node_that_cannot_honour_its_tls_settings_does_not_start() {
     let dir = data_dir();
-    let (data, store) = (
-        dir.path().join("data"),
-        format!("ssl.keystore.location={}", sample("openssl.p12").display()),
-    );
+    let data = dir.path().join("data");
+    let store = format!("ssl.keystore.location={}", sample("openssl.p12").display());
     let jceks = format!(
         "ssl.keystore.location={}",
         sample("chains/trust.jceks").display()

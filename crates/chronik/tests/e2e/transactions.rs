@@ -88,7 +88,8 @@ impl Topic {
         };
         let ranges: Vec<_> = ranges.collect();
         let fetcher = Fetcher::open(self.client.clone(), &ranges, options).await;
-        let (mut fetcher, mut read) = (fetcher.unwrap(), BTreeMap::<_, Vec<_>>::new());
+        let mut fetcher = fetcher.unwrap();
+        let mut read = BTreeMap::<_, Vec<_>>::new();
         for _ in 0..ranges.len() * expected.len() {
             let next = tokio::time::timeout(READ_MAX, fetcher.next()).await;
             let record = next.expect("the last stable offset advances");

@@ -59,8 +59,10 @@ const COMMITTED: &str = "--from-beginning --isolation-level read_committed";
 
 #[tokio::test]
 async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_it() {
-    let (data, dir) = (data_dir(), data_dir());
-    let (node, dir) = (Node::start(data.path()), dir.path());
+    let data = data_dir();
+    let dir = data_dir();
+    let node = Node::start(data.path());
+    let dir = dir.path();
     let mut producer = producer(&node).await;
     write(&mut producer, "a").await;
     let offsets = [(("orders".to_owned(), FIRST), Offset::new(1))].into();
@@ -173,8 +175,10 @@ fn remove(dir: &Path, part: &str) {
 
 #[tokio::test]
 async fn no_marker_is_written_while_the_log_of_a_coordinator_is_offline() {
-    let (data, dir) = (data_dir(), data_dir());
-    let (node, dir) = (Node::start(data.path()), dir.path());
+    let data = data_dir();
+    let dir = data_dir();
+    let node = Node::start(data.path());
+    let dir = dir.path();
     write(&mut producer(&node).await, "a").await;
     assert_eq!(node.terminate(), Some(0));
     remove(data.path(), TRANSACTION_STATE);
@@ -190,8 +194,10 @@ async fn no_marker_is_written_while_the_log_of_a_coordinator_is_offline() {
 
 #[tokio::test]
 async fn a_transaction_that_no_coordinator_has_is_found_and_aborted() {
-    let (data, dir) = (data_dir(), data_dir());
-    let (node, dir) = (Node::start(data.path()), dir.path());
+    let data = data_dir();
+    let dir = data_dir();
+    let node = Node::start(data.path());
+    let dir = dir.path();
     write(&mut producer(&node).await, "lost").await;
     assert_eq!(node.terminate(), Some(0));
     // Replaces the log with the same batch under a producer id that was never assigned.
@@ -249,7 +255,8 @@ async fn a_transaction_that_no_coordinator_has_is_found_and_aborted() {
 
 #[test]
 fn the_benchmark_reads_back_exactly_the_committed_records_in_both_protocols() {
-    let (data, dir) = (data_dir(), data_dir());
+    let data = data_dir();
+    let dir = data_dir();
     let node = Node::start(data.path());
     for protocol in [1, 2] {
         let words = format!(

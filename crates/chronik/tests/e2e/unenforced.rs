@@ -13,9 +13,10 @@ fn check(dir: &Path, (name, text): (&str, &str), more: &str) -> (Option<i32>, St
     let mut command = Command::new(BINARY);
     command.current_dir(dir).args(["config", "check", name]);
     for word in more.split_whitespace() {
-        match word.starts_with("--") {
-            true => command.arg(word),
-            false => command.envs(word.split_once('=')),
+        if word.starts_with("--") {
+            command.arg(word)
+        } else {
+            command.envs(word.split_once('='))
         };
     }
     let output = command.output().unwrap();

@@ -23,7 +23,9 @@ fn start(address: &Reserved, data: &Path) -> Node {
 
 #[tokio::test]
 async fn verify_passes_when_a_broker_is_killed_and_keeps_its_data() {
-    let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
+    let data = data_dir();
+    let dir = data_dir();
+    let address = Reserved::new().unwrap();
     let node = start(&address, data.path());
     let client = connect(&node).await;
     let running = Running::start(
@@ -60,8 +62,11 @@ async fn verify_passes_when_a_broker_is_killed_and_keeps_its_data() {
 
 #[tokio::test]
 async fn verify_finds_the_acknowledged_tail_that_a_broker_lost() {
-    let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
-    let (current, earlier) = (data.path().join("current"), data.path().join("earlier"));
+    let data = data_dir();
+    let dir = data_dir();
+    let address = Reserved::new().unwrap();
+    let current = data.path().join("current");
+    let earlier = data.path().join("earlier");
     let node = start(&address, &current);
     let client = connect(&node).await;
     let running = Running::start(
@@ -103,7 +108,9 @@ async fn verify_finds_the_acknowledged_tail_that_a_broker_lost() {
 
 #[tokio::test]
 async fn verify_passes_with_the_consumer_protocol_and_a_share_group_when_a_broker_is_killed() {
-    let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
+    let data = data_dir();
+    let dir = data_dir();
+    let address = Reserved::new().unwrap();
     let node = start(&address, data.path());
     let client = connect(&node).await;
     let command = format!("{VERIFY} --group-protocol consumer --groups 1 --share-groups 1");
@@ -128,7 +135,9 @@ async fn verify_passes_with_the_consumer_protocol_and_a_share_group_when_a_broke
 
 #[tokio::test]
 async fn verify_passes_with_transactions_when_a_broker_is_killed() {
-    let (data, dir, address) = (data_dir(), data_dir(), Reserved::new().unwrap());
+    let data = data_dir();
+    let dir = data_dir();
+    let address = Reserved::new().unwrap();
     let node = start(&address, data.path());
     let client = connect(&node).await;
     let options = [

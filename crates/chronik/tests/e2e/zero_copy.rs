@@ -90,8 +90,8 @@ async fn a_response_survives_topic_deletion_and_the_node_survives_a_client_disco
     let (node, stored) = start_with_records(dir.path()).await;
     drop(begin_fetch(&node));
     let begun = begin_fetch(&node);
-    let (code, said) = node.command(&["topic", "delete", "long"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = node.command(&["topic", "delete", "long"]);
+    assert_eq!(code, Some(0), "{printed}");
     assert!(end_fetch(begun) == stored);
 }
 

@@ -71,9 +71,10 @@ impl Topic {
             replicas: args.or("replicas", 1)?,
             configs: configs(args)?,
         };
-        match topic.partitions < 1 {
-            true => Err("--partitions is at least 1".to_owned()),
-            false => Ok(topic),
+        if topic.partitions < 1 {
+            Err("--partitions is at least 1".to_owned())
+        } else {
+            Ok(topic)
         }
     }
 

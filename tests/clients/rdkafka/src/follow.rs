@@ -27,7 +27,9 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
         config(&bootstrap, &settings).create().map_err(text)?;
     consumer.subscribe(&[&topic]).map_err(text)?;
     let expected_count = expected_count();
-    let (mut seen, mut polled, mut errors) = (BTreeSet::new(), 0_u64, Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut polled = 0_u64;
+    let mut errors = Vec::new();
     let mut disconnects = 0_u64;
     let mut until: Option<(usize, Instant)> = None;
     loop {

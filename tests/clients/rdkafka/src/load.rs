@@ -202,7 +202,8 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     let partitions = assign_all(&consumer, &topic, Offset::Beginning)?;
     let mut check = Seen::new(records, partitions);
     let began = Instant::now();
-    let (mut bytes, mut seconds) = (0, 0.0);
+    let mut bytes = 0;
+    let mut seconds = 0.0;
     // librdkafka reports the end of a partition again whenever it restarts its fetches.
     let mut unfinished: BTreeSet<i32> = (0..partitions).collect();
     // Every partition is read to its end, so that surplus records are detected as well as missing ones.
@@ -268,7 +269,8 @@ impl Seen {
         if u64::try_from(partition) != Ok(number % self.partitions) {
             return Err(format!("record {number} is in partition {partition}"));
         }
-        let (word, bit) = ((number / 64) as usize, 1 << (number % 64));
+        let word = (number / 64) as usize;
+        let bit = 1 << (number % 64);
         if self.numbers[word] & bit != 0 {
             return Err(format!("record {number} is there twice"));
         }

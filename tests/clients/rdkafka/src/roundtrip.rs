@@ -41,7 +41,8 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
     let only = args.every("only");
     let wanted = |name: &str| only.is_empty() || only.iter().any(|begin| name.starts_with(begin));
     args.end()?;
-    let (began, mut failures) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut failures = Vec::new();
     let (chosen, others): (Vec<_>, Vec<_>) =
         tests().into_iter().partition(|test| wanted(&test.name));
     for test in &chosen {
@@ -236,7 +237,8 @@ impl Suite {
     }
 
     fn roundtrip(&self, settings: &[(&str, &str)]) -> Result<(), String> {
-        let (topic, written) = (self.topic("roundtrip", 1)?, sample(300));
+        let topic = self.topic("roundtrip", 1)?;
+        let written = sample(300);
         let offsets = self.produce_all(&topic, 0, &written, settings)?;
         let dense: Vec<i64> = (0..300).collect();
         equal("offsets are dense and in order", &offsets, &dense)?;
@@ -244,7 +246,8 @@ impl Suite {
     }
 
     fn partitions(&self) -> Result<(), String> {
-        let (topic, written) = (self.topic("partitions", 3)?, sample(90));
+        let topic = self.topic("partitions", 3)?;
+        let written = sample(90);
         for partition in 0..3 {
             let from = partition as usize * 30;
             self.produce_all(&topic, partition, &written[from..from + 30], &[])?;
@@ -258,14 +261,16 @@ impl Suite {
     }
 
     fn offset_inside_a_batch(&self) -> Result<(), String> {
-        let (topic, written) = (self.topic("offset", 1)?, sample(200));
+        let topic = self.topic("offset", 1)?;
+        let written = sample(200);
         let one_batch = [("linger.ms", "500"), ("compression.type", "lz4")];
         self.produce_all(&topic, 0, &written, &one_batch)?;
         same(&topic, 137, &written[137..], &self.consume(&topic, 0, 137)?)
     }
 
     fn seek(&self) -> Result<(), String> {
-        let (topic, written) = (self.topic("seek", 1)?, sample(60));
+        let topic = self.topic("seek", 1)?;
+        let written = sample(60);
         self.produce_all(&topic, 0, &written, &[])?;
         let consumer = self.assigned(&topic, 0, 0)?;
         same(&topic, 0, &written, &read_to_end(&consumer)?)?;
@@ -276,7 +281,8 @@ impl Suite {
     }
 
     fn seek_by_time(&self) -> Result<(), String> {
-        let (topic, written) = (self.topic("time", 1)?, sample(90));
+        let topic = self.topic("time", 1)?;
+        let written = sample(90);
         self.produce_all(&topic, 0, &written, &[])?;
         let consumer = self.assigned(&topic, 0, 0)?;
         let offset_at = |timestamp_ms| {

@@ -10,7 +10,8 @@ fn written() -> (Ledger, Vec<Record>) {
     let mut ledger = Ledger::new(Instant::now());
     let write = |offset| {
         let record = ledger.send(Library::Java, STEADY, 0, 20).unwrap();
-        let (id, offset) = (record.0.0, Some(offset));
+        let id = record.0.0;
+        let offset = Some(offset);
         ledger.handle(Library::Java, Event::Acked { id, offset });
         record
     };
@@ -122,9 +123,10 @@ fn an_accepted_record_is_reported_only_in_a_share_consumer_that_was_opened_later
         }
         read_as(&mut ledger, Library::Java, member, 0, &records[0]);
         read_as(&mut ledger, Library::Java, member, 1, &records[1]);
-        match is_opened_later {
-            true => assert_first(ledger, "offset 1, whose acceptance was confirmed"),
-            false => assert_eq!(anomalies(ledger), [""; 0]),
+        if is_opened_later {
+            assert_first(ledger, "offset 1, whose acceptance was confirmed")
+        } else {
+            assert_eq!(anomalies(ledger), [""; 0])
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use chronik_testkit::process::supervised;
 
 use super::traffic::{TOPIC, Traffic};
-use super::{INTERNAL_PORT, PATIENCE, Testbed, require};
+use super::{INTERNAL_PORT, Testbed, WAIT_LIMIT, require};
 use crate::Failure;
 use crate::chaos::client::Library;
 use crate::chaos::processes::Program;
@@ -80,7 +80,7 @@ fn start_traffic(testbed: &Testbed<'_>, node: usize, partitions: u64) -> Result<
         testbed.cluster.addresses.kafka_of(node),
         partitions,
     )?;
-    traffic.warm_up(PATIENCE)?;
+    traffic.warm_up(WAIT_LIMIT)?;
     Ok(traffic)
 }
 
@@ -215,7 +215,7 @@ fn replay(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
         }
         problems = testbed.status(first)?["problems"].to_string();
         drop((readers, writer));
-        traffic.drain(PATIENCE)?;
+        traffic.drain(WAIT_LIMIT)?;
         let writes = std::mem::take(&mut traffic.writes);
         let of_others = writes.iter().filter(|((_, partition), _)| *partition < 2);
         slowest_of_others[index] = of_others

@@ -17,7 +17,7 @@ use super::tally::{PARTITIONS, Tally};
 use crate::Failure;
 use crate::chaos::Options;
 use crate::chaos::processes::{Program, check_running, start_cluster};
-use crate::chaos::system::{PATIENCE, POLL_INTERVAL};
+use crate::chaos::system::{POLL_INTERVAL, WAIT_LIMIT};
 use crate::cluster::Cluster;
 use crate::load::connect;
 
@@ -59,7 +59,8 @@ impl<'a> System<'a> {
         let path = options.work.join("input.txt");
         let file = File::create(&path).map_err(Failure::io(path.display()))?;
         let observer = system.start_observer()?.child.stdin.take();
-        let (observer, tally) = (observer.expect("it is piped"), system.tally.clone());
+        let observer = observer.expect("it is piped");
+        let tally = system.tally.clone();
         std::thread::spawn(move || {
             if let Err(error) = feed(observer, file, &tally, started) {
                 let text = format!("cannot write an input: {error}");
@@ -85,7 +86,8 @@ impl<'a> System<'a> {
     }
 
     fn start_observer(&mut self) -> Result<&mut Program, Failure> {
-        let (tally, started) = (self.tally.clone(), self.started);
+        let tally = self.tally.clone();
+        let started = self.started;
         let on_event =
             move |line: String| tally.lock().handle_observer_event(started.elapsed(), &line);
         let mut command = program::observer(self.options);
@@ -98,7 +100,8 @@ impl<'a> System<'a> {
     pub(super) fn start_applications(&mut self, instances: &[usize]) -> Result<(), Failure> {
         for &application in &self.options.applications {
             for &instance in instances.iter().filter(|n| application.has_instance(**n)) {
-                let (tally, started) = (self.tally.clone(), self.started);
+                let tally = self.tally.clone();
+                let started = self.started;
                 let on_event = move |line: String| {
                     tally
                         .lock()
@@ -171,14 +174,14 @@ impl<'a> System<'a> {
         &mut self,
         limit: impl Fn(Duration) -> Duration,
     ) -> Result<(), Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_LIMIT;
         loop {
             self.check()?;
             let Some(missing) = self.tally.lock().missing_before(limit(self.elapsed())) else {
                 return Ok(());
             };
             if Instant::now() > deadline {
-                return Err(Failure::new(format!("after {PATIENCE:?}, {missing}")));
+                return Err(Failure::new(format!("after {WAIT_LIMIT:?}, {missing}")));
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -105,7 +105,8 @@ impl Tally {
         let sent = |input: usize| Some((input, *self.inputs.get(input)?));
         let input = value.parse().ok().and_then(sent);
         let (input, sent) = input.ok_or("an output has no input")?;
-        let (read, position) = (&mut output.read[input % PARTITIONS], input / PARTITIONS);
+        let read = &mut output.read[input % PARTITIONS];
+        let position = input / PARTITIONS;
         if position < *read {
             return Err(format!("input {input} is duplicated"));
         }
@@ -168,8 +169,11 @@ impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} inputs", self.inputs.len())?;
         for (application, output) in &self.outputs {
-            let (read, epochs) = (output.read.iter().sum::<usize>(), output.epochs.len());
-            let (committed, aborted, delay) = (output.committed, output.aborted, output.delay_max);
+            let read = output.read.iter().sum::<usize>();
+            let epochs = output.epochs.len();
+            let committed = output.committed;
+            let aborted = output.aborted;
+            let delay = output.delay_max;
             write!(f, "\n{application}: {read} outputs in {epochs} epochs")?;
             write!(f, ", the latest after {delay:.1?}")?;
             if committed > 0 {

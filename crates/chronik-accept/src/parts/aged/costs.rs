@@ -101,7 +101,8 @@ pub(super) fn evaluate(outcome: &mut Outcome, size: Size, [tenth, with_log, full
         let doubled = cost.amount.max(cost.floor).limit(2, size);
         // The floor is noise, which does not grow with the number of items.
         let per_item = cost.amount.limit(20, size).plus(cost.floor.limit(2, size));
-        let (with_log, full) = (with_log.amount_of(cost.what), full.amount_of(cost.what));
+        let with_log = with_log.amount_of(cost.what);
+        let full = full.amount_of(cost.what);
         let (limit, target) = match (cost.growth, with_log) {
             (Growth::Constant, _) => (doubled, "at most twice"),
             (Growth::Proportional, None) => (per_item, "at most twice per item"),

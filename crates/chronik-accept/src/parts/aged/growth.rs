@@ -123,7 +123,8 @@ impl Aged<'_> {
     /// Adds data until the cluster holds the amounts in `age`.
     pub(super) async fn grow(&mut self, age: Age) -> Result<(), Failure> {
         progress(format_args!("growing to {age}"));
-        let (begun, before) = (Instant::now(), self.age);
+        let begun = Instant::now();
+        let before = self.age;
         let done = |what| progress(format_args!("{what} after {:.0?}", begun.elapsed()));
         self.append(LARGE, age.log_bytes - before.log_bytes, -1)
             .await?;

@@ -34,7 +34,8 @@ const JOURNAL_FILE_BYTES: u64 = 128 * MIB;
 
 impl Aged<'_> {
     pub(super) async fn write_beside_producers(&self, costs: &mut Costs) -> Result<(), Failure> {
-        let (bytes, pid) = (self.scaled(216_000_000, 8 * MIB), self.pid()?);
+        let bytes = self.scaled(216_000_000, 8 * MIB);
+        let pid = self.pid()?;
         let before = (bytes_written(pid)?, Cpu::of(pid)?);
         self.append(PRODUCERS, bytes, -1).await?;
         // The limit is twice this floor, which covers each record in both its segment and the journal, plus one new
@@ -46,7 +47,8 @@ impl Aged<'_> {
             (Constant, floor),
             Bytes(bytes_written(pid)? - before.0),
         );
-        let (floor, cpu) = (Duration::from_millis(500), Cpu::of(pid)?.since(&before.1));
+        let floor = Duration::from_millis(500);
+        let cpu = Cpu::of(pid)?.since(&before.1);
         costs.add("CPU for those records", (Constant, Time(floor)), Time(cpu));
         Ok(())
     }
@@ -117,11 +119,12 @@ impl Aged<'_> {
         self.cluster.kill(LEADER)?;
         self.cluster.unsilence(FOLLOWER)?;
         self.write_one(PRODUCERS).await?;
-        match self.write_one(LARGE).await? <= last {
-            true => Ok(()),
-            false => Err(Failure::new(
+        if self.write_one(LARGE).await? <= last {
+            Ok(())
+        } else {
+            Err(Failure::new(
                 "the paused follower has all records, so nothing is truncated",
-            )),
+            ))
         }
     }
 

@@ -84,7 +84,8 @@ impl Aged<'_> {
             let leader = view.leader(topic, committed::shard_of(name));
             leader.ok_or_else(|| Failure::new(format!("{name} has no coordinator")))
         };
-        let (group, id) = (committed::name(0), transactional_id(0));
+        let group = committed::name(0);
+        let id = transactional_id(0);
         let node = coordinator(CONSUMER_OFFSETS, &group)?;
         let mut timer = self.timer(node, Growth::Constant, costs).await?;
         let fetch = m::OffsetFetchRequest {
@@ -159,7 +160,8 @@ impl Timer<'_> {
             Growth::Constant => 21,
             Growth::Proportional => 3,
         };
-        let (first, mut times) = (Instant::now(), Vec::new());
+        let first = Instant::now();
+        let mut times = Vec::new();
         while times.len() < count {
             let begun = Instant::now();
             let is_done = match self.connection.call(request, version).await {

@@ -56,9 +56,11 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
         request: impl Fn(u64) -> Result<R, Failure> + Send + Sync + 'static,
     ) -> Result<(), Failure> {
         let request = Arc::new(request);
-        let (mut pending, mut progressed) = (numbers.collect::<Vec<_>>(), Instant::now());
+        let mut pending = numbers.collect::<Vec<_>>();
+        let mut progressed = Instant::now();
         while !pending.is_empty() {
-            let (view, count) = (current_view(cluster).await?, pending.len());
+            let view = current_view(cluster).await?;
+            let count = pending.len();
             let mut by_leader: BTreeMap<_, Vec<u64>> = BTreeMap::new();
             for number in pending {
                 let (topic, partition) = (self.partition_of)(number);
@@ -71,8 +73,10 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
                 let address = cluster.address(leader.expect("those without one were removed"));
                 for share in numbers.chunks(numbers.len().div_ceil(self.connections_per_node)) {
                     let connection = Connection::connect(address).await?;
-                    let (share, request) = (share.to_vec(), Arc::clone(&request));
-                    let (version, in_flight) = (self.version, self.in_flight);
+                    let share = share.to_vec();
+                    let request = Arc::clone(&request);
+                    let version = self.version;
+                    let in_flight = self.in_flight;
                     senders.spawn(send_over(connection, version, in_flight, share, request));
                 }
             }
@@ -82,7 +86,8 @@ impl<P: Fn(u64) -> (String, i32)> Bulk<P> {
             if pending.len() < count {
                 progressed = Instant::now();
             } else if progressed.elapsed() > GIVE_UP {
-                let (api, hint) = (R::KEY, cluster.log_hint());
+                let api = R::KEY;
+                let hint = cluster.log_hint();
                 return Err(Failure::new(format!(
                     "{count} {api} requests keep failing; {hint}"
                 )));
@@ -113,7 +118,9 @@ async fn send_over<R: Request<Response: Send> + Send + 'static>(
     numbers: Vec<u64>,
     request: Arc<impl Fn(u64) -> Result<R, Failure>>,
 ) -> Result<Vec<u64>, Failure> {
-    let (mut unsent, mut sent, mut failed) = (numbers.into_iter(), VecDeque::new(), Vec::new());
+    let mut unsent = numbers.into_iter();
+    let mut sent = VecDeque::new();
+    let mut failed = Vec::new();
     loop {
         for number in unsent.by_ref().take(in_flight - sent.len()) {
             sent.push_back((number, connection.send(&request(number)?, version)));

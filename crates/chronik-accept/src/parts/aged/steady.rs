@@ -55,7 +55,8 @@ impl Steady {
     /// Returns the longest time between two acknowledgements of one partition since the last call. If a gap is in
     /// progress, waits for it to end.
     pub(super) async fn take_gap(&self) -> Result<Duration, Failure> {
-        let (called, mut receiver) = (Some(Instant::now()), self.receiver.clone());
+        let called = Some(Instant::now());
+        let mut receiver = self.receiver.clone();
         let has_ended = |observed: &Observed| {
             observed.failure.is_some() || observed.acknowledged.iter().all(|at| *at > called)
         };

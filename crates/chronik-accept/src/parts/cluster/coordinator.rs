@@ -42,7 +42,8 @@ async fn coordinator(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     for cluster in comparison.clusters(make).await? {
         coordinated.push(Coordinated::new(cluster, groups).await?);
     }
-    let (mut loaded, mut killed) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut loaded = [Vec::new(), Vec::new()];
+    let mut killed = [Vec::new(), Vec::new()];
     let mut correct = [0, 0];
     for (system, run) in comparison.turns([runs, 3]) {
         let at = system as usize;
@@ -55,13 +56,16 @@ async fn coordinator(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         killed[at].push(failover.correct);
         correct[at] += failover.offsets;
     }
-    let ([loaded, kafka_loaded], [killed, kafka_killed]) = (loaded, killed);
-    let (loaded, killed) = (Latencies::new(loaded)?, Latencies::new(killed)?);
+    let [loaded, kafka_loaded] = loaded;
+    let [killed, kafka_killed] = killed;
+    let loaded = Latencies::new(loaded)?;
+    let killed = Latencies::new(killed)?;
     let offsets = groups * PARTITIONS.unsigned_abs() as usize;
     let mut outcome = Outcome::default();
     outcome.check_target(
         format!(
-            "`kill -9` of the coordinator of {offsets} offsets: from when another node is named in its place to the first right OffsetFetch of every partition of `__consumer_offsets`, p95 of {runs}"
+            "`kill -9` of the coordinator of {offsets} offsets: from when another node is named in its place to the \
+             first right OffsetFetch of every partition of `__consumer_offsets`, p95 of {runs}"
         ),
         "below 1 s",
         loaded.summary(95),

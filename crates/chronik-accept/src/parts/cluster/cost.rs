@@ -60,9 +60,11 @@ async fn cost(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         outcome.disclaim(&["too few pairs", "free memory, not a full page cache"]);
     }
     let mut page_cache = PageCache::new(&setup.work);
-    let (mut disturbed, mut run) = (Disturbed::default(), 0);
+    let mut disturbed = Disturbed::default();
+    let mut run = 0;
     for producer in producers {
-        let (name, mut costs) = (producer.name(), [Vec::new(), Vec::new()]);
+        let name = producer.name();
+        let mut costs = [Vec::new(), Vec::new()];
         let mut turns = Turns::new(pairs, &mut disturbed);
         while let Some((_, kind)) = turns.next(&mut costs) {
             run += 1;
@@ -157,7 +159,8 @@ impl Producer<'_> {
 
     fn read_back(self, at: &str, topic: &str, records: u32) -> Result<(), Failure> {
         if let Self::Librdkafka(client) = self {
-            let (place, count) = (["--bootstrap", at, "--topic", topic], records.to_string());
+            let place = ["--bootstrap", at, "--topic", topic];
+            let count = records.to_string();
             let words = [&["consume", "--records", &count][..], &place].concat();
             return client.run::<ClientReport>(&words).map(drop);
         }
@@ -175,7 +178,8 @@ async fn produce(
     cluster.create(topic, 16).await?;
     cluster.wait_until_in_sync().await?;
     let used = || cluster.pids().map(Cpu::of).collect::<Result<Vec<_>, _>>();
-    let (at, before) = (cluster.bootstrap(), used()?);
+    let at = cluster.bootstrap();
+    let before = used()?;
     let client_report = producer.write(&at, topic, records)?;
     let after = used()?;
     let cpu = after.iter().zip(&before).map(|(now, then)| now.since(then));

@@ -28,13 +28,17 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         return Ok(outcome);
     };
     let comparison = KafkaComparison::new(setup, size);
-    let make = |system| match setup.own_network {
-        true => Cluster::with_network_namespaces(setup, system, "cut"),
-        false => Cluster::of(setup, system, "cut"),
+    let make = |system| {
+        if setup.own_network {
+            Cluster::with_network_namespaces(setup, system, "cut")
+        } else {
+            Cluster::of(setup, system, "cut")
+        }
     };
     let mut clusters = comparison.clusters(make).await?;
     let runs = size.pick(if setup.quick { 8 } else { 20 }, 1);
-    let (mut gaps, mut history_checks) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut gaps = [Vec::new(), Vec::new()];
+    let mut history_checks = [Vec::new(), Vec::new()];
     for (system, run) in comparison.turns([runs, 3]) {
         let at = system as usize;
         let cluster = &mut clusters[at];
@@ -44,13 +48,15 @@ async fn cut(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     }
     let [ours, kafka] = gaps;
     let ours = Latencies::new(ours)?;
-    let how = match setup.own_network {
-        true => "its link is cut",
-        false => "SIGSTOP",
+    let how = if setup.own_network {
+        "its link is cut"
+    } else {
+        "SIGSTOP"
     };
     outcome.check_target(
         format!(
-            "gap after a partition's leader fell silent ({how}; every other one is also the controller), for a producer with `socket.timeout.ms={SOCKET_TIMEOUT_MS}`, p95 of {runs}"
+            "gap after a partition's leader fell silent ({how}; every other one is also the controller), for a \
+             producer with `socket.timeout.ms={SOCKET_TIMEOUT_MS}`, p95 of {runs}"
         ),
         "below 3 s",
         ours.summary(95),

@@ -33,7 +33,8 @@ async fn form(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut again = [Vec::new(), Vec::new()];
     for (system, time) in comparison.turns([times, 5]) {
         let [first, later] = once(setup, system).await?;
-        let (first_text, later_text) = (millis(first), millis(later));
+        let first_text = millis(first);
+        let later_text = millis(later);
         progress(format_args!(
             "form: {system:?} {time}: {first_text}, again {later_text}"
         ));

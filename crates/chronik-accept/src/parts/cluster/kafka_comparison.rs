@@ -103,7 +103,8 @@ impl<'a> KafkaComparison<'a> {
 
 /// Spreads Kafka's runs evenly between Chronik's, so that any drift affects both systems equally.
 fn spread([ours, kafka]: [usize; 2]) -> Vec<(System, usize)> {
-    let (mut turns, mut done) = (Vec::new(), 0);
+    let mut turns = Vec::new();
+    let mut done = 0;
     for run in 1..=ours {
         turns.push((System::Chronik, run));
         // Each Kafka run goes in the middle of its share of Chronik's runs.

@@ -88,7 +88,8 @@ async fn rebalance(
         ..
     } = scale;
     let cluster = prepare(setup, scale, client)?;
-    let (cli, at) = (cluster.cli(), cluster.bootstrap());
+    let cli = cluster.cli();
+    let at = cluster.bootstrap();
     let admin = connect(&at).await?;
     let load = format!(
         "paced --bootstrap {at} --topic {TOPIC} --partitions {partitions} --size {RECORD_BYTES} \
@@ -137,7 +138,7 @@ async fn rebalance(
         "the throttled bytes by that node's metric",
         megabytes(counted),
     );
-    spread::judge(&cluster, outcome).await?;
+    spread::evaluate(&cluster, outcome).await?;
 
     let records = backlog + (deliveries.acknowledged.len() + deliveries.failed.len()) as u64;
     let consume = format!("consume --bootstrap {at} --topic {TOPIC} --records {records}");
@@ -179,7 +180,8 @@ fn prepare<'a>(
         cluster.cli().wait_healthy(cluster.running().len())?;
         cluster.cli().run(&format!("cluster add-voter {id}"))?;
     }
-    let (cli, at) = (cluster.cli(), cluster.bootstrap());
+    let cli = cluster.cli();
+    let at = cluster.bootstrap();
     cli.run(&format!(
         "config set --cluster chronik.moves.bytes.per.second={throttle}"
     ))?;
@@ -208,9 +210,10 @@ fn moving_to_new_node(plan: &Value) -> Result<BTreeSet<i32>, Failure> {
     };
     let partition = |planned: &Value| i32::try_from(planned["partition"].as_i64()?).ok();
     let moving: BTreeSet<_> = moves.filter(adds).filter_map(partition).collect();
-    match moving.is_empty() {
-        true => Err(Failure::new(format!("the rebalance moves nothing: {plan}"))),
-        false => Ok(moving),
+    if moving.is_empty() {
+        Err(Failure::new(format!("the rebalance moves nothing: {plan}")))
+    } else {
+        Ok(moving)
     }
 }
 
@@ -259,7 +262,8 @@ fn evaluate_latency(
     let before = Latencies::new(deliveries.latencies(baseline_start, begun))?;
     let during = Latencies::new(deliveries.latencies(begun, ended))?;
     let percent = size.percentile();
-    let (long, short) = (during.percentile(percent), before.percentile(percent));
+    let long = during.percentile(percent);
+    let short = before.percentile(percent);
     let rate = (RECORD_BYTES / scale.every_ms) as f64 / 1e3;
     outcome.figure(
         format!(

@@ -92,7 +92,8 @@ struct Resize<'a> {
 impl<'a> Resize<'a> {
     async fn start(setup: &'a Setup, client: &Librdkafka) -> Result<Self, Failure> {
         let cluster = Elastic::start(setup, "resize")?;
-        let (cli, at) = (cluster.cli(), cluster.bootstrap());
+        let cli = cluster.cli();
+        let at = cluster.bootstrap();
         cli.run(&format!("topic create {TOPIC} --partitions {PARTITIONS}"))?;
         cli.run(&format!("topic create {IDLE_TOPIC} --partitions 23"))?;
         let admin = connect(&at).await?;
@@ -148,7 +149,7 @@ impl<'a> Resize<'a> {
 
     async fn rebalance(&mut self, outcome: &mut Outcome) -> Result<(), Failure> {
         self.cluster.cli().complete("cluster rebalance")?;
-        spread::judge(&self.cluster, outcome).await?;
+        spread::evaluate(&self.cluster, outcome).await?;
         let nodes = self.cluster.running().len();
         self.end_step(format!("rebalance on {nodes} nodes")).await?;
         self.check_stage().await
@@ -309,7 +310,8 @@ impl<'a> Resize<'a> {
             self.lost.is_empty(),
         );
         let consumed = self.consumer.finish(acknowledged)?;
-        let (read, errors) = (consumed.records, &consumed.errors);
+        let read = consumed.records;
+        let errors = &consumed.errors;
         outcome.check_target(
             "records that the group read",
             "all, each once, without an error",

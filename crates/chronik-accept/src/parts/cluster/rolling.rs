@@ -71,9 +71,11 @@ struct RestartResults {
 impl RestartResults {
     /// Describes the errors and how many records were read.
     fn summary(&self) -> String {
-        let (read, acknowledged) = (self.read, self.acknowledged);
+        let read = self.read;
+        let acknowledged = self.acknowledged;
         let first = self.errors.first().map(|e| format!(" ({e})"));
-        let (errors, first) = (self.errors.len(), first.unwrap_or_default());
+        let errors = self.errors.len();
+        let first = first.unwrap_or_default();
         format!(
             "{errors}; {read} of {acknowledged} records read{first}; the consumer saw {} lost connections",
             self.disconnects

@@ -10,7 +10,7 @@ use crate::load::connect;
 use crate::{Failure, Outcome};
 
 /// Adds a report row on the replica balance of a cluster that has just been rebalanced. Internal topics count too.
-pub(super) async fn judge(cluster: &Elastic<'_>, outcome: &mut Outcome) -> Result<(), Failure> {
+pub(super) async fn evaluate(cluster: &Elastic<'_>, outcome: &mut Outcome) -> Result<(), Failure> {
     let client = connect(&cluster.bootstrap()).await?;
     let controller = cluster.node(client.describe_quorum().await?.leader.get())?;
     let topics = client.describe_replicas(Some(&controller.kafka)).await?;

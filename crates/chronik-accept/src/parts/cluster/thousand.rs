@@ -24,7 +24,8 @@ async fn thousand(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let comparison = KafkaComparison::new(setup, size);
     let make = |system| Cluster::of(setup, system, "thousand");
     let clusters = comparison.clusters(make).await?;
-    let (mut created, mut whole) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut created = [Vec::new(), Vec::new()];
+    let mut whole = [Vec::new(), Vec::new()];
     for (system, time) in comparison.turns([times, 5]) {
         let at = system as usize;
         let taken = time_creation(&clusters[at], &format!("many-{time}"), partitions).await?;
@@ -32,8 +33,10 @@ async fn thousand(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         created[at].push(taken.0);
         whole[at].push(taken.1);
     }
-    let ([created, kafka_created], [whole, kafka_whole]) = (created, whole);
-    let (created, whole) = (Latencies::new(created)?, Latencies::new(whole)?);
+    let [created, kafka_created] = created;
+    let [whole, kafka_whole] = whole;
+    let created = Latencies::new(created)?;
+    let whole = Latencies::new(whole)?;
     let mut outcome = Outcome::default();
     outcome.check_target(
         format!("{partitions} partitions with 3 replicas made by one request, median of {times}"),

@@ -82,7 +82,8 @@ impl Broker {
         tls: Option<&TlsFiles>,
         is_pinned: bool,
     ) -> Result<Self, String> {
-        let (system, data_dir) = (System::Chronik, dir.join("chronik"));
+        let system = System::Chronik;
+        let data_dir = dir.join("chronik");
         let mut launcher = prepared(
             Launcher::new(setup.chronik(), &data_dir),
             system,
@@ -122,7 +123,8 @@ impl Broker {
         tls: Option<&TlsFiles>,
         is_pinned: bool,
     ) -> Result<Self, String> {
-        let (system, dir) = (System::Kafka, dir.join("kafka"));
+        let system = System::Kafka;
+        let dir = dir.join("kafka");
         let ports = Reserved::consecutive(3)?;
         let address = ports[0].address;
         let hosts = [address.ip().to_string()];

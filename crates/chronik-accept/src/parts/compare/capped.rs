@@ -72,7 +72,9 @@ impl Session<'_> {
         runner: &Path,
         pair: usize,
     ) -> Result<(), String> {
-        let (plan, system, at) = (self.plan, broker.system.name(), broker.bootstrap());
+        let plan = self.plan;
+        let system = broker.system.name();
+        let at = broker.bootstrap();
         for row in ROWS.iter().filter(|row| plan.measures_row(row.name)) {
             let topic = format!("{}-{pair}", row.name);
             let create = ["--records", "0", "--partitions", row.partitions];
@@ -130,7 +132,7 @@ pub(super) fn measure(
 }
 
 /// Adds the report rows of each workload that has run.
-pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
+pub(super) fn evaluate(runs: &Runs, outcome: &mut Outcome) {
     for row in ROWS {
         let written = (row.name == TWENTY.name).then_some(WRITTEN);
         for (figure, unit, check) in [

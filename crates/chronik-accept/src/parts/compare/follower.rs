@@ -32,8 +32,10 @@ pub(super) fn run(
         launcher.data_dir(dir.join("chronik"));
     }
     cluster.start_all()?;
-    let (plan, at) = (session.plan, cluster.bootstrap());
-    let (to, pid) = ((ROW[1], &*at), cluster.nodes.node(index(FOLLOWER))?.pid());
+    let plan = session.plan;
+    let at = cluster.bootstrap();
+    let to = (ROW[1], &*at);
+    let pid = cluster.nodes.node(index(FOLLOWER))?.pid();
     for run in 0..=plan.pairs {
         let topic = format!("follower-{run}");
         block_on(create(&cluster, &topic))?;
@@ -46,7 +48,8 @@ pub(super) fn run(
         session.runs.add(ROW, run, &figures);
     }
     let column = |figure| session.runs.column(ROW[0], ROW[1], figure);
-    let (mut outcome, written) = (Outcome::default(), column("bytes_per_byte"));
+    let mut outcome = Outcome::default();
+    let written = column("bytes_per_byte");
     outcome.figure("MB/s", spread(&column("mb_per_s"), 0));
     WRITTEN.evaluate(
         &mut outcome,

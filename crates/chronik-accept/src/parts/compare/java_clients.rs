@@ -92,9 +92,12 @@ impl Clients {
         writeln!(self.process.stdin.as_mut().expect("it is piped"), "{words}")
             .map_err(Failure::io("java"))?;
         self.next_line()?;
-        let (began, before, machine_before) = (Instant::now(), cpu()?, MachineTime::now());
+        let began = Instant::now();
+        let before = cpu()?;
+        let machine_before = MachineTime::now();
         self.next_line()?;
-        let (mut used, mut compiling) = (Duration::ZERO, Duration::ZERO);
+        let mut used = Duration::ZERO;
+        let mut compiling = Duration::ZERO;
         for ((now, then), pid) in cpu()?.iter().zip(&before).zip(brokers) {
             used += now.since(then);
             compiling += now.compiling_since(then, *pid);

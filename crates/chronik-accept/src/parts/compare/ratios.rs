@@ -31,11 +31,9 @@ impl Pairs {
         what: String,
         check: Option<Check>,
     ) {
-        let (ours, kafka, ratios) = (
-            median_or_nan(&self.chronik),
-            median_or_nan(&self.kafka),
-            self.ratios(),
-        );
+        let ours = median_or_nan(&self.chronik);
+        let kafka = median_or_nan(&self.kafka);
+        let ratios = self.ratios();
         let text = format!("{ours:.2}; Kafka {kafka:.2}; ratio {}", spread(&ratios, 2));
         match check {
             _ if self.chronik.is_empty() => {}

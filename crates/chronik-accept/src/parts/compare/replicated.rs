@@ -2,7 +2,7 @@
 
 use super::java_clients::Clients;
 use super::secured::Secured;
-use super::steady::{Row, THREE_NODES, final_check, is_compiled, is_unsaturated};
+use super::steady::{Row, THREE_NODES, evaluate, is_compiled, is_unsaturated};
 use super::turns::{Disturbed, Turns};
 use super::workload::Runs;
 use super::{Plan, SECURED, plot};
@@ -54,7 +54,8 @@ impl Side {
         row: &Row,
         words: &str,
     ) -> Result<Vec<(&'static str, f64)>, Failure> {
-        let (at, topic) = (self.cluster.bootstrap(), clients.new_topic());
+        let at = self.cluster.bootstrap();
+        let topic = clients.new_topic();
         self.cluster.create(&topic, row.partitions.into()).await?;
         self.cluster.wait_until_in_sync().await?;
         let login = self
@@ -72,8 +73,10 @@ impl Side {
 pub(super) async fn run(setup: &Setup, plan: &Plan, part: &str) -> Result<Outcome, Failure> {
     let chronik = Side::start(setup, "chronik", System::Chronik, part).await?;
     let kafka = Side::start(setup, "kafka", System::Kafka, part).await?;
-    let (mut clients, mut runs) = (Clients::start(setup)?, Runs::default());
-    let (mut is_warm, mut disturbed) = (true, Disturbed::default());
+    let mut clients = Clients::start(setup)?;
+    let mut runs = Runs::default();
+    let mut is_warm = true;
+    let mut disturbed = Disturbed::default();
     if plan.warmup_rounds_max > 0 {
         let figures = kafka
             .run(&mut clients, plan, &THREE_NODES[1], FIRST_WARMUP)
@@ -81,7 +84,8 @@ pub(super) async fn run(setup: &Setup, plan: &Plan, part: &str) -> Result<Outcom
         runs.add(["warm-up", kafka.name], 0, &figures);
     }
     for row in THREE_NODES.iter().filter(|row| plan.measures_row(row.name)) {
-        let (mut has_compiled, mut rounds) = (false, 0..plan.warmup_rounds_max);
+        let mut has_compiled = false;
+        let mut rounds = 0..plan.warmup_rounds_max;
         while !has_compiled && rounds.next().is_some() {
             let figures = kafka.run(&mut clients, plan, row, "").await?;
             has_compiled = is_compiled(&figures);
@@ -99,7 +103,7 @@ pub(super) async fn run(setup: &Setup, plan: &Plan, part: &str) -> Result<Outcom
         }
     }
     let mut outcome = Outcome::default();
-    judge(&runs, &THREE_NODES, &mut outcome);
+    evaluate(&runs, &THREE_NODES, &mut outcome);
     plan.require_rows(&outcome)?;
     disturbed.report(&mut outcome);
     outcome.disclaim(&plan.shortfalls(is_warm));

@@ -28,10 +28,8 @@ impl Secured {
         system: System,
         cluster: &mut Cluster,
     ) -> Result<Self, Failure> {
-        let (pki, ports) = (
-            cluster.folder().join("pki"),
-            Reserved::consecutive(2 * NODES.len())?,
-        );
+        let pki = cluster.folder().join("pki");
+        let ports = Reserved::consecutive(2 * NODES.len())?;
         tools::run(
             Command::new(setup.chronik())
                 .args(["tls", "init", "--dir"])
@@ -98,7 +96,8 @@ impl Secured {
     pub(super) fn client_words(&self) -> String {
         format!(
             "bootstrap.servers={} security.protocol=SASL_SSL ssl.truststore.type=PEM ssl.truststore.location={} \
-             sasl.mechanism=SCRAM-SHA-512 sasl.jaas.config={LOGIN_MODULE}\trequired\tusername={USER}\tpassword=\"{PASSWORD}\";",
+             sasl.mechanism=SCRAM-SHA-512 \
+             sasl.jaas.config={LOGIN_MODULE}\trequired\tusername={USER}\tpassword=\"{PASSWORD}\";",
             self.ports[0].address,
             self.pki.join("ca.pem").display()
         )

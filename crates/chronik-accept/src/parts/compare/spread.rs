@@ -26,7 +26,8 @@ pub(super) fn run(
 ) -> Result<Outcome, Failure> {
     volume.limit_dirty_bytes(DIRTY_BYTES_MAX)?;
     let broker = Broker::chronik(setup, volume.path(), None, false)?;
-    let (plan, mut clients) = (session.plan, Clients::start(setup)?);
+    let plan = session.plan;
+    let mut clients = Clients::start(setup)?;
     let partitions = SPREAD.partitions.to_string();
     // The first run warms the clients, and is not counted.
     let mut warm_up = Some((0, 0));
@@ -47,7 +48,8 @@ pub(super) fn run(
         )?;
         volume.sync()?;
         volume.set_capped(side == 1)?;
-        let (began, before) = (Instant::now(), volume.writes()?);
+        let began = Instant::now();
+        let before = volume.writes()?;
         let mut figures = clients.run(
             &[broker.pid()],
             &SPREAD.words(&broker.bootstrap(), &topic, seconds),

@@ -224,7 +224,8 @@ impl Session<'_> {
         rows: &[Row],
         pair: usize,
     ) -> Result<bool, String> {
-        let (plan, mut is_warm) = (self.plan, true);
+        let plan = self.plan;
+        let mut is_warm = true;
         for row in rows.iter().filter(|row| plan.measures_row(row.name)) {
             let topic = clients.new_topic();
             let create = |topic, partitions: u32, records: u64| {
@@ -283,14 +284,12 @@ fn settle_backlog(data_dir: &Path, partitions: u32, evicts: bool) -> Result<(), 
         .try_for_each(|partition| disk::make_cold(&data_dir.join(format!("{BACKLOG}-{partition}"))))
 }
 
-pub(super) fn judge(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
+pub(super) fn evaluate(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
     let cores = |row: &Row| runs.column(row.name, "chronik", "cores");
     for row in rows.iter().filter(|row| !cores(row).is_empty()) {
         for (figure, heading, check) in row.figures {
-            let (what, pairs) = (
-                format!("{}: {heading}", row.title),
-                Pairs::of(runs, row.name, figure),
-            );
+            let what = format!("{}: {heading}", row.title);
+            let pairs = Pairs::of(runs, row.name, figure);
             // A replay uses all available CPU, and its effect on live consumers is what is measured. So saturation
             // invalidates only the latency of loads without a backlog.
             if figure.ends_with("_ms") && row.backlog.is_none() && !is_unsaturated(runs, row.name) {

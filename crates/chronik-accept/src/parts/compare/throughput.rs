@@ -178,10 +178,8 @@ impl Session<'_> {
     }
 
     fn arguments(&self, workload: &Workload, more: &[&str]) -> Vec<String> {
-        let (count, size) = (
-            self.records_of(workload).to_string(),
-            workload.record_bytes.to_string(),
-        );
+        let count = self.records_of(workload).to_string();
+        let size = workload.record_bytes.to_string();
         let shape = [
             "--records",
             &count,
@@ -200,10 +198,8 @@ impl Session<'_> {
         workload: &Workload,
         pair: usize,
     ) -> Result<(), String> {
-        let (topic, records) = (
-            format!("{}-{pair}", workload.name),
-            self.records_of(workload),
-        );
+        let topic = format!("{}-{pair}", workload.name);
+        let records = self.records_of(workload);
         let config = workload.config.filter(|(of, _)| *of == broker.system);
         let config = config.map_or(Vec::new(), |(_, config)| vec!["--config", config]);
         let args = self.arguments(workload, &config);
@@ -225,7 +221,7 @@ impl Session<'_> {
 }
 
 /// Adds two report rows for each workload that has run, and one for each entry of [`GROWTH`].
-pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
+pub(super) fn evaluate(runs: &Runs, outcome: &mut Outcome) {
     let read_checks = [Check::at_least(0.93, 1.0), Check::at_most(1.45, 0.7)].map(Some);
     let written = COMPARED.iter().map(|row| (row.name, row.title, row.checks));
     for (name, title, [speed, cpu]) in

@@ -121,7 +121,7 @@ impl Session<'_> {
     }
 }
 
-pub(super) fn judge(runs: &Runs, outcome: &mut Outcome) {
+pub(super) fn evaluate(runs: &Runs, outcome: &mut Outcome) {
     for (figure, what) in [
         ("produce_cpu_per_gb", "producing"),
         ("consume_cpu_per_gb", "consuming"),

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_disturbed_pair_is_repeated_whole_until_the_repetitions_are_used_up() {
-        let (mut disturbed, mut results) = (Disturbed::default(), Vec::new());
+        let mut disturbed = Disturbed::default();
+        let mut results = Vec::new();
         let mut turns = Turns::new(2, &mut disturbed);
         for (run, stolen) in [0.9, 0.0, 0.2, 0.0, 0.0, 0.2, 0.0, 0.2, 0.2]
             .into_iter()

@@ -16,16 +16,15 @@ const QUIET: Duration = Duration::from_secs(2);
 impl Session<'_> {
     /// Returns whether the broker is warm: Kafka's JVM has compiled its code, or Chronik's journal has grown.
     pub(super) fn warm(&self, broker: &Broker) -> Result<bool, String> {
-        let (mut rates, mut costs) = (Vec::new(), Vec::new());
+        let mut rates = Vec::new();
+        let mut costs = Vec::new();
         for round in 0..self.plan.warmup_rounds_max {
             let topic = format!("warm-up-{round}");
             let (used, client_report) =
                 measured(broker, || self.produce(broker, &topic, ROUND_RECORDS))?;
-            let (name, rate, cpu) = (
-                broker.system.name(),
-                number(&client_report, "mb_per_s")?,
-                used.cpu,
-            );
+            let name = broker.system.name();
+            let rate = number(&client_report, "mb_per_s")?;
+            let cpu = used.cpu;
             progress(format!("warming {name}: {rate:.0} MB/s, {cpu:.2} CPU-s"));
             costs.push(cpu);
             self.consume(broker, &topic, ROUND_RECORDS)?;

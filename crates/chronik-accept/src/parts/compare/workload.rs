@@ -162,7 +162,8 @@ impl<'a> Session<'a> {
     /// Deletes a topic and waits until most of its disk space is freed. Prints a note if that takes too long.
     pub(super) fn delete(&self, broker: &Broker, topic: &str, bytes: u64) -> Result<(), String> {
         let data = self.dir.join(broker.system.name());
-        let (before, began) = (disk_usage(&data), Instant::now());
+        let before = disk_usage(&data);
+        let began = Instant::now();
         let mut client = on_client_core(self.client);
         client.args([
             "delete",
@@ -208,7 +209,8 @@ pub(super) fn measured_process(
     pid: u32,
     work: impl FnOnce() -> Result<Value, String>,
 ) -> Result<(Used, Value), String> {
-    let (before, read) = (Cpu::of(pid)?, BytesRead::of(pid)?);
+    let before = Cpu::of(pid)?;
+    let read = BytesRead::of(pid)?;
     let client_report = work()?;
     let after = Cpu::of(pid)?;
     let [user, kernel] = after

@@ -25,14 +25,16 @@ pub(super) async fn measure(
     time: Duration,
     request: impl Fn(u32) -> OffsetCommitRequest + Send + 'static,
 ) -> Result<Latencies, Failure> {
-    let (mut collectors, mut lanes) = (JoinSet::new(), Vec::new());
+    let mut collectors = JoinSet::new();
+    let mut lanes = Vec::new();
     for _ in 0..CONNECTIONS {
         let (sent, responses) = mpsc::unbounded_channel();
         collectors.spawn(collect(responses));
         lanes.push((Connection::connect(kafka).await?, sent));
     }
     let pacing = spawn_blocking(move || {
-        let (begun, interval) = (Instant::now(), Duration::from_secs(1) / per_second);
+        let begun = Instant::now();
+        let interval = Duration::from_secs(1) / per_second;
         let numbers = (0..).take_while(|number: &u32| interval * *number < time);
         for (number, (connection, sent)) in numbers.zip(lanes.iter().cycle()) {
             let due = begun + interval * number;

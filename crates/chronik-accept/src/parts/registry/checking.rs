@@ -64,7 +64,8 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         let foreign = batch(id + 1, value_bytes, codec)?;
         topics[1].expect_refusal(&foreign).await?;
         let batch = batch(id, value_bytes, codec)?;
-        let (mut elapsed, mut cpu) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+        let mut elapsed = [Vec::new(), Vec::new()];
+        let mut cpu = [Vec::new(), Vec::new()];
         for kind in interleaved(2, pairs + 1) {
             let run = topics[kind].write(cluster, &batch, batches).await?;
             elapsed[kind].push(run.0);
@@ -77,11 +78,9 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         }
         let mut ratios = ratios_after_warmup(&elapsed[0], &elapsed[1]);
         progress(format_args!("checking: {load}: ratios {ratios:.2?}"));
-        let (ratio, low, high) = (
-            median(&mut ratios),
-            ratios[pairs / 4],
-            ratios[pairs * 3 / 4],
-        );
+        let ratio = median(&mut ratios);
+        let low = ratios[pairs / 4];
+        let high = ratios[pairs * 3 / 4];
         let megabytes = (batches * BATCH_BYTES * topics[0].leaders.len()) as f64 / 1e6;
         let rate = megabytes / median(&mut elapsed[0]).as_secs_f64();
         let cpu = median(&mut ratios_after_warmup(&cpu[1], &cpu[0]));
@@ -112,7 +111,8 @@ fn ratios_after_warmup(dividends: &[Duration], divisors: &[Duration]) -> Vec<f64
 /// Builds a batch whose values begin with the schema id. The second half of each value is zeros, so that it compresses.
 fn batch(id: u32, value_bytes: usize, codec: Codec) -> Result<Bytes, Failure> {
     let failed = |e| Failure::new(format!("cannot encode a batch: {e}"));
-    let (mut builder, time) = (BatchBuilder::new(codec), now().as_millis());
+    let mut builder = BatchBuilder::new(codec);
+    let time = now().as_millis();
     for number in 0..(BATCH_BYTES / value_bytes) as u64 {
         let mut value = vec![0];
         value.extend(id.to_be_bytes());
@@ -173,7 +173,8 @@ impl Topic {
     ) -> Result<(Duration, Duration), Failure> {
         let cpu = || cluster.pids().map(Cpu::of).collect::<Result<Vec<_>, _>>();
         let before = cpu()?;
-        let (begun, mut writers) = (Instant::now(), JoinSet::new());
+        let begun = Instant::now();
+        let mut writers = JoinSet::new();
         for (partition, leader) in (0..).zip(self.leaders.clone()) {
             let request = produce_request(&self.name, partition, batch.clone());
             writers.spawn(async move {
@@ -191,7 +192,8 @@ impl Topic {
         for result in writers.join_all().await {
             result?;
         }
-        let (elapsed, after) = (begun.elapsed(), cpu()?);
+        let elapsed = begun.elapsed();
+        let after = cpu()?;
         let used = after.iter().zip(&before).map(|(now, then)| now.since(then));
         Ok((elapsed, used.sum()))
     }
@@ -200,7 +202,8 @@ impl Topic {
     async fn read_back(&self, batch: &Bytes, count: usize) -> Result<(), Failure> {
         for (partition, leader) in (0..).zip(&self.leaders) {
             let failed = |what: String| Failure::new(format!("{}-{partition}: {what}", self.name));
-            let (mut offset, mut found) = (0, 0);
+            let mut offset = 0;
+            let mut found = 0;
             loop {
                 let request = fetch_from(&self.name, partition, offset, 0);
                 let response = leader.call(&request, FETCH).await?;
@@ -210,13 +213,15 @@ impl Topic {
                     .iter()
                     .flat_map(|topic| &topic.partitions);
                 let records = parts.next().and_then(|part| part.records.as_deref());
-                let (records, before) = (records.unwrap_or_default(), found);
+                let records = records.unwrap_or_default();
+                let before = found;
                 for stored in BatchIter::new(records) {
                     let (start, header) = stored.map_err(|e| failed(e.to_string()))?;
                     if records[start + MAGIC_AT..start + header.size()] != batch[MAGIC_AT..] {
                         return Err(failed(format!("the batch at offset {offset} differs")));
                     }
-                    (offset, found) = (header.next_offset(), found + 1);
+                    offset = header.next_offset();
+                    found += 1;
                 }
                 if found == before {
                     break;

@@ -27,7 +27,8 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let count = registry.versions.count();
     let mut outcome = Outcome::default();
     let leader = registry.leader().await?;
-    let (lookups, percent) = (size.pick(20_000, 200), size.percentile());
+    let lookups = size.pick(20_000, 200);
+    let percent = size.percentile();
     let nodes = [(leader, "the leader"), (others(leader)[0], "another node")];
     for (node, name) in nodes {
         let times = look_up(&registry, node, lookups)?;
@@ -76,7 +77,9 @@ async fn fail_over(
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     let kills = size.pick(8, 1);
-    let (mut reads, mut writes, mut controllers) = (Vec::new(), Vec::new(), 0);
+    let mut reads = Vec::new();
+    let mut writes = Vec::new();
+    let mut controllers = 0;
     let mut highest_id = u64::from(registry.versions.count());
     for kill in 1..=kills {
         let leader = registry.leader().await?;
@@ -118,7 +121,8 @@ async fn register(
 ) -> Result<u64, Failure> {
     let schema = versions::schema_member(registry.versions.count() + number);
     let path = format!("/subjects/new-{number}/versions");
-    let (mut http, request) = (registry.connect(node)?, format!("{{{schema}}}"));
+    let mut http = registry.connect(node)?;
+    let request = format!("{{{schema}}}");
     let response = until_available(|| http.send(&format!("POST {path}"), "", &request)).await?;
     let body: serde_json::Value = serde_json::from_str(response.body()).unwrap_or_default();
     let id = body["id"].as_u64().filter(|id| *id > highest_id);

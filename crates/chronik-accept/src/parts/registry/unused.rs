@@ -31,7 +31,8 @@ struct Memory {
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let slack = u64::from(size.pick(1, SLACK));
     let text = |memory: &Memory| {
-        let (resident, anonymous) = (mib(memory.resident), mib(memory.anonymous));
+        let resident = mib(memory.resident);
+        let anonymous = mib(memory.anonymous);
         format!("{resident}, of which {anonymous} anonymous")
     };
     let mut outcome = Outcome::default();
@@ -60,7 +61,8 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 fn at_rest(setup: &Setup, size: Size, kind: Kind) -> Result<Memory, Failure> {
     let mut nodes = Vec::new();
     for _ in 0..3 {
-        let (folder, at) = (setup.folder("unused")?, Reserved::new()?);
+        let folder = setup.folder("unused")?;
+        let at = Reserved::new()?;
         let mut launcher = setup.node(folder.path(), &at, &[]);
         if let (Kind::OldBinary, Some(binary)) = (kind, &setup.old_chronik) {
             launcher.binary(binary);
@@ -71,7 +73,8 @@ fn at_rest(setup: &Setup, size: Size, kind: Kind) -> Result<Memory, Failure> {
         nodes.push((launcher.start()?, folder));
     }
     std::thread::sleep(Duration::from_secs(size.pick(10, 1)));
-    let (mut resident, mut anonymous) = (Vec::new(), Vec::new());
+    let mut resident = Vec::new();
+    let mut anonymous = Vec::new();
     for (node, _folder) in nodes {
         resident.push(resident_bytes(node.pid())?);
         anonymous.push(anonymous_bytes(node.pid())?);

@@ -35,10 +35,12 @@ impl Versions {
         let ids = SUBJECTS_PER_BATCH * PER_SUBJECT;
         (0..self.count() / ids).map(move |number| {
             let failed = |e| Failure::new(format!("cannot encode a batch: {e}"));
-            let (mut builder, time) = (BatchBuilder::new(Codec::None), now().as_millis());
+            let mut builder = BatchBuilder::new(Codec::None);
+            let time = now().as_millis();
             for id in number * ids + 1..=(number + 1) * ids {
                 let (key, value) = record(id);
-                let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+                let key = Some(key.as_bytes());
+                let value = Some(value.as_bytes());
                 builder.push(time, key, value, &[]).map_err(failed)?;
             }
             builder.build().map_err(failed)
@@ -64,11 +66,12 @@ pub(super) fn schema_member(id: u32) -> String {
 
 /// Fails unless the response has the schema of this id.
 pub(super) fn check(id: u32, response: &Response) -> Result<(), Failure> {
-    match response.status() == Some(200) && response.body().contains(&schema_member(id)) {
-        true => Ok(()),
-        false => Err(Failure::new(format!(
+    if response.status() == Some(200) && response.body().contains(&schema_member(id)) {
+        Ok(())
+    } else {
+        Err(Failure::new(format!(
             "the lookup of id {id} returned {response:?}"
-        ))),
+        )))
     }
 }
 

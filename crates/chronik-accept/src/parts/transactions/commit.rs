@@ -56,7 +56,8 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
         }
     }
     for measured in &clusters {
-        let (system, transactions) = (measured.system, measured.transactions);
+        let system = measured.system;
+        let transactions = measured.transactions;
         let arguments = format!("read-back {TOPIC} {transactions}");
         tools::run(&mut load(setup, &measured.cluster, &arguments)?)?;
         let what = format!("{system:?}: transactions read back whole with read_committed");
@@ -110,11 +111,11 @@ fn add_latencies(
         let latencies = |all: &Vec<Committed>| Latencies::new(all.iter().map(latency).collect());
         committed.iter().map(latencies).collect()
     };
-    let (whole, end_txn) = (
-        since(|transaction| transaction.begun)?,
-        since(|transaction| transaction.flushed)?,
-    );
-    let (protocol, pause_ms, count) = (producers.protocol, producers.pause_ms, committed[0].len());
+    let whole = since(|transaction| transaction.begun)?;
+    let end_txn = since(|transaction| transaction.flushed)?;
+    let protocol = producers.protocol;
+    let pause_ms = producers.pause_ms;
+    let count = committed[0].len();
     for percent in [50, 99] {
         let what = format!(
             "protocol {protocol}, one producer, {pause_ms} ms between transactions: p{percent} of {count}"
@@ -142,7 +143,8 @@ fn add_rate(
     committed: &[Vec<Committed>],
     seconds: usize,
 ) {
-    let (protocol, count) = (producers.protocol, producers.count);
+    let protocol = producers.protocol;
+    let count = producers.count;
     let what = format!("protocol {protocol}, {count} producers: transactions per second");
     let rate = |all: &Vec<Committed>| (all.len() / seconds).to_string();
     let ours = &committed[0];

@@ -57,7 +57,8 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             let ratios = pairs_of().map(|(new, old)| ratio(new[at], old[at]));
             let mut ratios: Vec<f64> = ratios.collect();
             let middle = median(&mut ratios);
-            let (lowest, highest) = (ratios[0], ratios[pairs - 1]);
+            let lowest = ratios[0];
+            let highest = ratios[pairs - 1];
             (middle, format!("{middle:.3} ({lowest:.2} to {highest:.2})"))
         };
         let (throughput, text) = ratios(|new, old| times(old.elapsed, new.elapsed));

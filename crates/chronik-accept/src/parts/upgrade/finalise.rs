@@ -57,7 +57,7 @@ pub(super) async fn roll_back_one_node(
 ) -> Result<(), Failure> {
     let all = cli(setup, cluster);
     for operation in OPERATIONS {
-        judge_refusal(
+        check_refused_finalisation(
             outcome,
             operation,
             &all.run_expecting_error(operation)?,
@@ -87,7 +87,7 @@ async fn check_held_back(
 ) -> Result<(), Failure> {
     let what = format!("cluster upgrade while node {id} {state}");
     let held_back = format!("held back by node {id}");
-    judge_refusal(
+    check_refused_finalisation(
         outcome,
         &what,
         &cli.run_expecting_error("cluster upgrade")?,
@@ -95,7 +95,7 @@ async fn check_held_back(
     );
     let message = request_next_level(upgraded).await?.unwrap_or_default();
     let what = format!("UpdateFeatures while node {id} {state}");
-    judge_refusal(outcome, &what, &message, &format!("{id} only supports"));
+    check_refused_finalisation(outcome, &what, &message, &format!("{id} only supports"));
     Ok(())
 }
 
@@ -126,7 +126,8 @@ pub(super) async fn raise_level(
     outcome: &mut Outcome,
 ) -> Result<(), Failure> {
     let raised = cli(setup, cluster).json("cluster upgrade")?;
-    let (before, after) = (&raised["level_before"], &raised["level"]);
+    let before = &raised["level_before"];
+    let after = &raised["level"];
     outcome.check_target(
         "cluster upgrade with every node on the new binary",
         "raises the level, which has not risen by itself",
@@ -147,7 +148,8 @@ pub(super) async fn drain(
     clients: &Clients,
     outcome: &mut Outcome,
 ) -> Result<Spare, Failure> {
-    let (folder, internal) = (setup.folder("upgrade-spare")?, Reserved::new()?);
+    let folder = setup.folder("upgrade-spare")?;
+    let internal = Reserved::new()?;
     let mut launcher = Launcher::new(setup.chronik(), folder.path());
     launcher
         .timeout(NODE_TIMEOUT)
@@ -201,7 +203,7 @@ pub(super) async fn refuse_old_registration(
     let node = spawn_old(old, cluster)?;
     let line = node.wait_for_line("features_unsupported")?;
     let what = "the old binary at the next level";
-    judge_refusal(
+    check_refused_finalisation(
         outcome,
         what,
         &line,
@@ -265,7 +267,7 @@ pub(super) fn cli<'a>(setup: &'a Setup, cluster: &Cluster) -> Cli<'a> {
     }
 }
 
-fn judge_refusal(outcome: &mut Outcome, what: &str, message: &str, expected: &str) {
+fn check_refused_finalisation(outcome: &mut Outcome, what: &str, message: &str, expected: &str) {
     let target = format!("refused with \"{expected}\"");
     outcome.check_target(what, target, message, message.contains(expected));
 }

@@ -20,7 +20,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::finalise::{cli, restart};
-use super::{Clients, explain, judge_topics, read_back, restore_leaders, roll, start_old};
+use super::{Clients, check_all_topics, explain, read_back, restore_leaders, roll, start_old};
 use crate::cluster::{Cluster, NODES, System};
 use crate::load::connect;
 use crate::{Failure, Outcome, Setup, tools};
@@ -151,7 +151,7 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
         for application in applications {
             application.finish(&mut outcome)?;
         }
-        judge_topics(&cluster, &topics, &mut outcome).await
+        check_all_topics(&cluster, &topics, &mut outcome).await
     };
     let rolled = Box::pin(rolled).await;
     rolled.map_err(|failure| explain(&failure, &cluster, &clients))?;
@@ -162,7 +162,8 @@ pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failur
 /// Runs `cluster upgrade`. The level need not rise, because the old release may already have the newest level.
 fn finalise(setup: &Setup, cluster: &Cluster, outcome: &mut Outcome) -> Result<(), Failure> {
     let raised = cli(setup, cluster).json("cluster upgrade")?;
-    let (before, after) = (&raised["level_before"], &raised["level"]);
+    let before = &raised["level_before"];
+    let after = &raised["level"];
     outcome.check_target(
         "cluster upgrade with every node on the new binary",
         "leaves the cluster at the newest level",

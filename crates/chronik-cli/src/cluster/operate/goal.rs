@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn the_replicas_at_the_end_say_whether_a_move_was_cancelled() {
-        let (topic, id) = ("t".to_owned(), PartitionId::new(0));
+        let topic = "t".to_owned();
+        let id = PartitionId::new(0);
         let planned = Move {
             topic: topic.clone(),
             partition: id,

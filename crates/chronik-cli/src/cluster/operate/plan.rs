@@ -55,7 +55,8 @@ pub(super) fn nodes_table(nodes: &[PlannedNode]) -> String {
         return String::new();
     }
     let row = |node: &PlannedNode| {
-        let (before, after) = (node.before, node.after);
+        let before = node.before;
+        let after = node.after;
         let disk = node.disk_after.filter(|disk| disk.total > 0);
         let used = disk.map(|disk| {
             let used = u128::from(disk.total.saturating_sub(disk.usable));

@@ -14,7 +14,8 @@ use crate::output::{node_ids, size};
 /// The period over which the copy rate is averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(15);
 
-const NOT_CATCHING_UP: &str = "the moves are not catching up with the producers; raise chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
+const NOT_CATCHING_UP: &str = "the moves are not catching up with the producers; raise \
+                               chronik.moves.bytes.per.second, or lower chronik.moves.concurrent.max";
 
 /// The progress of an operation, accumulated over all polls so far.
 #[derive(Debug)]
@@ -62,7 +63,8 @@ impl Progress {
             Some(format!("node {id}: {stall}"))
         });
         let of_moves = moves.filter_map(|m| {
-            let (stall, planned) = (m.stall.as_ref()?, &m.planned);
+            let stall = m.stall.as_ref()?;
+            let planned = &m.planned;
             Some(format!("{}-{}: {stall}", planned.topic, planned.partition))
         });
         if self.moves_left != self.best.1 || self.bytes_left < self.best.2 {
@@ -103,7 +105,8 @@ impl Progress {
 
     /// Bytes per second; `None` until the polls span a second.
     fn rate(&self) -> Option<u64> {
-        let (first, last) = (self.samples.front()?, self.samples.back()?);
+        let first = self.samples.front()?;
+        let last = self.samples.back()?;
         let millis = u64::try_from(last.0.saturating_sub(first.0).as_millis()).ok()?;
         (millis >= 1000).then(|| last.1.saturating_sub(first.1).saturating_mul(1000) / millis)
     }

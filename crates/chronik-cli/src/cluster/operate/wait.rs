@@ -63,7 +63,8 @@ impl Waiter {
         let stall = self.progress.stall.as_ref();
         let stall = stall.map_or_else(String::new, |stall| format!(" (stalled: {stall})"));
         Err(failure(format!(
-            "{why}{stall}; the operation continues: follow it with `chronik cluster moves --wait`, or cancel it with `{}`",
+            "{why}{stall}; the operation continues: follow it with `chronik cluster moves --wait`, or cancel it \
+             with `{}`",
             self.goal.cancel_command()
         )))
     }
@@ -71,7 +72,8 @@ impl Waiter {
 
 async fn follow(client: &Client, goal: &Goal, progress: &mut Progress) -> Result<String, Failure> {
     let mut display = Display::new();
-    let (started, mut pause) = (Instant::now(), POLL_MIN);
+    let started = Instant::now();
+    let mut pause = POLL_MIN;
     loop {
         match client.poll_operations(true).await {
             Ok(operations) => {

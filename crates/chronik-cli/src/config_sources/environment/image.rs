@@ -49,10 +49,14 @@ pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> V
         } else if escapes::is_escaped(&name, text) {
             *value = properties::parse_value(text).into();
             if name.ends_with("super.users") || name.ends_with("mapping.rules") {
-                warnings.push(format!("{variable}: a backslash is read as an escape of a properties file, as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
+                warnings.push(format!(
+                    "{variable}: a backslash is read as an escape of a properties file, as in \
+                                       Kafka's image; a CHRONIK_* variable has no such ambiguity"
+                ));
             }
         } else if !text.contains("-----BEGIN") {
-            warnings.push(format!("{variable}: a backslash is taken literally, and not as an escape of a properties file as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
+            warnings.push(format!("{variable}: a backslash is taken literally, and not as an escape of a properties \
+                                   file as in Kafka's image; a CHRONIK_* variable has no such ambiguity"));
         }
     }
     variables
@@ -89,11 +93,12 @@ fn add_stores(
             continue;
         }
         let path = directory.join(file);
-        let value = match is_location {
-            true => (path.metadata())
+        let value = if is_location {
+            (path.metadata())
                 .map(|_| path.display().to_string())
-                .map_err(|error| error.to_string()),
-            false => text_file::read_unnamed(&path, decode_secret).map(|text| text.trim().into()),
+                .map_err(|error| error.to_string())
+        } else {
+            text_file::read_unnamed(&path, decode_secret).map(|text| text.trim().into())
         };
         match value {
             Ok(value) => given.push((setting.to_owned(), value, Source::KafkaEnvironment)),
@@ -139,7 +144,8 @@ mod tests {
             }))
         };
         let own = (TRUST_STORE[0].to_owned(), "ca".to_owned(), Source::File);
-        let (mut given, mut warnings) = (vec![own], Vec::new());
+        let mut given = vec![own];
+        let mut warnings = Vec::new();
         add_stores(&mut given, &variable, dir.path(), &mut warnings);
         let given = given
             .iter()

@@ -41,7 +41,8 @@ impl Translation<'_> {
                     && (has_tls || setting == INTER_BROKER_PROTOCOL)
                 {
                     return Err(format!(
-                        "{setting}: {name} is neither a security protocol nor in {PROTOCOLS}, so the traffic between nodes might not be encrypted as intended; correct the name, or set {INTERNAL_TLS}"
+                        "{setting}: {name} is neither a security protocol nor in {PROTOCOLS}, so the traffic between \
+                         nodes might not be encrypted as intended; correct the name, or set {INTERNAL_TLS}"
                     ));
                 }
             }
@@ -54,7 +55,8 @@ impl Translation<'_> {
             .collect();
         if let Some((_, name)) = listeners.iter().find(|(protocol, _)| protocol.has_sasl()) {
             self.remarks.push(format!(
-                "the listener {name} uses SASL between Kafka's nodes; Chronik's nodes authenticate each other with the cluster secret instead"
+                "the listener {name} uses SASL between Kafka's nodes; Chronik's nodes authenticate each other with \
+                 the cluster secret instead"
             ));
         }
         if let Some((protocol, name)) = listeners.iter().find(|(protocol, _)| protocol.has_tls()) {

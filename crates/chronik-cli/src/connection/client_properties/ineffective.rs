@@ -30,11 +30,13 @@ pub(super) fn check(
         let Some(meant) = meant(name).filter(|meant| !is_set(meant)) else {
             continue;
         };
-        let text = match name.starts_with("spring.") {
-            true => format!(
-                "{name} is a Spring setting and has no effect; write Kafka's names without the `spring.` prefix, such as {meant}"
-            ),
-            false => format!("{name} has no effect; write it as {meant}"),
+        let text = if name.starts_with("spring.") {
+            format!(
+                "{name} is a Spring setting and has no effect; write Kafka's names without the `spring.` prefix, \
+                 such as {meant}"
+            )
+        } else {
+            format!("{name} has no effect; write it as {meant}")
         };
         if !has_effect || (lacks_address && ADDRESSES.contains(&meant)) {
             return Err(text);
@@ -51,13 +53,14 @@ pub(super) fn check(
         );
     }
     let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    match given.keys().all(|name| name.chars().all(is_name)) {
-        true => Ok(vec![format!(
+    if given.keys().all(|name| name.chars().all(is_name)) {
+        Ok(vec![format!(
             "it has no connection setting, such as {BOOTSTRAP} or security.protocol"
-        )]),
-        false => Err(format!(
+        )])
+    } else {
+        Err(format!(
             "this is not a Kafka client configuration; write lines such as {BOOTSTRAP}=HOST:PORT"
-        )),
+        ))
     }
 }
 

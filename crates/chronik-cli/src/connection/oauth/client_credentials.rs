@@ -70,9 +70,10 @@ impl ClientCredentials {
         let encode = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         // The RFC URL-encodes the id and the secret, but many providers do not expect that, so Kafka encodes them only
         // if configured to.
-        let pair = match settings.is_on(s::URL_ENCODE) {
-            true => format!("{}:{}", encode(id), encode(client_secret.expose())),
-            false => format!("{id}:{}", client_secret.expose()),
+        let pair = if settings.is_on(s::URL_ENCODE) {
+            format!("{}:{}", encode(id), encode(client_secret.expose()))
+        } else {
+            format!("{id}:{}", client_secret.expose())
         };
         let scope = settings.get(s::SCOPE);
         let scope = scope.map_or_else(String::new, |scope| format!("&scope={}", encode(scope)));
@@ -88,7 +89,8 @@ impl ClientCredentials {
 
     /// Requests a new token, and returns it with its lifetime.
     async fn fetch(&self) -> Result<(Secret, Duration), TokenError> {
-        let (url, authorization) = (&self.url, self.authorization.expose());
+        let url = &self.url;
+        let authorization = self.authorization.expose();
         let response = self
             .client
             .post_form(url, Some(authorization), self.form.clone());
@@ -143,12 +145,14 @@ impl State {
         match fetched {
             Ok((token, lifetime)) => {
                 self.token = Some((token, began + lifetime));
-                (self.failure, self.next_fetch) = (None, Some(began + lifetime / 2));
+                self.failure = None;
+                self.next_fetch = Some(began + lifetime / 2);
             }
             Err(mut error) => {
                 // If no token was ever fetched, the settings are probably wrong, so the command fails without retrying.
                 error.is_retriable &= self.token.is_some();
-                (self.failure, self.next_fetch) = (Some(error), Some(now + BACKOFF));
+                self.failure = Some(error);
+                self.next_fetch = Some(now + BACKOFF);
             }
         }
     }
@@ -184,7 +188,8 @@ mod tests {
 
     #[test]
     fn a_token_outlives_failed_fetches_until_it_expires() {
-        let (start, mut state) = (Instant::now(), State::default());
+        let start = Instant::now();
+        let mut state = State::default();
         let at = |seconds| start + Duration::from_secs(seconds);
         let down = Err(TokenError {
             message: "down".to_owned(),

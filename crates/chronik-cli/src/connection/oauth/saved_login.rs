@@ -229,14 +229,16 @@ impl SavedLogin {
     async fn refresh(&self, state: &mut State) -> Result<Tokens, TokenError> {
         // A command that has never had a token fails without retrying.
         let is_retriable = state.has_served;
-        let explain = |error: ProviderError| match error.is_final() {
-            true => self
-                .file
-                .needs_login(format!("the login has ended ({error})")),
-            false => TokenError {
-                message: printable(&format!("cannot refresh the login: {error}")).into_owned(),
-                is_retriable,
-            },
+        let explain = |error: ProviderError| {
+            if error.is_final() {
+                self.file
+                    .needs_login(format!("the login has ended ({error})"))
+            } else {
+                TokenError {
+                    message: printable(&format!("cannot refresh the login: {error}")).into_owned(),
+                    is_retriable,
+                }
+            }
         };
         let provider = self.provider().await.map_err(explain)?;
         let _lock = self.file.lock().await.map_err(|why| explain(why.into()))?;

@@ -55,7 +55,8 @@ impl Plan {
             if version.deleted != Some(true)
                 && existing.is_some_and(|own| own.deleted == Some(true))
             {
-                let (number, name) = (version.version, describe(&version.subject));
+                let number = version.version;
+                let name = describe(&version.subject);
                 plan.warnings.push(format!(
                     "warning: version {number} of {name} stays soft-deleted in the target"
                 ));
@@ -153,7 +154,8 @@ impl Plan {
                 format!(" {}", shell_word(&name))
             };
             self.warnings.push(format!(
-                "warning: {name} has the mode {mode} and refuses new schemas; `chronik schema mode{argument} --set {READ_WRITE}` ends it"
+                "warning: {name} has the mode {mode} and refuses new schemas; `chronik schema mode{argument} --set \
+                 {READ_WRITE}` ends it"
             ));
         }
         let is_changed = mode.as_ref() != target;
@@ -173,7 +175,8 @@ fn order(source: &Snapshot) -> Vec<Key> {
     let (highest, others): (Vec<_>, Vec<_>) = roots
         .into_iter()
         .partition(|((subject, _), _)| contexts.insert(context_of(subject)));
-    let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut order = Vec::new();
+    let mut seen = BTreeSet::new();
     for root in highest.into_iter().chain(others.into_iter().rev()) {
         let mut stack = vec![(root, false)];
         while let Some(((key, version), is_expanded)) = stack.pop() {
@@ -212,10 +215,8 @@ pub(super) async fn check_conflicts(
     let holders = BTreeMap::from_iter(holders);
     let mut conflicts = Vec::new();
     for (key, version) in &source.versions {
-        let (id, name) = (
-            version.id,
-            format!("version {} of {}", key.1, describe(&key.0)),
-        );
+        let id = version.id;
+        let name = format!("version {} of {}", key.1, describe(&key.0));
         if let Some(own) = target.versions.get(key).filter(|own| own.id != id) {
             conflicts.push(format!(
                 "{name} has the id {id} in the source, but {} in the target",
@@ -236,7 +237,8 @@ pub(super) async fn check_conflicts(
     let count = counted(conflicts.len(), "conflict");
     conflicts.truncate(CONFLICTS_SHOWN_MAX);
     Err(failure(format!(
-        "nothing was changed, because of {count}; delete the target's subjects with --permanent, or import into an empty registry:\n  {}",
+        "nothing was changed, because of {count}; delete the target's subjects with --permanent, or import into an \
+         empty registry:\n  {}",
         conflicts.join("\n  ")
     )))
 }

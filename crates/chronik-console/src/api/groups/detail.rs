@@ -12,13 +12,12 @@ use crate::cluster::Unavailable;
 use crate::error::ApiError;
 
 pub(in crate::api) async fn describe(call: &Call) -> Outcome {
-    let (name, cluster) = (call.name()?, &call.cluster);
+    let name = call.name()?;
+    let cluster = &call.cluster;
     let group = cluster.client.describe_group(&name).await?;
     if group.state == "Dead" {
-        let (code, text) = (
-            ErrorCode::GroupIdNotFound,
-            format!("group {name} does not exist"),
-        );
+        let code = ErrorCode::GroupIdNotFound;
+        let text = format!("group {name} does not exist");
         return Err(ApiError::new(StatusCode::NOT_FOUND, code.name(), text));
     }
     let positions = cluster.client.group_positions(&group).await?;
@@ -54,9 +53,10 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     let events = group.events.iter().flatten().rev().map(|event| {
         json!({ "at_ms": event.at.as_millis(), "generation": event.generation, "what": event.what })
     });
-    let delivery = match group.is_share_group() {
-        true => cluster.client.share_delivery(&name, false).await,
-        false => None,
+    let delivery = if group.is_share_group() {
+        cluster.client.share_delivery(&name, false).await
+    } else {
+        None
     };
     let of_delivery = delivery
         .as_ref()

@@ -32,7 +32,8 @@ enum Target {
 
 /// Computes the new offsets without committing them.
 pub(in crate::api) async fn preview_reset(call: &Call) -> Outcome {
-    let (name, reset): (_, Reset) = (call.name()?, call.body()?);
+    let name = call.name()?;
+    let reset: Reset = call.body()?;
     let target = match (reset.to, reset.value) {
         (Target::Earliest, _) => ResetTarget::Earliest,
         (Target::Latest, _) => ResetTarget::Latest,
@@ -82,7 +83,8 @@ struct NewOffset {
 }
 
 pub(in crate::api) async fn set_offsets(call: &Call) -> Outcome {
-    let (name, new): (_, NewOffsets) = (call.name()?, call.body()?);
+    let name = call.name()?;
+    let new: NewOffsets = call.body()?;
     let mut offsets = GroupOffsets::new();
     for item in new.items {
         if item.offset < 0 {

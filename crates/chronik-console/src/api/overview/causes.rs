@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn partitions_are_grouped_by_the_replicas_at_fault_with_the_offline_ones_first() {
-        let (adding, stale) = (Some((2, "is being added")), Some((2, "may lack records")));
+        let adding = Some((2, "is being added"));
+        let stale = Some((2, "may lack records"));
         let mut all = vec![unhealthy(State::UnderReplicated, &[1, 3, 2], adding)];
         all.extend((0..999).map(|_| unhealthy(State::UnderReplicated, &[3, 1], None)));
         all.push(unhealthy(State::Offline, &[2, 3], stale));

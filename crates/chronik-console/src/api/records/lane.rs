@@ -163,7 +163,8 @@ impl Lane {
 
     /// Splits the range into the scanned and the remaining offsets.
     const fn split(&self) -> (Range<i64>, Range<i64>) {
-        let (below, above) = (self.range.start..self.edge, self.edge..self.range.end);
+        let below = self.range.start..self.edge;
+        let above = self.edge..self.range.end;
         match self.direction {
             Direction::Forward => (below, above),
             Direction::Backward => (above, below),
@@ -223,7 +224,8 @@ impl Lane {
         self.found.truncate(index);
         if self.edge == self.range.start {
             self.error = Some(format!(
-                "the outcome of the transaction at offset {} is not known yet; try again when the open transactions have ended, or read only committed records",
+                "the outcome of the transaction at offset {} is not known yet; try again when the open transactions \
+                 have ended, or read only committed records",
                 self.edge
             ));
         }
@@ -293,10 +295,12 @@ mod tests {
     /// interrupted. Returns the matches in the order of the pages.
     fn page_through(direction: Direction, limit: usize, offsets: i64) -> Vec<(i64, i64)> {
         let mut remaining = [5..40, 0..0, 0..17];
-        let (mut seen, mut windows) = (Vec::new(), 0);
+        let mut seen = Vec::new();
+        let mut windows = 0;
         while remaining.iter().any(|range| !range.is_empty()) {
             let lane = |(id, range): (i32, &Range<i64>)| {
-                let (start, end) = (Some(range.start), Some(range.end));
+                let start = Some(range.start);
+                let end = Some(range.end);
                 Lane::new(PartitionId::new(id), direction, 0..40, start, end)
                     .with_last_stable_offset(13)
             };

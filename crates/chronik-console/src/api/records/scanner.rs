@@ -198,7 +198,8 @@ impl<'a> Scanner<'a> {
                 return Ok(());
             }
             let span: i64 = windows.values().map(|w| w.range.end - w.range.start).sum();
-            let (before, began) = (self.scanned_bytes, self.time_since(start));
+            let before = self.scanned_bytes;
+            let began = self.time_since(start);
             let (stable, unstable): (Windows, Windows) = windows
                 .into_iter()
                 .partition(|(_, window)| window.is_stable);
@@ -309,7 +310,8 @@ impl<'a> Scanner<'a> {
         windows: &mut Windows,
     ) -> Result<(), ClientError> {
         let direction = self.request.direction;
-        let (mut memory, mut next_yield) = (self.memory(), self.scanned_bytes + YIELD_BYTES);
+        let mut memory = self.memory();
+        let mut next_yield = self.scanned_bytes + YIELD_BYTES;
         let mut decoded_bytes = 0;
         while memory < MATCHES_MEMORY_MAX {
             // The task yields only between records, because a timeout at this point must not drop a record that the

@@ -44,7 +44,8 @@ type Outcomes = BTreeMap<(PartitionId, i64), Transaction>;
 /// Finds the transaction outcome of pending matches. A match stays pending if the search fails or would read more than
 /// `bytes_max`.
 pub(super) async fn resolve(call: &Call, lanes: &mut [Lane], bytes_max: usize) {
-    let (mut waiting, mut ranges) = (Waiting::new(), Vec::new());
+    let mut waiting = Waiting::new();
+    let mut ranges = Vec::new();
     for lane in &*lanes {
         let pending = lane
             .found
@@ -104,9 +105,10 @@ async fn read_markers(
         };
         // The key of a marker is its version and its type, two bytes each.
         let abort = (TransactionResult::Abort as i16).to_be_bytes();
-        let outcome = match record.key.is_some_and(|key| key.ends_with(&abort)) {
-            true => Transaction::Aborted,
-            false => Transaction::Committed,
+        let outcome = if record.key.is_some_and(|key| key.ends_with(&abort)) {
+            Transaction::Aborted
+        } else {
+            Transaction::Committed
         };
         let key = (record.partition, marker.producer_id);
         let mut offsets = waiting.remove(&key).unwrap_or_default();

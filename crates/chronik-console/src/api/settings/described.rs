@@ -104,12 +104,14 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
     if setting.source == ConfigSource::Default && setting.value.is_none() {
         setting.value.clone_from(&setting.default);
     }
-    setting.inherited = match setting.source == own {
+    setting.inherited = if setting.source != own {
+        setting.value.clone()
+    } else if name == "chronik.durability" {
         // The inherited value is unknown, because the topic's own value hides the cluster's and no broker setting
         // exposes it.
-        true if name == "chronik.durability" => None,
-        true => first(&|source| source != own),
-        false => setting.value.clone(),
+        None
+    } else {
+        first(&|source| source != own)
     };
     setting
 }

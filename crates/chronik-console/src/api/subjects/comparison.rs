@@ -22,7 +22,8 @@ struct Row<'a> {
 }
 
 pub(in crate::api) async fn compare(call: &Call) -> Outcome {
-    let (registry, name) = (call.registry()?, name(call)?);
+    let registry = call.registry()?;
+    let name = name(call)?;
     let from = versions::read(call, &registry, "from").await?;
     let to = versions::read(call, &registry, "to").await?;
     let messages = registry
@@ -33,12 +34,19 @@ pub(in crate::api) async fn compare(call: &Call) -> Outcome {
 }
 
 fn side_by_side(from: &Definition, to: &Definition, problems: Option<&Value>) -> Value {
-    let (from, to) = (text(from), text(to));
+    let from = text(from);
+    let to = text(to);
     let rows = rows(&diff::lines(&from, &to));
     let side =
         |side: Side<'_>| side.map(|(number, text)| json!({ "number": number, "text": text }));
     let listed = rows.iter().take(ROWS_MAX);
-    let listed = listed.map(|row| json!({ "left": side(row.left), "right": side(row.right), "changed": row.is_changed }));
+    let listed = listed.map(|row| {
+        json!({
+            "left": side(row.left),
+            "right": side(row.right),
+            "changed": row.is_changed
+        })
+    });
     json!({ "rows": listed.collect::<Value>(), "left_out": rows.len().saturating_sub(ROWS_MAX), "problems": problems })
 }
 
@@ -59,7 +67,9 @@ fn rows<'a>(lines: &[Line<'a>]) -> Vec<Row<'a>> {
     let mut rows = Vec::new();
     // `left` and `right` are the last line numbers of each side. `unpaired` is the first row that still lacks its right
     // side.
-    let (mut left, mut right, mut unpaired) = (0, 0, 0);
+    let mut left = 0;
+    let mut right = 0;
+    let mut unpaired = 0;
     for line in lines {
         let (old, new) = match *line {
             Line::Same(old, new) => (Some(old), Some(new)),

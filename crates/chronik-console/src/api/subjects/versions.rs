@@ -76,7 +76,8 @@ async fn read_referrers(
     target: &Version,
     referrers: &mut Vec<Value>,
 ) -> Option<()> {
-    let (subject, version) = (escape(&target.subject), target.version);
+    let subject = escape(&target.subject);
+    let version = target.version;
     let path = format!("/subjects/{subject}/versions/{version}/referencedby?limit={REFERRERS_MAX}");
     let ids: Vec<i32> = registry.get(path).await.ok()?;
     for id in ids.iter().take(REFERRERS_MAX) {
@@ -93,7 +94,8 @@ async fn read_referrers(
 }
 
 pub(in crate::api) async fn check(call: &Call) -> Outcome {
-    let (registry, name) = (call.registry()?, name(call)?);
+    let registry = call.registry()?;
+    let name = name(call)?;
     let messages = match registry.check(&name, None, &definition(call)?, false).await {
         // Some registries do not check the first schema of a subject.
         Err(error) if error.code() == Some(40401) => Vec::new(),
@@ -103,7 +105,8 @@ pub(in crate::api) async fn check(call: &Call) -> Outcome {
 }
 
 pub(in crate::api) async fn register(call: &Call) -> Outcome {
-    let (registry, name) = (call.registry()?, name(call)?);
+    let registry = call.registry()?;
+    let name = name(call)?;
     let (id, version) = registry.register(&name, &definition(call)?, false).await?;
     Ok(json!({ "id": id, "version": version }))
 }

@@ -34,7 +34,8 @@ impl TopicHealth {
             let detail = details.and_then(|topic| topic.partitions.get(id));
             let adding = detail.map_or(&[][..], |detail| &detail.adding);
             let settled = partition.replicas.iter().filter(|n| !adding.contains(n));
-            let (settled, in_sync) = (settled.count(), partition.isr.len());
+            let settled = settled.count();
+            let in_sync = partition.isr.len();
             let lowest = health.replication_factor.unwrap_or(settled).min(settled);
             health.replication_factor = Some(lowest);
             let is_under_min = detail.and_then(|d| d.min_isr).is_some_and(|n| in_sync < n);

@@ -39,7 +39,8 @@ impl Source {
 }
 
 pub(in crate::api) async fn import(call: &Call) -> Outcome {
-    let (name, cluster) = (&call.topic, &call.cluster);
+    let name = &call.topic;
+    let cluster = &call.cluster;
     let topic = cluster.client.topic(name, IfMissing::Fail).await?;
     let mut source = None;
     if (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {

@@ -43,7 +43,8 @@ struct PreviewItem {
 
 pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
     let request: PreviewRequest = call.body()?;
-    let (name, client) = (&call.topic, &call.cluster.client);
+    let name = &call.topic;
+    let client = &call.cluster.client;
     let target = match (request.before, request.value) {
         (Limit::Offset, Some(offset @ 0..)) => TrimTarget::Offset(Offset::new(offset)),
         (Limit::Time, Some(millis @ 0..)) => TrimTarget::Time(Timestamp::from_millis(millis)),
@@ -57,7 +58,8 @@ pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
     let ids: Vec<_> = match request.partition.map(PartitionId::new) {
         Some(partition) if topic.partitions.contains_key(&partition) => vec![partition],
         Some(partition) => {
-            let (topic, count) = (name.clone(), topic.partitions.len());
+            let count = topic.partitions.len();
+            let topic = name.clone();
             return Err(ClientError::UnknownPartition {
                 topic,
                 partition,
@@ -130,7 +132,8 @@ struct Trimmed {
 
 pub(in crate::api) async fn trim(call: &Call) -> Outcome {
     let request: TrimRequest = call.body()?;
-    let (name, client) = (&call.topic, &call.cluster.client);
+    let name = &call.topic;
+    let client = &call.cluster.client;
     // Negative offsets are refused, because DeleteRecords treats -1 as "delete all records".
     if request.items.iter().any(|item| item.offset < 0) {
         return Err(ApiError::invalid("an offset must be at least 0"));

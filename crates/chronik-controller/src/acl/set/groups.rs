@@ -15,7 +15,8 @@ pub(super) fn matching<'a, 'g>(
     groups: &'g Groups,
     address: IpAddr,
 ) -> impl Iterator<Item = &'a Acl> + use<'a, 'g> {
-    let (is_unknown, mut wanted) = (*groups == Groups::Unknown, groups.principals());
+    let is_unknown = *groups == Groups::Unknown;
+    let mut wanted = groups.principals();
     let by_group = std::iter::from_fn(move || {
         loop {
             let lowest = if is_unknown {

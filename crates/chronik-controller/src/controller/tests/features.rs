@@ -140,7 +140,8 @@ fn feature_levels_rise_and_fall_as_in_kafka() {
 
 #[test]
 fn transaction_version_depends_on_level_4_of_chronik_version() {
-    let (up, down) = (Some(UpgradeType::Upgrade), Some(UpgradeType::SafeDowngrade));
+    let up = Some(UpgradeType::Upgrade);
+    let down = Some(UpgradeType::SafeDowngrade);
     let mut world = with_a_broker_up_to(30);
     let transactions = ("transaction.version", 2, up);
     let refusal = world.image.check_level(crate::Capability::Transactions);

@@ -68,10 +68,8 @@ fn an_import_needs_level_10_and_a_new_ordinary_topic() {
 fn only_a_promotion_ends_an_import_and_it_cannot_be_undone() {
     let world = &mut at_level(ChronikVersion::Import);
     world.create(vec![importing("new")]);
-    let (name, refused) = (
-        TopicName::new("new").unwrap(),
-        Err(ErrorCode::PolicyViolation),
-    );
+    let name = TopicName::new("new").unwrap();
+    let refused = Err(ErrorCode::PolicyViolation);
     for changes in [
         &[(SOURCE, None)][..],
         &[(SOURCE, Some("other"))],

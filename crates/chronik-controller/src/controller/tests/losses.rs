@@ -133,7 +133,8 @@ impl Walk {
     /// Runs one random event of the time before the loss. Operations may be rejected.
     fn random_event(&mut self) {
         let nodes = self.some_nodes(3);
-        let (first, name) = (nodes[0], TOPICS[self.random.below(TOPICS.len())]);
+        let first = nodes[0];
+        let name = TOPICS[self.random.below(TOPICS.len())];
         let partition = self.random.below(2) as i32;
         match self.random.below(20) {
             0..4 => self.write(),
@@ -154,19 +155,20 @@ impl Walk {
     }
 
     fn reassign_with_kafkas_api(&mut self, name: &str, partition: i32, nodes: &[i32]) {
-        let asked = PartitionReassignment {
+        let requested = PartitionReassignment {
             partition: PartitionId::new(partition),
             replicas: Some(nodes.iter().copied().map(node).collect()),
         };
         let request = AlterPartitionReassignments {
-            topics: vec![(name.to_owned(), vec![asked])],
+            topics: vec![(name.to_owned(), vec![requested])],
             may_change_factor: true,
         };
         (self.world).submit(ControllerRequest::AlterPartitionReassignments(request));
     }
 
     fn raise_internal_topic(&mut self) {
-        let (topic, factor) = (INTERNAL.to_owned(), 3);
+        let topic = INTERNAL.to_owned();
+        let factor = 3;
         let wanted = vec![WantedReplicas { topic, factor }];
         (self.world).submit(ControllerRequest::RaiseInternalTopics { wanted });
     }
@@ -249,7 +251,8 @@ impl Walk {
     /// The message that the operator reads: the advice of `cluster status`, or sometimes the reason for a stall from
     /// `cluster moves`.
     fn read(&mut self) -> String {
-        let (image, mut stalls) = (&self.world.image, Vec::new());
+        let image = &self.world.image;
+        let mut stalls = Vec::new();
         for topic in image.topics() {
             for (id, state) in topic.partitions() {
                 if state.reassignment.is_some() || image.planned_move(topic.id, id).is_some() {
@@ -257,9 +260,10 @@ impl Walk {
                 }
             }
         }
-        match stalls.is_empty() || self.random.below(2) == 0 {
-            true => self.status(),
-            false => stalls.swap_remove(self.random.below(stalls.len())),
+        if stalls.is_empty() || self.random.below(2) == 0 {
+            self.status()
+        } else {
+            stalls.swap_remove(self.random.below(stalls.len()))
         }
     }
 
@@ -284,7 +288,8 @@ impl Walk {
             ["cluster", "undrain", drained] => Operation::Undrain(id(drained)),
             ["cluster", "add-voter", voter] => Operation::AddVoter(id(voter)),
             ["cluster", "recreate-partitions", "--lost-nodes", lost] => {
-                let (lost, topics) = (lost.split(',').map(id).collect(), Vec::new());
+                let lost = lost.split(',').map(id).collect();
+                let topics = Vec::new();
                 Operation::RecreatePartitions { lost, topics }
             }
             ["topic", "alter", "TOPIC", "--replication-factor", count] => {
@@ -420,7 +425,8 @@ fn an_unclean_election_takes_a_usable_log_with_the_latest_epoch_and_waits_for_ev
     ];
     for (ends, expected) in cases {
         let mut world = with_two_stale_replicas();
-        let (topic, id) = (world.topic_id("a"), PartitionId::new(0));
+        let topic = world.topic_id("a");
+        let id = PartitionId::new(0);
         let replicas = [2, 3].map(|n| (topic, id, node(n))).into_iter();
         world.submit(unclean_election(replicas.zip(ends.clone()).collect()));
         let state = world.image.topic("a").unwrap().partition(id).unwrap();

@@ -249,13 +249,13 @@ impl Model {
         let brokers = i32::try_from(self.directories.len()).expect("few");
         let replicas = (0..brokers).map(|at| node((i32::from(how) + at) % brokers + 1));
         let replicas = replicas.take(usize::from(count) % 3 + 1);
-        let asked = PartitionReassignment {
+        let requested = PartitionReassignment {
             partition: PartitionId::new(i32::from(which) % 2),
             replicas: (how < 0xc0).then(|| replicas.collect()),
         };
         let name = TOPICS[usize::from(which) % TOPICS.len()].to_owned();
         let request = AlterPartitionReassignments {
-            topics: vec![(name, vec![asked])],
+            topics: vec![(name, vec![requested])],
             may_change_factor: true,
         };
         self.world
@@ -423,12 +423,12 @@ impl Model {
                         state.isr.contains(&leader) && state.last_leader.is_none(),
                         "{what}"
                     );
-                    let has_room = |node: &NodeId| {
+                    let has_space = |node: &NodeId| {
                         let broker = image.broker(*node);
                         broker.is_some_and(|broker| !broker.disk_full)
                     };
                     assert!(
-                        has_room(&leader) || !state.isr.iter().any(has_room),
+                        has_space(&leader) || !state.isr.iter().any(has_space),
                         "its disk is full: {what}"
                     );
                 }

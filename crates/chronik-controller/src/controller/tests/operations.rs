@@ -15,7 +15,8 @@ impl World {
     /// A cluster without brokers that has finalised this level, and whose brokers support no higher one.
     pub(super) fn at_level(level: ChronikVersion) -> Self {
         let mut world = Self::new();
-        let (name, level) = (ChronikVersion::NAME, level as i16);
+        let name = ChronikVersion::NAME;
+        let level = level as i16;
         world.features = vec![SupportedFeature {
             name: name.to_owned(),
             min: 1,
@@ -185,7 +186,9 @@ fn three_nodes_shrink_to_one_and_internal_topics_shrink_with_them() {
     check(
         &world.refusal(Operation::RemoveNode(node(3))),
         expect![
-            "INVALID_REPLICATION_FACTOR: Without node 3, 2 running node(s) would remain, and these topics have more replicas: a. Add a node, or lower their replication factor with `chronik topic alter TOPIC --replication-factor 2`. `chronik cluster remove-node 3 --shrink` does that for all of them."
+            "INVALID_REPLICATION_FACTOR: Without node 3, 2 running node(s) would remain, and these topics have more \
+             replicas: a. Add a node, or lower their replication factor with `chronik topic alter TOPIC \
+             --replication-factor 2`. `chronik cluster remove-node 3 --shrink` does that for all of them."
         ],
     );
     world.accept(factor("a", 1));

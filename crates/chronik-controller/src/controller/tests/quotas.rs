@@ -99,7 +99,8 @@ fn the_most_specific_entity_sets_each_key_and_names_its_bucket() {
     world.set_quotas(ranked().map(|(n, e)| produce_rate(e, Some(n))).collect());
     let fetch_rate = [("consumer_byte_rate", Some(99.0))];
     world.set_quotas(vec![parse("client-id=c", &fetch_rate).unwrap()]);
-    let (user, client_id) = (Arc::from("u"), Arc::from("c"));
+    let user = Arc::from("u");
+    let client_id = Arc::from("c");
     for (rank, entity) in ranked() {
         let resolved = world.image.client_quotas().resolve(&user, &client_id);
         let produce = resolved[QuotaKey::ProducerByteRate as usize].unwrap();

@@ -6,18 +6,18 @@ use crate::request::{AlterPartitionReassignments, PartitionReassignment};
 const FIRST: PartitionId = PartitionId::new(0);
 
 impl World {
-    fn ask_to_reassign(
+    fn request_reassignment(
         &mut self,
         (name, partition): (&str, i32),
         replicas: Option<&[i32]>,
         may_change_factor: bool,
     ) -> String {
-        let asked = PartitionReassignment {
+        let requested = PartitionReassignment {
             partition: PartitionId::new(partition),
             replicas: replicas.map(|ids| ids.iter().copied().map(node).collect()),
         };
         let request = AlterPartitionReassignments {
-            topics: vec![(name.to_owned(), vec![asked])],
+            topics: vec![(name.to_owned(), vec![requested])],
             may_change_factor,
         };
         let request = ControllerRequest::AlterPartitionReassignments(request);
@@ -33,14 +33,15 @@ impl World {
 
     /// Reassigns the first partition, or cancels its reassignment if `replicas` is `None`.
     pub(super) fn reassign(&mut self, name: &str, replicas: Option<&[i32]>) -> String {
-        self.ask_to_reassign((name, 0), replicas, true)
+        self.request_reassignment((name, 0), replicas, true)
     }
 
     /// The leader of the first partition proposes this ISR.
     fn in_sync(&mut self, name: &str, isr: &[i32]) -> String {
         let topic = self.image.topic(name).expect("exists");
         let state = topic.partition(FIRST).expect("exists");
-        let (id, leader) = (topic.id, state.leader.expect("led"));
+        let id = topic.id;
+        let leader = state.leader.expect("led");
         let item = AlterPartitionItem {
             partition: FIRST,
             leader_epoch: state.leader_epoch,
@@ -295,7 +296,7 @@ fn changes_of_replicas_are_refused_as_in_kafka() {
     world.manual("a", &[1, 2]);
     let before = world.image.clone();
     let mut out = String::new();
-    let asked: [(_, Option<&[i32]>, _); 8] = [
+    let requested: [(_, Option<&[i32]>, _); 8] = [
         (("none", 0), Some(&[1]), true),
         (("a", 7), Some(&[1]), true),
         (("a", 0), Some(&[]), true),
@@ -305,8 +306,8 @@ fn changes_of_replicas_are_refused_as_in_kafka() {
         (("a", 0), None, true),
         (("a", 0), Some(&[1, 2]), false),
     ];
-    for (place, replicas, may_change_factor) in asked {
-        out += &world.ask_to_reassign(place, replicas, may_change_factor);
+    for (place, replicas, may_change_factor) in requested {
+        out += &world.request_reassignment(place, replicas, may_change_factor);
     }
     assert_eq!(world.image, before);
     check(
@@ -323,12 +324,12 @@ fn changes_of_replicas_are_refused_as_in_kafka() {
             +[] -[]
         "#]],
     );
-    let asked = PartitionReassignment {
+    let requested = PartitionReassignment {
         partition: FIRST,
         replicas: None,
     };
     let request = AlterPartitionReassignments {
-        topics: vec![("a".to_owned(), vec![asked; 10_001])],
+        topics: vec![("a".to_owned(), vec![requested; 10_001])],
         may_change_factor: true,
     };
     let response = world.submit(ControllerRequest::AlterPartitionReassignments(request));

@@ -131,7 +131,8 @@ proptest! {
         }
         let nodes = 1..=first + added;
         (first + 1..=first + added).for_each(|id| world.start(id));
-        let (mut random, mut usage) = (Seeded(seed), Usage::default());
+        let mut random = Seeded(seed);
+        let mut usage = Usage::default();
         for topic in world.image.topics() {
             for (id, _) in topic.partitions() {
                 usage.sizes.insert((topic.id, id), random.next_u64() % (1 << 30));

@@ -38,17 +38,16 @@ fn a_recovery_skips_epochs_and_names_the_partitions_without_a_surviving_in_sync_
         lost_voters: [member(&world, 2), member(&world, 3)].into(),
     };
     let plan = RecoveryPlan::new(&world.image, mark.clone(), &[member(&world, 1)].into());
-    let (last, before) = (
-        world.image.last_decision().expect("has entries"),
-        world.image.clone(),
-    );
+    let last = world.image.last_decision().expect("has entries");
+    let before = world.image.clone();
     world.write(MetadataEntry::decided(last, plan.records));
     assert!(!world.image.continues(&before));
 
     let mut text = String::new();
     for name in ["behind", "followed", "gone", "led", "observer"] {
         let risk = plan.endangered.iter().find(|e| e.0.as_str() == name);
-        let (risk, state) = (risk.map(|e| e.2), world.partitions(name));
+        let risk = risk.map(|e| e.2);
+        let state = world.partitions(name);
         write!(text, "{name} {risk:?} {state}").expect("a string");
     }
     check(

@@ -31,10 +31,8 @@ fn every_setting_of_a_table_needs_level_15() {
 
 #[test]
 fn a_stored_value_of_resume_names_the_former_topic() {
-    let (world, id) = (
-        &mut with_store(ChronikVersion::Tables),
-        "AAAAAAAAAAAAAAAAAAAABw",
-    );
+    let world = &mut with_store(ChronikVersion::Tables);
+    let id = "AAAAAAAAAAAAAAAAAAAABw";
     for value in [id, "AAAAAAAAAAAAAAAAAAAABw;from-beginning"] {
         assert_eq!(
             alter(world, "t", false, &[ON, (RESUME, Some(value))]),

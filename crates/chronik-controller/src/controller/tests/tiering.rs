@@ -41,10 +41,8 @@ fn tiering_needs_a_store_level_13_and_a_local_retention_within_the_total() {
 
 #[test]
 fn a_topic_keeps_its_store_until_its_remote_records_are_given_up() {
-    let (world, name) = (
-        &mut with_store(ChronikVersion::Tiering),
-        TopicName::new("t").unwrap(),
-    );
+    let world = &mut with_store(ChronikVersion::Tiering);
+    let name = TopicName::new("t").unwrap();
     assert_eq!(alter(world, "t", false, &[ON, (STORE, Some(ID))]), INVALID);
     assert_eq!(alter(world, "t", false, &[ON]), Ok(()));
     assert_eq!(alter(world, "t", false, &[(STORE, Some(ID))]), Ok(()));

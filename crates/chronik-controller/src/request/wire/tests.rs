@@ -159,12 +159,12 @@ fn elect_leaders() -> impl Strategy<Value = ElectLeaders> {
 }
 
 fn alter_partition_reassignments() -> impl Strategy<Value = AlterPartitionReassignments> {
-    let asked = (partition(), proptest::option::of(nodes()));
-    let asked = asked.prop_map(|(partition, replicas)| PartitionReassignment {
+    let requested = (partition(), proptest::option::of(nodes()));
+    let requested = requested.prop_map(|(partition, replicas)| PartitionReassignment {
         partition,
         replicas,
     });
-    let topics = vec((any::<String>(), vec(asked, 0..3)), 0..3);
+    let topics = vec((any::<String>(), vec(requested, 0..3)), 0..3);
     (topics, any::<bool>()).prop_map(|(topics, may_change_factor)| AlterPartitionReassignments {
         topics,
         may_change_factor,

@@ -109,7 +109,8 @@ impl Group {
 
     /// When the last offset of a group without members expires.
     pub(crate) fn expires_at(&self, shared: &Shared) -> Option<Timestamp> {
-        let (base, retention) = (self.base(), shared.settings.offsets_retention);
+        let base = self.base();
+        let retention = shared.settings.offsets_retention;
         match &self.kind {
             _ if self.members() > 0 || matches!(base, RetentionStart::Never) => None,
             GroupKind::Share(group) => group

@@ -75,7 +75,8 @@ impl Delivery {
                         RELEASE => run.release(now, settings),
                         REJECT => run.give_up(DeadLetterCause::Rejected, settings),
                         _ => {
-                            let (member, until) = (member.clone(), now + settings.lock_duration);
+                            let member = member.clone();
+                            let until = now + settings.lock_duration;
                             run.state = State::Acquired { member, until };
                         }
                     }

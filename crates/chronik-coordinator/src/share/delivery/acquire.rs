@@ -130,7 +130,8 @@ impl Delivery {
             if run.state != State::Available {
                 continue;
             }
-            let (mut length, count) = (at - first, run.count.saturating_add(1));
+            let mut length = at - first;
+            let count = run.count.saturating_add(1);
             if acquisition.left.is_exact {
                 length = length.min(acquisition.left.records);
             }
@@ -141,8 +142,10 @@ impl Delivery {
             }
             let end = first + suspect.unwrap_or(length);
             for run in self.runs_in(first..end) {
-                let (member, until) = (acquisition.member.clone(), acquisition.until);
-                (run.state, run.count) = (State::Acquired { member, until }, count);
+                let member = acquisition.member.clone();
+                let until = acquisition.until;
+                run.state = State::Acquired { member, until };
+                run.count = count;
             }
             match acquisition.acquired.last_mut() {
                 Some(last) if last.offsets.end == first && last.count == count => {
@@ -166,7 +169,8 @@ impl Delivery {
         for Acquired { offsets, count } in acquired {
             for run in self.runs_in(offsets.clone()) {
                 if run.is_acquired_by(member) && run.count == *count {
-                    (run.state, run.count) = (State::Available, count - 1);
+                    run.state = State::Available;
+                    run.count = count - 1;
                 }
             }
         }
@@ -182,8 +186,9 @@ fn suspect_length(length: i64, failed: i16, settings: &DeliverySettings) -> Opti
     if failed < threshold {
         return None;
     }
-    Some(match failed >= settings.count_limit - 1 {
-        true => 1,
-        false => (length >> (failed - threshold + 1).min(62)).max(1),
+    Some(if failed >= settings.count_limit - 1 {
+        1
+    } else {
+        (length >> (failed - threshold + 1).min(62)).max(1)
     })
 }

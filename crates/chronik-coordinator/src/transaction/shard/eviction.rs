@@ -37,7 +37,8 @@ impl TransactionShard {
                 && plan.includes(metadata.owner, metadata.updated)
                 && self.may_evict(now.wall, id, metadata)
         });
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         for (id, _) in chosen.take(EXPIRY_IDS_MAX) {
             changes.push((id.clone(), None));
             bytes += id.len();

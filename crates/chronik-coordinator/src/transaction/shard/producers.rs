@@ -103,7 +103,8 @@ impl TransactionShard {
     }
 
     fn decide(&self, now: Now, waiter: Waiter) -> Decision<FollowUp> {
-        let (request, ticket) = (&waiter.request, waiter.ticket);
+        let request = &waiter.request;
+        let ticket = waiter.ticket;
         let id = request.transactional_id.clone();
         let current = self.entries.get(&id);
         let epoch = self.settings.first_epoch;

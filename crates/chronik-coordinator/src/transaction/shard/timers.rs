@@ -71,7 +71,8 @@ impl TransactionShard {
         let start = self.expiry_cursor.take();
         let start = start.map_or(Bound::Unbounded, Bound::Excluded);
         let entries = self.entries.range::<Str, _>((start, Bound::Unbounded));
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         for (index, (id, metadata)) in entries.enumerate() {
             let idle = elapsed(metadata.updated, now.wall);
             let is_expired = idle >= self.settings.id_expiration && !now.is_expiry_suspended;

@@ -215,7 +215,8 @@ fn a_target_larger_than_a_batch_is_written_in_parts() {
         .map(|n| bench.send_beat(join(&n.to_string())))
         .collect();
     bench.set_cluster([1_000, 0, 0], Duration::ZERO);
-    let (mut epoch, mut heartbeats) = (epochs[19].member_epoch, 0);
+    let mut epoch = epochs[19].member_epoch;
+    let mut heartbeats = 0;
     while heartbeats == 0 || bench.state() == "Assigning" {
         epoch = bench.send_beat(beat("19", epoch)).member_epoch;
         heartbeats += 1;
@@ -292,7 +293,8 @@ fn admin_requests_know_the_type_of_a_group() {
         ("Stable", "classic", 0),
         ("Reconciling", "consumer", 0),
     ] {
-        let (states, types) = (vec![state.into()], vec![group_type.into()]);
+        let states = vec![state.into()];
+        let types = vec![group_type.into()];
         let listed = bench.call(Request::ListGroups(ListGroups { states, types }));
         assert!(matches!(listed, Reply::ListGroups(groups) if groups.len() == found));
     }

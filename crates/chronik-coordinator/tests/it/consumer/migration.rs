@@ -87,7 +87,8 @@ fn rejoin(
     bench.pass(seconds(3));
     let joined = bench.join_reply(ticket);
     assert_eq!(error(joined.error_code), ErrorCode::None);
-    let (id, generation) = (joined.member_id, joined.generation_id);
+    let id = joined.member_id;
+    let generation = joined.generation_id;
     let ticket = send_sync(bench, &id, generation, &[(id.clone(), orders(as_leader))]);
     (id, generation, decode(&bench.sync_reply(ticket).assignment))
 }
@@ -173,7 +174,8 @@ fn a_group_that_cannot_be_upgraded_stays_as_it_is() {
         bench.pass(seconds(6));
         let generation = bench.join_reply(ticket).generation_id;
         bench.send_sync(&id, generation, &[(&id, "not an assignment")]);
-        let (before, refused) = (bench.group(), bench.send_beat(join("new")));
+        let before = bench.group();
+        let refused = bench.send_beat(join("new"));
         assert_eq!(error(refused.error_code), ErrorCode::GroupIdNotFound);
         assert!(refused.error_message.unwrap().contains(why), "{why}");
         assert_eq!(bench.group(), before);

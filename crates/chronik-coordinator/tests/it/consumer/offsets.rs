@@ -9,7 +9,8 @@ use crate::bench::{commit, seconds};
 fn commit_of(member: &str, epoch: i32, partition: i32) -> OffsetCommit {
     let mut commit = commit(TOPICS[0], partition, 7);
     commit.topics[0].topic_id = Some(topic_id(0));
-    (commit.member, commit.generation) = (Some(member.into()), Some(epoch));
+    commit.member = Some(member.into());
+    commit.generation = Some(epoch);
     commit
 }
 
@@ -37,9 +38,10 @@ fn an_older_member_epoch_may_commit_only_partitions_that_were_assigned_by_then()
             bench.commit_in(1, old_version),
         );
         assert_eq!(bench.commit_in(1, commit), codes.0);
-        let expected = match is_valid {
-            true => (ErrorCode::None, ErrorCode::None),
-            false => (ErrorCode::StaleMemberEpoch, ErrorCode::IllegalGeneration),
+        let expected = if is_valid {
+            (ErrorCode::None, ErrorCode::None)
+        } else {
+            (ErrorCode::StaleMemberEpoch, ErrorCode::IllegalGeneration)
         };
         assert_eq!(codes, expected, "epoch {epoch}, partition {partition}");
     }

@@ -40,7 +40,8 @@ fn beat_matching(bench: &mut Bench, beat: Beat, topics: Option<&[&str]>) -> Stri
 #[test]
 fn an_expression_is_matched_at_once_and_again_after_the_topics_changed() {
     let mut bench = start(Settings::default());
-    let (first, both) = (Some(&TOPICS[..1]), Some(&TOPICS[..2]));
+    let first = Some(&TOPICS[..1]);
+    let both = Some(&TOPICS[..2]);
     let joined = beat_matching(&mut bench, with_pattern(join("a"), ".*"), first);
     assert_eq!(joined, "matched: 2 [0, 1, 2, 3]");
     bench.pass(seconds(10));

@@ -117,15 +117,17 @@ impl World {
         match action {
             Action::Step(at, fault) => {
                 self.bench.fail = (fault == Fault::FailedAppend).then_some(AppendFailed::TimedOut);
-                match self.clients[at].is_classic {
-                    true => self.step_classic(at),
-                    false => self.step(at, fault),
+                if self.clients[at].is_classic {
+                    self.step_classic(at)
+                } else {
+                    self.step(at, fault)
                 }
                 self.bench.fail = None;
             }
             Action::Revoke(at) => self.clients[at].owned = self.clients[at].assigned.clone(),
             Action::Subscribe(at, topics) if !self.clients[at].is_classic => {
-                (self.clients[at].topics, self.clients[at].is_full) = (topics, true);
+                self.clients[at].topics = topics;
+                self.clients[at].is_full = true;
             }
             Action::Subscribe(..) => {}
             Action::Restart(at, is_classic, leaves) => self.restart(at, is_classic, leaves),
@@ -212,7 +214,7 @@ impl World {
     fn step_classic(&mut self, at: usize) {
         let client = &mut self.clients[at];
         let code = match client.waiting {
-            Some(ticket) if !self.bench.is_answered(ticket) => return,
+            Some(ticket) if !self.bench.has_response(ticket) => return,
             Some(ticket) => return self.receive_classic(at, ticket),
             None if client.epoch == 0 || client.is_full => ErrorCode::RebalanceInProgress,
             None => self.bench.heartbeat(&client.id, client.epoch),
@@ -223,7 +225,8 @@ impl World {
             let mut join = classic_join(id, &client.topic_names(), &client.owned);
             join.requires_known_member_id = true;
             client.waiting = Some(self.bench.send_join(join));
-            (client.epoch, client.is_full) = (0, false);
+            client.epoch = 0;
+            client.is_full = false;
             self.bench.pass(Duration::ZERO);
         }
     }
@@ -232,7 +235,8 @@ impl World {
         self.clients[at].waiting = None;
         let code = match self.bench.reply(ticket) {
             Reply::JoinGroup(joined) => {
-                let (id, generation) = (joined.member_id, joined.generation_id);
+                let id = joined.member_id;
+                let generation = joined.generation_id;
                 if joined.error_code == 0 {
                     let ids: Vec<Str> = joined
                         .members
@@ -241,7 +245,8 @@ impl World {
                         .collect();
                     let assignments = self.assign_as_leader(&ids);
                     let ticket = send_sync(&mut self.bench, &id, generation, &assignments);
-                    (self.clients[at].waiting, self.clients[at].epoch) = (Some(ticket), generation);
+                    self.clients[at].waiting = Some(ticket);
+                    self.clients[at].epoch = generation;
                 }
                 if !id.is_empty() {
                     self.clients[at].id = id;

@@ -83,7 +83,8 @@ fn acknowledge(delivery: &mut Delivery, all: &[Acknowledgement]) -> Result<(), E
 #[test]
 fn only_the_record_that_crashes_its_consumer_is_archived() {
     for poison in [0, 17, 39] {
-        let (mut delivery, mut accepted) = (restore(0, Vec::new(), &SETTINGS), BTreeSet::new());
+        let mut delivery = restore(0, Vec::new(), &SETTINGS);
+        let mut accepted = BTreeSet::new();
         let mut attempts = 0;
         while delivery.start().get() < 40 {
             let acquired = acquire(&mut delivery, 0..40, 500, false);
@@ -117,7 +118,8 @@ fn invalid_acknowledgements_get_the_codes_of_kafka_and_change_nothing() {
         Err(InvalidRecordState)
     );
     acquire(&mut delivery, 10..20, 5, true);
-    let (before, valid) = (delivery.clone(), ack(10, 11, &[ACCEPT]));
+    let before = delivery.clone();
+    let valid = ack(10, 11, &[ACCEPT]);
     for (second, code) in [
         (ack(11, 12, &[ACCEPT]), InvalidRequest),
         (ack(13, 12, &[ACCEPT]), InvalidRequest),
@@ -399,7 +401,8 @@ impl World {
             .iter()
             .filter(|batch| batch.offsets.end > from.get());
         let batches: Vec<_> = batches.take(3).cloned().collect();
-        let (id, now) = (MEMBERS[member].into(), instant(self.second));
+        let id = MEMBERS[member].into();
+        let now = instant(self.second);
         let acquired = self
             .delivery
             .acquire(&id, (from, &batches), limit, now, &self.settings);
@@ -427,9 +430,11 @@ impl World {
 
     fn acknowledge(&mut self, member: usize, first: i64, types: &[i8]) {
         let last = first + i64::try_from(types.len()).unwrap() - 1;
-        let (all, before) = ([ack(first, last, types)], self.delivery.clone());
+        let all = [ack(first, last, types)];
+        let before = self.delivery.clone();
         Acknowledgement::validate(&all, true).unwrap();
-        let (id, now) = (MEMBERS[member].into(), instant(self.second));
+        let id = MEMBERS[member].into();
+        let now = instant(self.second);
         let result = self.delivery.acknowledge(&id, &all, now, &self.settings);
         let current = (index(first)..)
             .zip(types)
@@ -457,7 +462,8 @@ impl World {
 
     fn apply(&mut self, action: Action) {
         let stored = |delivery: &Delivery| (delivery.start(), delivery.ranges());
-        let (before, mut changes) = (stored(&self.delivery), Some(self.delivery.changes()));
+        let before = stored(&self.delivery);
+        let mut changes = Some(self.delivery.changes());
         match action {
             Action::Acquire {
                 member,
@@ -540,8 +546,10 @@ impl World {
     }
 
     fn compare(&self) {
-        let (start, ranges) = (self.delivery.start().get(), self.delivery.ranges());
-        let (mut held, mut timeouts) = (0, Vec::new());
+        let start = self.delivery.start().get();
+        let ranges = self.delivery.ranges();
+        let mut held = 0;
+        let mut timeouts = Vec::new();
         for (offset, &(record, count)) in (0..)
             .zip(&self.model)
             .filter(|entry| self.is_record(entry.0))
@@ -612,7 +620,10 @@ proptest! {
 
     #[test]
     fn a_record_has_one_holder_at_a_time_and_ends_accepted_or_archived(
-        batches in prop::collection::vec((prop_oneof![3 => Just(0), 1 => 1..4_i64], 1..=5_i64, prop::bool::weighted(0.8)), 1..15),
+        batches in prop::collection::vec(
+            (prop_oneof![3 => Just(0), 1 => 1..4_i64], 1..=5_i64, prop::bool::weighted(0.8)),
+            1..15
+        ),
         (count_limit, locks_max, has_dead_letters) in (2..6_i16, 1..25_i64, any::<bool>()),
         backoff in prop::option::of(Just(BACKOFF)),
         actions in prop::collection::vec(action(), 0..80),

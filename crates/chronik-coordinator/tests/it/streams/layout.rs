@@ -20,9 +20,10 @@ fn layout(topics: &[(&'static str, usize)], subtopologies: Vec<Subtopology>) -> 
         .iter()
         .map(|topic| format!("{}={}", topic.name, topic.partitions))
         .collect();
-    match missing.is_empty() {
-        true => format!("{} {}", status.status_code, status.status_detail),
-        false => format!("{} {}", status.status_code, missing.join(" ")),
+    if missing.is_empty() {
+        format!("{} {}", status.status_code, status.status_detail)
+    } else {
+        format!("{} {}", status.status_code, missing.join(" "))
     }
 }
 

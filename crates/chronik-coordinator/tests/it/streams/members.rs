@@ -170,7 +170,8 @@ fn an_older_epoch_commits_only_for_tasks_that_were_active_since_then() {
         ("b", 2, 1, StaleMemberEpoch),
         ("c", 3, 0, UnknownMemberId),
     ] {
-        let (member, generation) = (Some(member.into()), Some(epoch));
+        let member = Some(member.into());
+        let generation = Some(epoch);
         let request = OffsetCommit {
             member,
             generation,

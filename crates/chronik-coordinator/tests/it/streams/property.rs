@@ -174,7 +174,8 @@ impl World {
                 partitions,
                 standbys,
             } => {
-                (self.partitions, self.standbys) = (partitions, standbys);
+                self.partitions = partitions;
+                self.standbys = standbys;
                 let topics = [("orders", partitions), ("store", partitions), ("x", 2)];
                 let config = StreamsConfig {
                     standby_replicas: standbys,
@@ -183,7 +184,8 @@ impl World {
                 set_topics(&mut self.bench, &topics, config);
             }
         }
-        let (mut active, mut local) = (BTreeSet::new(), BTreeSet::new());
+        let mut active = BTreeSet::new();
+        let mut local = BTreeSet::new();
         for member in &self.members {
             for (id, partition, is_active) in &member.owned {
                 let is_single = (!is_active || active.insert((id, partition)))

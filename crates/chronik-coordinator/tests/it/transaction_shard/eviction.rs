@@ -67,7 +67,8 @@ fn an_id_can_be_committed_again_for_an_hour_or_the_maximum_timeout_after_its_las
                 timeout_max,
                 ..settings(0)
             });
-            let (producer, result) = (producer(1, 0), TransactionResult::Commit);
+            let producer = producer(1, 0);
+            let result = TransactionResult::Commit;
             let add = Operation::Add {
                 producer,
                 partitions: vec![partition(0)],

@@ -61,7 +61,8 @@ fn transactions_share_a_batch_per_leader_and_complete_with_their_last_marker() {
 
 #[test]
 fn a_failed_marker_is_retried_with_bounded_backoff_and_at_once_after_a_metadata_change() {
-    let (mut queue, mut now) = (MarkerQueue::default(), START);
+    let mut queue = MarkerQueue::default();
+    let mut now = START;
     add(&mut queue, 1, &[0]);
     let mut waits = Vec::new();
     for _ in 0..40 {

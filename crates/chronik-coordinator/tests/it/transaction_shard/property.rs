@@ -103,7 +103,8 @@ impl World {
                 age,
                 partition: index,
             } => {
-                let (producer, added) = (self.caller(age), partition(index));
+                let producer = self.caller(age);
+                let added = partition(index);
                 let add = Operation::Add {
                     producer,
                     partitions: vec![added.clone()],
@@ -119,8 +120,8 @@ impl World {
                 reply
             }
             Action::End { age, commit, level } => {
-                let (producer, result) =
-                    (self.caller(age), TransactionResult::from_committed(commit));
+                let producer = self.caller(age);
+                let result = TransactionResult::from_committed(commit);
                 let version = TransactionVersion::from_level(level);
                 let writer = self.open.as_ref().map(|(writer, _)| *writer);
                 let reply = self.call(
@@ -165,8 +166,10 @@ proptest! {
     fn every_transaction_ends_once_and_a_failover_after_every_record_changes_nothing(
         actions in proptest::collection::vec(action(), 1..30),
     ) {
-        let (mut steady, mut failing) = (World::new(false), World::new(true));
-        let (first, last) = (Action::Init { age: None }, Action::Wait { seconds: 10 });
+        let mut steady = World::new(false);
+        let mut failing = World::new(true);
+        let first = Action::Init { age: None };
+        let last = Action::Wait { seconds: 10 };
         for action in [first].into_iter().chain(actions).chain([last]) {
             prop_assert_eq!(steady.act(action), failing.act(action));
             prop_assert_eq!(steady.coordinator.metadata(), failing.coordinator.metadata());

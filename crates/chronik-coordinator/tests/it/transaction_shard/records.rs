@@ -11,7 +11,8 @@ const KEY: &str = "00000003617070";
 const VALUES: [&str; 4] = [
     "000100000000000000017ffe00002710000000000000000003e8ffffffffffffffff00",
     "000100000000000000017ffe00002710010202740300000000000000010000000000000003e800000000000003e800",
-    "000100000000000000017fff00002710020202740300000000000000010000000000000003e800000000000003e80400080000000000000001010800000000000000020202000203027ffe",
+    "000100000000000000017fff000027100202027403000000000000000100000000000000\
+     03e800000000000003e80400080000000000000001010800000000000000020202000203027ffe",
     "000100000000000000027ffe00002710040100000000000003e800000000000003e8020008000000000000000102020002",
 ];
 const ONGOING_V0: &str = "000000000000000000017ffe00002710010000000100017400000002000000000000000100000000000003e800000000000003e8";
@@ -30,7 +31,8 @@ fn read(value: Bytes) -> Result<Option<TransactionMetadata>, ReplayError> {
 #[test]
 fn a_transaction_is_stored_as_kafka_stores_it() {
     let mut coordinator = Coordinator::new(settings(32_766));
-    let (producer, version) = (producer(1, 32_766), TransactionVersion::V1);
+    let producer = producer(1, 32_766);
+    let version = TransactionVersion::V1;
     coordinator.advance(Duration::from_secs(1));
     coordinator.call(ID, init(None));
     let partitions = vec![partition(0), partition(1)];
@@ -43,7 +45,8 @@ fn a_transaction_is_stored_as_kafka_stores_it() {
         },
     );
     assert_eq!(read(bytes(ONGOING_V0)), Ok(coordinator.metadata().cloned()));
-    let (result, version) = (TransactionResult::Commit, TransactionVersion::V2);
+    let result = TransactionResult::Commit;
+    let version = TransactionVersion::V2;
     coordinator.call(
         ID,
         Operation::End {

@@ -50,8 +50,9 @@ fn run(coordinator: &mut Coordinator, command: &str) -> String {
     let mut output = Vec::new();
     match words[0] {
         "markers" => output.extend(coordinator.write_markers().map(|prepared| {
-            let (result, cause, count) =
-                (prepared.result, prepared.cause, prepared.partitions.len());
+            let result = prepared.result;
+            let cause = prepared.cause;
+            let count = prepared.partitions.len();
             format!(
                 "{count} {result:?} {} {:?} {cause:?}",
                 show(prepared.producer),
@@ -68,7 +69,7 @@ fn run(coordinator: &mut Coordinator, command: &str) -> String {
         coordinator
             .answers
             .drain(..)
-            .map(|answer| match answer.reply {
+            .map(|response| match response.reply {
                 Reply::Producer(producer) => show(producer),
                 Reply::Failed(code) => code.name().to_owned(),
                 other => format!("{other:?}"),
@@ -329,7 +330,8 @@ fn a_full_budget_refuses_new_ids_until_old_ones_expire_and_lets_known_ids_work()
     });
     let mut ids = (0..10_000).map(|n| format!("{n:0>1000}"));
     let refused = ids.find(|id| coordinator.call(id, init(None)) == Reply::MemoryFull);
-    let (refused, first) = (refused.unwrap(), "0".repeat(1_000));
+    let refused = refused.unwrap();
+    let first = "0".repeat(1_000);
     assert!(memory.used() <= 1 << 20);
     assert_eq!(
         coordinator.call(&first, add(producer(1, 0), 100)),

@@ -121,13 +121,12 @@ async fn delete(client: &Client, group: &ListedGroup, gone: &Commits) -> Result<
     let name = &group.group;
     let partition_keys = gone.keys().collect::<Vec<_>>();
     for partition_keys in partition_keys.chunk_by(|a, b| a.0 == b.0) {
-        let (topic, ids): (_, Vec<_>) = (
-            &partition_keys[0].0,
-            partition_keys.iter().map(|key| key.1).collect(),
-        );
-        match group.is_share_group() {
-            true => client.delete_share_group_offsets(name, topic).await?,
-            false => client.delete_group_offsets(name, topic, &ids).await?,
+        let topic = &partition_keys[0].0;
+        let ids: Vec<_> = partition_keys.iter().map(|key| key.1).collect();
+        if group.is_share_group() {
+            client.delete_share_group_offsets(name, topic).await?
+        } else {
+            client.delete_group_offsets(name, topic, &ids).await?
         }
     }
     if !gone.is_empty()

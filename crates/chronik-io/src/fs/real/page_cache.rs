@@ -20,7 +20,8 @@ pub(super) fn is_resident(fd: &OwnedFd, offset: u64, len: usize) -> bool {
         return false;
     };
     let len = len.saturating_add(before);
-    let (anywhere, fd) = (std::ptr::null_mut(), fd.as_raw_fd());
+    let anywhere = std::ptr::null_mut();
+    let fd = fd.as_raw_fd();
     // SAFETY: this creates a new mapping at an address that the kernel chooses. It can be neither read nor written.
     let mapped = unsafe { libc::mmap(anywhere, len, libc::PROT_NONE, libc::MAP_SHARED, fd, start) };
     if mapped == libc::MAP_FAILED {
@@ -65,10 +66,8 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
     let Ok(file) = reopen(fd, OpenOptions::new().read(true).write(true)) else {
         return Ok(());
     };
-    let (mut block, start) = (
-        Box::new(Block([0; BLOCK_BYTES])),
-        offset - offset % BLOCK_BYTES as u64,
-    );
+    let mut block = Box::new(Block([0; BLOCK_BYTES]));
+    let start = offset - offset % BLOCK_BYTES as u64;
     let rewritten = file.read_at(&mut block.0, start).and_then(|read| {
         if start + (read as u64) < offset {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -89,11 +88,13 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
     }
 }
 
-/// As [`is_resident`], but pages that are being read count too. From Linux 6.5 on it takes one system call and no mapping.
+/// As [`is_resident`], but pages that are being read count too. From Linux 6.5 on it takes one system call and no
+/// mapping.
 pub(super) fn is_cached(fd: &OwnedFd, offset: u64, len: usize) -> bool {
     /// The number of `cachestat` on amd64 and arm64.
     const CACHESTAT: libc::c_long = 451;
-    let (range, mut counts) = ([offset, len as u64], [0_u64; 5]);
+    let range = [offset, len as u64];
+    let mut counts = [0_u64; 5];
     // SAFETY: the arrays have the layouts of `struct cachestat_range` and `struct cachestat`, and outlive the call.
     #[allow(unsafe_code)]
     let result = unsafe {

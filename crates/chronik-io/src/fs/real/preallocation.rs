@@ -45,7 +45,8 @@ impl Preallocation {
         if self.files.lock().is_empty() {
             return reported();
         }
-        let (device, began) = (rustix::fs::stat(path)?.st_dev, Instant::now());
+        let device = rustix::fs::stat(path)?.st_dev;
+        let began = Instant::now();
         if let Some((space, _)) = self
             .measured
             .lock()

@@ -46,10 +46,8 @@ impl Provenance {
     /// Must be called before a read. Returns false if the read would load pages from the device that so far count as
     /// never evicted, and records that they were evicted.
     pub(super) fn check_read(&self, fd: &OwnedFd, offset: u64, len: u64) -> bool {
-        let (start, end) = (
-            offset.max(self.reread_end.load(Ordering::SeqCst)),
-            offset.saturating_add(len),
-        );
+        let start = offset.max(self.reread_end.load(Ordering::SeqCst));
+        let end = offset.saturating_add(len);
         let is_cached = start >= end
             || usize::try_from(end - start).is_ok_and(|len| page_cache::is_cached(fd, start, len));
         if !is_cached {

@@ -26,7 +26,8 @@ pub(super) fn relocate(
     parent: Option<&Path>,
     name: &str,
 ) -> io::Result<bool> {
-    let (new, old) = (dir.with_extension(NEW), dir.with_extension(OLD));
+    let new = dir.with_extension(NEW);
+    let old = dir.with_extension(OLD);
     if entry_exists(&old) && !entry_exists(dir) {
         rename(&old, dir)?;
     }
@@ -146,10 +147,11 @@ fn remove(path: &Path, name: &str) -> io::Result<()> {
     if let Some(target) = link_target(path, name).filter(|target| target.exists()) {
         fs::remove_dir_all(target)?;
     }
-    match entry_exists(path) {
+    if entry_exists(path) {
         // `remove_dir_all` does not follow a symbolic link.
-        true => fs::remove_dir_all(path),
-        false => Ok(()),
+        fs::remove_dir_all(path)
+    } else {
+        Ok(())
     }
 }
 
@@ -164,8 +166,10 @@ mod tests {
         for steps in 0..=6 {
             for is_wanted in [true, false] {
                 let root = tempfile::tempdir().unwrap();
-                let (dir, fast) = (root.path().join("d"), root.path().join("fast"));
-                let (new, old) = (dir.with_extension(NEW), dir.with_extension(OLD));
+                let dir = root.path().join("d");
+                let fast = root.path().join("fast");
+                let new = dir.with_extension(NEW);
+                let old = dir.with_extension(OLD);
                 fs::create_dir(&fast).unwrap();
                 fs::create_dir(&dir).unwrap();
                 fs::write(dir.join("f"), "whole").unwrap();
@@ -212,7 +216,8 @@ mod tests {
     #[test]
     fn an_operators_own_link_is_kept_and_a_missing_volume_is_reported() {
         let root = tempfile::tempdir().unwrap();
-        let (dir, theirs) = (root.path().join("d"), root.path().join("theirs"));
+        let dir = root.path().join("d");
+        let theirs = root.path().join("theirs");
         symlink(&theirs, &dir).unwrap();
         let error = relocate(&RealDisk::new(), &dir, None, "n").unwrap_err();
         assert!(error.to_string().contains("is its volume mounted?"));

@@ -238,7 +238,8 @@ impl Tree {
         let inode = self.resolve(from)?;
         let (from_dir, from_name) = self.resolve_parent(from)?;
         let (to_dir, to_name) = self.resolve_parent(to)?;
-        let (from, to) = (normal(from)?, normal(to)?);
+        let from = normal(from)?;
+        let to = normal(to)?;
         if from == to {
             return Ok(false);
         }
@@ -254,7 +255,8 @@ impl Tree {
             }
         }
         if from_dir == to_dir {
-            let (from, to) = (from_name, to_name);
+            let from = from_name;
+            let to = to_name;
             self.change(to_dir, EntryKind::Rename { from, to, inode }, None);
         } else {
             let link = EntryKind::Link {

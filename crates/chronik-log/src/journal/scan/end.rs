@@ -69,7 +69,8 @@ pub(super) fn sequence_of_frames(file: &JournalFile) -> Result<Option<u64>, File
 /// synced. An interrupted switch or recovery also leaves frames without a header, but none that was written after such
 /// a sync.
 pub(crate) fn synced_sequence(file: &JournalFile, newest: u64) -> Result<Option<u64>, FileError> {
-    let (mut at, mut first) = (FRAMES_AT, None);
+    let mut at = FRAMES_AT;
+    let mut first = None;
     while let Some(frame) = valid_frame(file, at, newest)? {
         if frame.durable_upto > *first.get_or_insert(frame.frame_sequence) {
             return Ok(Some(frame.file_sequence));

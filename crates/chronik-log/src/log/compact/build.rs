@@ -116,7 +116,8 @@ impl Build {
     /// Drops shards until the key map is within its limit, which one batch may exceed. Returns false if the run must
     /// end here.
     fn shrink_key_map(&mut self, records: usize) -> bool {
-        let (keys, bytes_max) = (&mut self.superseded.keys, self.input.bytes_max);
+        let keys = &mut self.superseded.keys;
+        let bytes_max = self.input.bytes_max;
         // Only the first round has to keep several shards. Later rounds may have somewhat more keys, and should still
         // get as far as the first.
         let shards_min = if self.input.clean_records / 8 > bytes_max as u64 {

@@ -136,7 +136,9 @@ impl Filter {
         }
         let horizon = delete_horizon(header);
         let read = self.codecs.run_blocking(read_demand(batch), |limits| {
-            let (mut dropped, mut tombstone, mut next) = (Vec::new(), None, first);
+            let mut dropped = Vec::new();
+            let mut tombstone = None;
+            let mut next = first;
             let bytes = for_each_record(batch, limits, |record| {
                 if !self.stays(record, next, horizon) {
                     dropped.push(record.offset);

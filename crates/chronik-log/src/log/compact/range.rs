@@ -165,7 +165,8 @@ pub(super) fn groups(
     limits: &Limits,
 ) -> Vec<Vec<ClosedSegment>> {
     let mut groups: Vec<Vec<ClosedSegment>> = Vec::new();
-    let (mut bytes, mut index_bytes) = (0, 0);
+    let mut bytes = 0;
+    let mut index_bytes = 0;
     for segment in segments.iter().take_while(|segment| segment.base < upto) {
         let joins = groups
             .last()
@@ -180,7 +181,8 @@ pub(super) fn groups(
             Some(group) if joins => group.push(*segment),
             _ => {
                 groups.push(vec![*segment]);
-                (bytes, index_bytes) = (0, 0);
+                bytes = 0;
+                index_bytes = 0;
             }
         }
         bytes += segment.bytes;

@@ -102,7 +102,8 @@ pub(in crate::log) struct Removal {
 impl Removal {
     /// Called when the log was truncated, or its cleaner offset was moved back.
     pub(super) fn on_cut(&mut self) {
-        (self.superseding_end, self.markers_end) = (None, None);
+        self.superseding_end = None;
+        self.markers_end = None;
         self.kept_markers = KeptMarkers::default();
     }
 
@@ -223,12 +224,17 @@ impl PartitionLog {
         let bytes = read_up_to(&*file, 0, 128).map_err(|e| FileError::new("read", &path, e))?;
         let removal = &mut state.cleaning.removal;
         if let Some(record) = Record::decode(&bytes) {
-            (removal.current, removal.stored) = (record, record);
+            removal.current = record;
+            removal.stored = record;
         } else {
             // The cleaner offset is the safe fallback: too high a removal offset only causes a needless rebuild, while
             // too low a one would hide that a rebuild is needed.
             removal.current.offset = state.cleaned;
-            tracing::warn!(event = "removal_offset_ignored", path = %path.display(), "the removal offset is corrupt; using the cleaner offset instead");
+            tracing::warn!(
+                event = "removal_offset_ignored",
+                path = %path.display(),
+                "the removal offset is corrupt; using the cleaner offset instead"
+            );
         }
         Ok(())
     }
@@ -266,9 +272,10 @@ impl State {
         };
         // A pass must end at a segment boundary, and needs the outcomes of all transactions below that boundary.
         let has_end = dirty.dirty_bytes > 0 || segments.iter().any(|s| s.next == self.cleaned);
-        match kept.horizon <= limits.now && has_end && self.cleaned <= limits.stable {
-            true => Expiry::Now,
-            false => Expiry::Later,
+        if kept.horizon <= limits.now && has_end && self.cleaned <= limits.stable {
+            Expiry::Now
+        } else {
+            Expiry::Later
         }
     }
 
@@ -296,7 +303,8 @@ impl State {
 
     /// Decides what may be removed by a pass that begins now and reads keys at most up to `end`.
     pub(super) fn plan_removal(&mut self, standing: ReplicaStanding, end: Offset) -> Removable {
-        let (offset, markers_below) = (self.removal_offset(standing), self.markers_below(standing));
+        let offset = self.removal_offset(standing);
+        let markers_below = self.markers_below(standing);
         let removal = &mut self.cleaning.removal;
         removal.current.offset = offset;
         if markers_below.is_some() {

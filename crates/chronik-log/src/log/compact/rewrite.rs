@@ -37,7 +37,8 @@ impl Rewrite {
             self.cleaned.finish(&self.shared)?;
             return Ok(None);
         }
-        let (mut out, mut read) = (BytesMut::new(), 0);
+        let mut out = BytesMut::new();
+        let mut read = 0;
         for scanned in scanned {
             read += scanned.batch.len() as u64;
             let verdict = filter.evaluate(&scanned.header, &scanned.batch);

@@ -65,7 +65,8 @@ impl fmt::Display for CleanError {
 
 impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (path, position) = (self.path.display(), self.position);
+        let path = self.path.display();
+        let position = self.position;
         write!(f, "{path}: byte {position}: {}", self.reason)
     }
 }

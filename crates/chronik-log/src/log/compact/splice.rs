@@ -110,7 +110,8 @@ fn copy(
     copy_range(rewrite, &source, 0..replaced.start)?;
     append(rewrite, replacement)?;
     copy_range(rewrite, &source, replaced.end..source.size)?;
-    let (shared, cleaned) = (&*rewrite.shared, &mut rewrite.cleaned);
+    let shared = &*rewrite.shared;
+    let cleaned = &mut rewrite.cleaned;
     let mut written = source.of_file(cleaned.file_to_write(shared)?, cleaned.size);
     let mut indexes = IndexBuilder::new(cleaned.base, rewrite.index_interval);
     while let Some(checked) = written.step()? {

@@ -158,7 +158,8 @@ impl PartitionLog {
             }
         }
         let name = |suffix| self.dir.join(file_name(cleaned.base, suffix));
-        let (index, times) = (name(".index"), name(".timeindex"));
+        let index = name(".index");
+        let times = name(".timeindex");
         cleaned.offsets.rename(disk, index)?;
         cleaned.times.rename(disk, times)?;
         if aborted == AbortedRecords::Kept {
@@ -241,7 +242,8 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
     // Other directories, such as the filesystem's `lost+found`, are not listed.
     let partitions = entries.iter().filter(|entry| is_partition_dir(&entry.name));
     for dir in partitions {
-        let (is_dir, dir) = (dir.is_dir, root.join(&dir.name));
+        let is_dir = dir.is_dir;
+        let dir = root.join(&dir.name);
         let files = match disk.list(&dir) {
             // The entry is neither a directory nor a link to one.
             Err(_) if !is_dir => continue,
@@ -251,7 +253,12 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
         };
         for entry in &files {
             if let Some((base, end)) = parse_swap(&entry.name) {
-                tracing::info!(event = "compaction_finished", swap = entry.name, dir = %dir.display(), "completing an interrupted compaction");
+                tracing::info!(
+                    event = "compaction_finished",
+                    swap = entry.name,
+                    dir = %dir.display(),
+                    "completing an interrupted compaction"
+                );
                 finish(disk, &dir, &files, base, end).await?;
             }
         }
@@ -324,7 +331,8 @@ mod tests {
 
     #[test]
     fn a_swap_file_is_known_by_its_name_alone() {
-        let (base, end) = (Offset::new(7), Offset::new(1200));
+        let base = Offset::new(7);
+        let end = Offset::new(1200);
         let name = swap_name(base, end);
         assert_eq!(name, "00000000000000000007.log.00000000000000001200.swap");
         assert_eq!(parse_swap(&name), Some((base, end)));

@@ -22,7 +22,8 @@ impl PartitionLog {
         damage: &Damage,
         intact: &LogRead,
     ) -> Result<Option<Arc<dyn File>>, LogError> {
-        let (shared, mut at) = (&*self.shared, state.segment_of(damage.segment).unwrap_or(0));
+        let shared = &*self.shared;
+        let mut at = state.segment_of(damage.segment).unwrap_or(0);
         let is_at_end = state.bounds_of(at).is_some_and(|bounds| {
             bounds.bytes == damage.bytes.end && state.is_below_recovery_point(bounds.next)
         });
@@ -47,10 +48,8 @@ impl PartitionLog {
             state.segments.insert(at, next);
         }
         state.directory.names_dirty = true;
-        let (segment, batches) = (
-            &mut state.segments[at],
-            Batches::verbatim(intact.batches.clone()),
-        );
+        let segment = &mut state.segments[at];
+        let batches = Batches::verbatim(intact.batches.clone());
         segment.write(shared, &batches)?;
         for (header, _) in batches.iter() {
             // An index entry that cannot be written stays in memory.

@@ -45,14 +45,18 @@ impl PartitionLog {
         damage: Damage,
         intact: LogRead,
     ) -> Result<(), LogError> {
-        let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
+        let log = Arc::clone(&self);
+        let range = damage.clone();
+        let batches = intact.clone();
         blocking(move || log.check_repair(&range, &batches)).await?;
         // The batches may hold values that compaction has already removed from this log. The log is marked dirty so
         // that compaction reads the later records again; otherwise it would remove their tombstones and keep the
         // values.
         self.mark_dirty_from(damage.offsets.start).await?;
         self.lock().cleaning.removal.on_compacted_batches();
-        let (log, range, batches) = (Arc::clone(&self), damage.clone(), intact.clone());
+        let log = Arc::clone(&self);
+        let range = damage.clone();
+        let batches = intact.clone();
         match blocking(move || log.overwrite(&range, &batches)).await? {
             Some(file) => {
                 if let Err(e) = file.sync().await {
@@ -71,7 +75,8 @@ impl PartitionLog {
                 self.list_dirty(&mut state);
             }
         }
-        let (start, reached) = (damage.offsets.start, intact.next_offset);
+        let start = damage.offsets.start;
+        let reached = intact.next_offset;
         let is_complete = reached == damage.offsets.end;
         let last = headers(&intact.batches).last();
         let from = last.map_or(start, |(_, header)| header.next_offset());
@@ -120,10 +125,8 @@ impl PartitionLog {
         if state.changes.swapping || self.shared.is_closing.load(Ordering::Relaxed) {
             return Err(LogError::Busy);
         }
-        let (len, space) = (
-            intact.batches.len() as u64,
-            damage.bytes.end - damage.bytes.start,
-        );
+        let len = intact.batches.len() as u64;
+        let space = damage.bytes.end - damage.bytes.start;
         let is_complete = intact.next_offset == damage.offsets.end;
         let leaves_rest = !is_complete && len + HEADER_BYTES as u64 <= space;
         if !is_exact(damage, intact) && !leaves_rest {
@@ -149,18 +152,20 @@ impl State {
     /// Fails if the range has changed, or if a compaction has passed it since it was marked dirty.
     pub(in crate::log) fn check_writable(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_unchanged(damage)?;
-        match self.is_compacted_beyond(damage.offsets.start) {
-            true => Err(LogError::Busy),
-            false => Ok(()),
+        if self.is_compacted_beyond(damage.offsets.start) {
+            Err(LogError::Busy)
+        } else {
+            Ok(())
         }
     }
 
     /// Fails unless the bytes of the range are still where they were found.
     fn check_unchanged(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_change()?;
-        match self.generations() == damage.generations {
-            true => Ok(()),
-            false => Err(LogError::Busy),
+        if self.generations() == damage.generations {
+            Ok(())
+        } else {
+            Err(LogError::Busy)
         }
     }
 
@@ -170,7 +175,8 @@ impl State {
         intact: &LogRead,
         allows_gaps: bool,
     ) -> Result<(), LogError> {
-        let (mut next, mut len) = (damage.after, 0);
+        let mut next = damage.after;
+        let mut len = 0;
         let mut is_valid = true;
         let epoch_min = self.epochs.epoch_at(Offset::new(next.get() - 1));
         let epoch_max = self.epochs.epoch_at(damage.offsets.end);
@@ -180,7 +186,8 @@ impl State {
                 && header.checksum_matches(&intact.batches[at..at + header.size])
                 && Some(header.leader_epoch) >= epoch_min
                 && epoch_max.is_none_or(|max| header.leader_epoch <= max);
-            (next, len) = (header.next_offset(), at + header.size);
+            next = header.next_offset();
+            len = at + header.size;
         }
         let upto = intact.next_offset;
         let is_last_piece = upto == damage.offsets.end || upto == self.repair_end(damage);
@@ -189,9 +196,10 @@ impl State {
             && upto <= damage.offsets.end
             && (next == upto || (allows_gaps && next < upto && is_last_piece));
         let what = "the other replica's batches do not match the corrupt range";
-        match is_valid {
-            true => Ok(()),
-            false => Err(LogError::Corrupt(what.to_owned())),
+        if is_valid {
+            Ok(())
+        } else {
+            Err(LogError::Corrupt(what.to_owned()))
         }
     }
 }

@@ -92,8 +92,11 @@ impl PartitionLog {
     /// Reads the whole log, and records the corrupt ranges as findings. [`LogError::Busy`] means that the log was
     /// rewritten meanwhile.
     pub fn survey_damage(self: &Arc<Self>) -> Result<Vec<CorruptRange>, LogError> {
-        let (mut ranges, mut markers) = (Vec::<CorruptRange>::new(), LostMarkers::default());
-        let (mut next, mut time, mut sample_bytes) = (Offset::ZERO, None, SAMPLE_BYTES_MAX);
+        let mut ranges = Vec::<CorruptRange>::new();
+        let mut markers = LostMarkers::default();
+        let mut next = Offset::ZERO;
+        let mut time = None;
+        let mut sample_bytes = SAMPLE_BYTES_MAX;
         let rewrites = self.lock().changes.rewrites;
         let open = loop {
             let (verifier, open) = {
@@ -203,7 +206,8 @@ impl PartitionLog {
         let log = Arc::clone(self);
         // This runs detached, because the writes must be synced even if the caller is cancelled.
         detached(async move {
-            let (replacement, own) = (log.replacement(&range)?, Arc::clone(&log));
+            let replacement = log.replacement(&range)?;
+            let own = Arc::clone(&log);
             let (damage, copy) = blocking(move || own.copy_range(&range.offsets)).await?;
             if let Some((path, file)) = &copy {
                 file.sync()
@@ -230,14 +234,13 @@ impl PartitionLog {
             );
             return Err(LogError::Corrupt(what));
         }
-        let (
-            Range {
-                start: mut next,
-                end,
-            },
-            epochs,
-        ) = (range.offsets.clone(), self.epochs());
-        let (mut batches, mut markers) = (Vec::new(), range.markers.iter());
+        let Range {
+            start: mut next,
+            end,
+        } = range.offsets.clone();
+        let epochs = self.epochs();
+        let mut batches = Vec::new();
+        let mut markers = range.markers.iter();
         let time = Timestamp::from_millis(range.between[0].unwrap_or(0));
         while next < end {
             let later = epochs.partition_point(|(_, start)| *start <= next);
@@ -247,7 +250,8 @@ impl PartitionLog {
                 || (filler_batch(offsets), offsets),
                 |lost| (marker_batch(&lost.marker, time), 1),
             );
-            let (at, epoch) = (batches.len(), epochs.get(later.saturating_sub(1)));
+            let at = batches.len();
+            let epoch = epochs.get(later.saturating_sub(1));
             batches.extend_from_slice(&batch);
             rewrite_base_offset_and_epoch(
                 &mut batches[at..],
@@ -295,14 +299,13 @@ impl PartitionLog {
             offsets.end
         ));
         let failed = |e| FileError::new("write", &path, e);
-        let (file, mut position) = (
-            self.shared
-                .env
-                .disk
-                .open(&path, OpenMode::CreateOrOpen)
-                .map_err(failed)?,
-            0,
-        );
+        let file = self
+            .shared
+            .env
+            .disk
+            .open(&path, OpenMode::CreateOrOpen)
+            .map_err(failed)?;
+        let mut position = 0;
         verifier.copy(damage.bytes.clone(), |piece| {
             file.write_at(&[Bytes::copy_from_slice(piece)], position)
                 .map_err(failed)?;

@@ -31,7 +31,10 @@ pub(super) fn verify(
             Err(corrupt())
         }
     };
-    let (mut window, mut at, mut position, mut headers) = (Vec::new(), 0, range.start, Vec::new());
+    let mut window = Vec::new();
+    let mut at = 0;
+    let mut position = range.start;
+    let mut headers = Vec::new();
     while position < upto.min(range.end) {
         if at + HEADER_BYTES > window.len() {
             load(&mut window, position)?;
@@ -40,7 +43,8 @@ pub(super) fn verify(
         let header = Header::parse(&window[at..])
             .filter(|header| header.size as u64 <= range.end - position)
             .ok_or_else(corrupt)?;
-        let (mut digest, mut done) = (Digest::new(CrcAlgorithm::Crc32Iscsi), ATTRIBUTES_AT);
+        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        let mut done = ATTRIBUTES_AT;
         at += ATTRIBUTES_AT;
         while done < header.size {
             if at == window.len() {

@@ -57,7 +57,8 @@ impl PartitionLog {
             omits_empty_batches: false,
         };
         let segment = self.find(from, wanted.upto).ok()??;
-        let (base, generations) = (segment.base, segment.generations);
+        let base = segment.base;
+        let generations = segment.generations;
         let (_, position) = self.read_segment(segment, from, wanted).ok()??;
         Some(ReadCursor {
             mark: Some(Mark {

@@ -96,10 +96,8 @@ impl FileRegion {
     pub fn read(&mut self, bytes_max: usize) -> io::Result<Bytes> {
         let len = self.len.min(bytes_max);
         self.has_left_page_cache = true;
-        let (rest, upto) = (
-            self.verified_end..self.position + self.len as u64,
-            self.position + len as u64,
-        );
+        let rest = self.verified_end..self.position + self.len as u64;
+        let upto = self.position + len as u64;
         let verified =
             checksums::verify(rest, upto, |buf, at| self.file.read_at(buf, at).map(Some));
         let bytes = read_up_to(&*self.file, self.position, len)?;
@@ -211,7 +209,8 @@ impl ReadPosition {
         if most < REGION_BYTES_MIN || !self.file.is_resident(position, most) {
             return None;
         }
-        let (mut len, mut next) = (0, from);
+        let mut len = 0;
+        let mut next = from;
         let mut reached = matches!(self.start, Start::At(_)).then_some(from);
         for header in self.resident_headers(position, position + most as u64) {
             if Some(header.base_offset) < reached.replace(header.next_offset()) {
@@ -239,7 +238,9 @@ impl ReadPosition {
         mut position: u64,
         resident_end: u64,
     ) -> impl Iterator<Item = Header> {
-        let (mut window, mut at, mut want) = (Vec::new(), 0, HEADER_BYTES);
+        let mut window = Vec::new();
+        let mut at = 0;
+        let mut want = HEADER_BYTES;
         std::iter::from_fn(move || {
             let left = usize::try_from(self.size - position).ok()?;
             if at + HEADER_BYTES > window.len() {
@@ -256,9 +257,10 @@ impl ReadPosition {
             let header = Header::parse(&window[at..]).filter(|header| header.size <= left)?;
             position += header.size as u64;
             at += header.size;
-            want = match header.size < SMALL_BATCH_BYTES {
-                true => WINDOW_BYTES,
-                false => HEADER_BYTES,
+            want = if header.size < SMALL_BATCH_BYTES {
+                WINDOW_BYTES
+            } else {
+                HEADER_BYTES
             };
             Some(header)
         })

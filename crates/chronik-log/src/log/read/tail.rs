@@ -72,7 +72,9 @@ impl PartitionLog {
             .rposition(|batch| batch.base_offset == from)?;
         let backlog = active.tail.batches.range(first..);
         let backlog_bytes: usize = backlog.clone().map(|batch| batch.slot.len).sum();
-        let (mut count, mut bytes, mut next_offset) = (0, 0, from);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut next_offset = from;
         for batch in backlog.clone() {
             if batch.next_offset > upto || bytes + batch.slot.len > bytes_max {
                 break;

@@ -46,7 +46,13 @@ impl PartitionLog {
         if end < point.offset || Some(end) <= point.segment || point.segment.is_none() {
             return Ok(None);
         }
-        tracing::warn!(event = "recovery_point_advanced", log = self.dir_name, from = %point.offset, to = %end, "the journal has lost a checkpoint of this log; keeping the segments that were compacted since");
+        tracing::warn!(
+            event = "recovery_point_advanced",
+            log = self.dir_name,
+            from = %point.offset,
+            to = %end,
+            "the journal has lost a checkpoint of this log; keeping the segments that were compacted since"
+        );
         let mut found = found.clone();
         found.cut = end;
         found.state.recovery_point = RecoveryPoint {
@@ -87,9 +93,10 @@ impl PartitionLog {
         let Some(first) = offsets_of(".log").filter(|base| *base <= last).max() else {
             return Ok(Vec::new());
         };
-        let cleaned = match entries.iter().any(|entry| entry.name == CLEANED_FILE) {
-            true => self.read_cleaned()?.unwrap_or(Offset::ZERO),
-            false => Offset::ZERO,
+        let cleaned = if entries.iter().any(|entry| entry.name == CLEANED_FILE) {
+            self.read_cleaned()?.unwrap_or(Offset::ZERO)
+        } else {
+            Offset::ZERO
         };
         // An interrupted compaction has not written the cleaner offset, so the file names are checked too.
         let mut names = offsets_of(".log").chain(offsets_of(".snapshot"));

@@ -31,7 +31,11 @@ impl PartitionLog {
             return Ok(());
         }
         let path = self.dir.join(epochs::FILE_NAME);
-        tracing::warn!(event = "epochs_unreadable", path = %path.display(), "the leader epoch checkpoint is missing, corrupt or stale; rebuilding it from the log");
+        tracing::warn!(
+            event = "epochs_unreadable",
+            path = %path.display(),
+            "the leader epoch checkpoint is missing, corrupt or stale; rebuilding it from the log"
+        );
         state.epochs.clear();
         // No CRC covers a batch's epoch and base offset, so they are trusted only if the next batch is consistent with
         // them.
@@ -64,7 +68,8 @@ impl PartitionLog {
         state: &mut State,
         stored: &LeaderEpochs,
     ) -> Result<bool, FileError> {
-        let (mut disagreeing, mut corrupt_in) = (0, None);
+        let mut disagreeing = 0;
+        let mut corrupt_in = None;
         let mut previous: Option<(Header, bool)> = None;
         for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
             let base = segment.base;
@@ -127,7 +132,8 @@ impl PartitionLog {
     /// The first and the last batch, as far as they have records at or above the log start.
     fn outer_batches(&self, state: &mut State) -> Result<Vec<Header>, FileError> {
         let shared = &*self.shared;
-        let (mut leading, mut last) = (Vec::new(), None);
+        let mut leading = Vec::new();
+        let mut last = None;
         for segment in state.segments.iter_mut().filter(|segment| segment.size > 0) {
             segment.scan(shared)?.headers(0, |header, _| {
                 leading.push(*header);

@@ -82,7 +82,8 @@ impl PartitionLog {
 
     /// Installs the producer state as of the log end offset, using the prepared state if it is still valid.
     pub(in crate::log) fn rebuild_producers(&self, state: &mut State) -> Result<(), FileError> {
-        let (prepared, end) = (state.prepared_producers.take(), state.log_end);
+        let prepared = state.prepared_producers.take();
+        let end = state.log_end;
         let rebuilt = match prepared.filter(|prepared| prepared.versions == state.versions()) {
             Some(prepared) => *prepared,
             None => self.read_producers(&mut Access::Held(state), end)?,
@@ -146,9 +147,10 @@ impl PartitionLog {
         let (tail, tail_bytes) = self.replay(access, snapshot.producers, from..end)?;
         let outdated_below = access.with(|state| state.snapshots.outdated_below);
         let is_outdated = used.is_some() && taken_at < outdated_below;
-        let whole = match indexes.is_intact && !snapshot.is_unverified && !is_outdated {
-            true => None,
-            false => Some(self.replay(access, Producers::default(), start..end)?.0),
+        let whole = if indexes.is_intact && !snapshot.is_unverified && !is_outdated {
+            None
+        } else {
+            Some(self.replay(access, Producers::default(), start..end)?.0)
         };
         Ok(RebuiltProducers {
             versions,
@@ -198,22 +200,24 @@ impl PartitionLog {
             return Ok(Vec::new());
         }
         let (first, from, _) = self.boundary(state, offsets.start)?;
-        let (last, upto, _) = match offsets.end < state.log_end {
-            true => self.boundary(state, offsets.end)?,
-            false => (state.segments.len() - 1, u64::MAX, offsets.end),
+        let (last, upto, _) = if offsets.end < state.log_end {
+            self.boundary(state, offsets.end)?
+        } else {
+            (state.segments.len() - 1, u64::MAX, offsets.end)
         };
         let span = |at| {
             let Range { start, end } = state.offsets_of(at);
             let from = if at == first { from } else { 0 };
-            match at == last {
-                true => Span {
+            if at == last {
+                Span {
                     offsets: start..offsets.end,
                     bytes: from..upto,
-                },
-                false => Span {
+                }
+            } else {
+                Span {
                     offsets: start..end,
                     bytes: from..u64::MAX,
-                },
+                }
             }
         };
         Ok((first..=last).map(span).collect())
@@ -249,7 +253,12 @@ impl PartitionLog {
             };
             let Some(mut read) = producers::decode(&bytes).ok().filter(is_current) else {
                 if !producers::is_torn(&bytes) {
-                    tracing::warn!(event = "producer_snapshot_damaged", log = self.dir_name, %taken_at, "ignoring a corrupt producer snapshot");
+                    tracing::warn!(
+                        event = "producer_snapshot_damaged",
+                        log = self.dir_name,
+                        %taken_at,
+                        "ignoring a corrupt producer snapshot"
+                    );
                 }
                 continue;
             };

@@ -21,10 +21,8 @@ impl RecoveryPlan {
                 Some((Offset::new(base), file.len))
             })
             .collect();
-        let (known, last) = (
-            self.state.recovery_point,
-            segments.last().map(|last| last.0),
-        );
+        let known = self.state.recovery_point;
+        let last = segments.last().map(|last| last.0);
         // Compaction changes the positions in closed segments.
         let may_be_rewritten =
             known.segment != last && files.iter().any(|file| file.name == CLEANED_FILE);

@@ -104,8 +104,8 @@ impl PartitionLog {
         self.load_segment_ends(state, last, threads)
     }
 
-    /// Removes leftovers, and the files that the journal will write again. Returns the base offsets of the other segments.
-    /// `last` is the segment of the recovery point.
+    /// Removes leftovers, and the files that the journal will write again. Returns the base offsets of the other
+    /// segments. `last` is the segment of the recovery point.
     fn remove_stale_files(
         &self,
         state: &mut State,
@@ -207,7 +207,8 @@ impl PartitionLog {
         let disk = &*self.shared.env.disk;
         // The truncation may have been applied to a segment but not to its indexes.
         for segment in &mut state.segments {
-            let (size, end) = (segment.size, found.cut.get() - segment.base.get());
+            let size = segment.size;
+            let end = found.cut.get() - segment.base.get();
             segment.offsets.retain_checked(disk, |entry| {
                 entry.position > 0 && u64::from(entry.position) < size
             })?;

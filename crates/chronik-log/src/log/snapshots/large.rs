@@ -61,7 +61,8 @@ impl PartitionLog {
         snapshot: LargeSnapshot,
     ) -> Result<Option<Offset>, FileError> {
         let (snapshot, bytes) = blocking(move || snapshot.encode()).await;
-        let (size, name) = (bytes.len() as u64, producers::file_name(snapshot.taken_at));
+        let size = bytes.len() as u64;
+        let name = producers::file_name(snapshot.taken_at);
         let temporary = format!("{name}.tmp");
         let written = self.write_in_steps(&temporary, bytes).await;
         let mut state = self.lock();
@@ -72,7 +73,8 @@ impl PartitionLog {
         let is_current = state.versions() == snapshot.versions
             && state.snapshot_files.newest <= Some(snapshot.taken_at);
         let renamed = written.and_then(|()| {
-            let (from, to) = (self.dir.join(&temporary), self.dir.join(&name));
+            let from = self.dir.join(&temporary);
+            let to = self.dir.join(&name);
             let renamed = is_current.then(|| self.shared.env.disk.rename(&from, &to));
             (renamed.transpose()).map_err(|e| FileError::new("rename", &from, e))
         });
@@ -96,9 +98,11 @@ impl PartitionLog {
     }
 
     async fn write_in_steps(&self, name: &str, bytes: Bytes) -> Result<(), FileError> {
-        let (shared, path) = (&*self.shared, self.dir.join(name));
+        let shared = &*self.shared;
+        let path = self.dir.join(name);
         let failed = |e| FileError::new("write", &path, e);
-        let (size, left) = (bytes.len() as u64, shared.options.cleaner_free_bytes_min);
+        let size = bytes.len() as u64;
+        let left = shared.options.cleaner_free_bytes_min;
         if !shared.journal.files.has_space_for(&self.dir, size, left) {
             return Err(failed(ErrorKind::StorageFull.into()));
         }
@@ -141,7 +145,8 @@ impl State {
         let later = snapshots
             .appended_bytes
             .saturating_sub(snapshot.appended_bytes);
-        (snapshots.size, snapshots.appended_bytes) = (size, later);
+        snapshots.size = size;
+        snapshots.appended_bytes = later;
         snapshots.first_append = (later > 0).then_some(snapshot.now);
         // If all producers have expired meanwhile, the empty snapshot is still to be written.
         snapshots.is_required &= self.producers.is_empty() && snapshot.has_producers;

@@ -283,7 +283,11 @@ impl PartitionLog {
     pub(in crate::log) fn report_rebuilt_transaction_index(&self) {
         let rebuilt = &self.shared.integrity.indexes_rebuilt;
         rebuilt.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!(event = "index_rebuilt", path = %self.dir.display(), "rebuilt the partition's transaction indexes, one of which was missing, corrupt or stale");
+        tracing::warn!(
+            event = "index_rebuilt",
+            path = %self.dir.display(),
+            "rebuilt the partition's transaction indexes, one of which was missing, corrupt or stale"
+        );
     }
 
     /// Replays the whole log while appends and reads go on. May wait for the disk. Returns false if
@@ -310,7 +314,8 @@ impl PartitionLog {
         let began = versions(&state);
         let now = self.shared.env.clock.wall().as_millis();
         let mut replay = Replay::new(Producers::default(), state.log_start, now);
-        let (mut at, mut position) = (state.segment_of(state.log_start).unwrap_or(0), 0);
+        let mut at = state.segment_of(state.log_start).unwrap_or(0);
+        let mut position = 0;
         while at < state.segments.len() {
             let is_active = at + 1 == state.segments.len();
             let left = state.segments[at].size - position;
@@ -318,7 +323,8 @@ impl PartitionLog {
                 break;
             }
             if left == 0 {
-                (at, position) = (at + 1, 0);
+                at += 1;
+                position = 0;
                 continue;
             }
             let offsets = state.offsets_of(at);

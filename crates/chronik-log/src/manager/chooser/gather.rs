@@ -48,8 +48,8 @@ fn number(count: usize) -> i64 {
 impl Gather {
     /// Returns how many more appends a group commit of `count` appends should wait for, and the longest time to wait.
     pub(in crate::manager) fn wait(&self, count: usize) -> Option<(usize, Duration)> {
-        let patience = Duration::from_micros(self.commit_us.unsigned_abs());
-        (count < self.expected && self.is_on).then(|| (self.expected - count, patience))
+        let wait_limit = Duration::from_micros(self.commit_us.unsigned_abs());
+        (count < self.expected && self.is_on).then(|| (self.expected - count, wait_limit))
     }
 
     /// Records that a group commit of `count` appends has waited for `time`, during which `added` appends joined it.
@@ -90,14 +90,14 @@ mod tests {
         let waits = (0..10_000).filter(|_| {
             gather.on_committed(COMMIT, 1, others);
             assert_eq!(gather.wait(1 + others), None);
-            let Some((missing, patience)) = gather.wait(1) else {
+            let Some((missing, wait_limit)) = gather.wait(1) else {
                 return false;
             };
             assert_eq!(missing, others);
             gather.on_waited(
-                delay.min(patience),
+                delay.min(wait_limit),
                 1,
-                if delay <= patience { others } else { 0 },
+                if delay <= wait_limit { others } else { 0 },
             );
             true
         });
@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_stalled_disk_causes_no_long_wait() {
-        let (mut gather, stall) = (Gather::default(), Duration::from_secs(60));
+        let mut gather = Gather::default();
+        let stall = Duration::from_secs(60);
         waits(&mut gather, 4, Duration::ZERO);
         gather.on_committed(stall, 2, 0);
         assert!(gather.wait(1).unwrap().1 < COMMIT * 5 / 4);

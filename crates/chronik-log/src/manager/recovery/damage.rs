@@ -20,7 +20,8 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
     if scanned.lost_end.is_none() && scanned.hole.is_none() && !scanned.live.is_empty() {
         return Ok(false);
     }
-    let (disk, root) = (&*shared.env.disk, &shared.layout.root);
+    let disk = &*shared.env.disk;
+    let root = &shared.layout.root;
     let mut entries = disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?;

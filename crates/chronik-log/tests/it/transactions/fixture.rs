@@ -99,7 +99,8 @@ impl Node {
     pub(super) async fn restart_after(self, change: impl FnOnce(&SimWorld)) -> Self {
         self.manager.close().await.unwrap();
         change(&self.world);
-        let (durability, config) = (self.log.durability(), self.log.config());
+        let durability = self.log.durability();
+        let config = self.log.config();
         Self::open(self.world, durability, config, manual_cleaner()).await
     }
 
@@ -142,7 +143,8 @@ impl Node {
             base_sequence,
         };
         let mut builder = BatchBuilder::new(Codec::None).producer(stamp);
-        let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+        let key = Some(key.as_bytes());
+        let value = Some(value.as_bytes());
         builder.push(NOW.as_millis(), key, value, &[]).unwrap();
         let append = AppendAsLeader {
             now: NOW,
@@ -212,7 +214,8 @@ impl Node {
     /// Returns the records that a `read_committed` consumer gets with fetches of at most `bytes`.
     pub(super) fn consume(&self, start: Offset, bytes: usize) -> Records {
         let end = self.log.last_stable_offset(self.log.offsets().log_end);
-        let (mut from, mut consumed) = (start, Records::new());
+        let mut from = start;
+        let mut consumed = Records::new();
         while from < end {
             let read = self.log.read_for_consumer(from, bytes, end, true).unwrap();
             if read.batches.is_empty() {
@@ -240,7 +243,8 @@ impl Node {
     pub(super) fn check(&self) {
         let offsets = self.log.offsets();
         let stored = stored_batches(&self.log);
-        let (mut first_open, mut ended) = (offsets.log_end, BTreeSet::new());
+        let mut first_open = offsets.log_end;
+        let mut ended = BTreeSet::new();
         for (header, _) in stored.iter().rev() {
             if header.is_control() {
                 ended.insert(header.producer_id);

@@ -192,7 +192,8 @@ async fn aborted_records_that_a_repair_brings_back_stay_hidden() {
         }
         node
     };
-    let (node, other) = (filled().await, filled().await);
+    let node = filled().await;
+    let other = filled().await;
     node.compact().await;
     assert_eq!(node.aborted(0..3), []);
     let zero = |bytes: &mut Vec<u8>| bytes[70..100].fill(0xff);

@@ -30,7 +30,8 @@ enum Op {
 }
 
 fn op() -> impl Strategy<Value = Op> {
-    let (id, key) = (0..4_i64, 0..6_u8);
+    let id = 0..4_i64;
+    let key = 0..6_u8;
     prop_oneof![
         40 => (id.clone(), key.clone(), any::<bool>()).prop_map(|(id, key, c)| Op::Write(id, key, c)),
         30 => id.clone().prop_map(Op::End),
@@ -80,8 +81,10 @@ impl Coordinator {
 
     /// Runs one operation, and returns whether it succeeded.
     async fn run(&mut self, node: &Node, op: Op) -> bool {
-        let (log, offsets) = (&node.log, node.log.offsets());
-        let (start, end) = (offsets.log_start, offsets.log_end);
+        let log = &node.log;
+        let offsets = node.log.offsets();
+        let start = offsets.log_start;
+        let end = offsets.log_end;
         match op {
             Op::Write(id, key, commits) => self.write(node, id, key, commits).is_ok(),
             Op::End(id) => self.end(node, id).is_ok(),
@@ -169,7 +172,7 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
         _ => Durability::QuorumFsync,
     };
     let options = LogManagerOptions {
-        upkeep: MaintenanceOptions {
+        maintenance: MaintenanceOptions {
             cleaner_bytes_per_second: None,
             ..MaintenanceOptions::default()
         },
@@ -178,7 +181,8 @@ async fn run(rounds: Vec<(Vec<Op>, u64)>, seed: u64) {
         bypass_bytes: (seed & 32 == 0).then_some(1),
         ..manual_cleaner()
     };
-    let (mut world, rng) = (SimWorld::new(), Rng::seeded(seed));
+    let mut world = SimWorld::new();
+    let rng = Rng::seeded(seed);
     let mut coordinator = Coordinator::default();
     for (ops, cut_at) in rounds.into_iter().chain([(Vec::new(), 1)]) {
         let node = Node::open(world, durability, config.clone(), options.clone()).await;

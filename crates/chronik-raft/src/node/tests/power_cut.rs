@@ -143,9 +143,12 @@ async fn check_replication_continues(disk: &SimDisk, node: RaftNode) {
         leader_commit: Some(log_id(2, 5)),
         entries: vec![next.clone()],
     };
-    let answer = send_from_leader(&node, RpcKind::Append, &rpc::encode_append(&request)).await;
-    let answer = rpc::decode_append_response(&answer.expect("answered"));
-    assert!(matches!(answer, Ok(AppendResponse::Success)), "{answer:?}");
+    let response = send_from_leader(&node, RpcKind::Append, &rpc::encode_append(&request)).await;
+    let response = rpc::decode_append_response(&response.expect("answered"));
+    assert!(
+        matches!(response, Ok(AppendResponse::Success)),
+        "{response:?}"
+    );
     drop(node);
     disk.crash_losing_unsynced();
     let mut log = start(disk, no_exit()).await.inner.log.clone();
@@ -157,7 +160,8 @@ async fn check_replication_continues(disk: &SimDisk, node: RaftNode) {
 /// steps.
 async fn cut(slow: &str, step: u64, seed: u64) -> Option<bool> {
     let disk = with_a_log().await;
-    let (min, max) = (Duration::from_millis(10), Duration::from_millis(10));
+    let min = Duration::from_millis(10);
+    let max = Duration::from_millis(10);
     disk.inject(slow, Fault::SlowSync { min, max });
     if !is_cut(&disk, step).await {
         return None;

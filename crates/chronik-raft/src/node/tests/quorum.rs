@@ -53,13 +53,14 @@ async fn wait_for_vote_requests(wire: &Wire, voter: Member) {
         *from == voter && matches!(kind, RpcKind::PreVote | RpcKind::Vote)
     };
     let mut sent = wire.sent.subscribe();
-    let asked = sent.wait_for(|sent| sent.iter().filter(asks).count() >= 6);
-    in_time(asked).await.expect("the wire is there");
+    let requested = sent.wait_for(|sent| sent.iter().filter(asks).count() >= 6);
+    in_time(requested).await.expect("the wire is there");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_was_cut_off_comes_back_into_the_same_term() {
-    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
+    let wire = Arc::<Wire>::default();
+    let disks = [disk(), disk(), disk()];
     let (nodes, term) = three_voters(&wire, &disks).await;
     let away = nodes[2].member();
     *wire.loss.lock().unwrap() = Some(Loss::Everything(away));
@@ -70,7 +71,8 @@ async fn a_voter_that_was_cut_off_comes_back_into_the_same_term() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_with_an_older_log_and_no_heartbeats_does_not_depose_the_leader() {
-    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
+    let wire = Arc::<Wire>::default();
+    let disks = [disk(), disk(), disk()];
     let ([one, two, three], term) = three_voters(&wire, &disks).await;
     let away = three.member();
     wire.nodes.lock().unwrap().remove(&away);
@@ -89,9 +91,11 @@ async fn a_voter_with_an_older_log_and_no_heartbeats_does_not_depose_the_leader(
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_reaches_the_chosen_voter_without_an_election_timeout() {
-    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
+    let wire = Arc::<Wire>::default();
+    let disks = [disk(), disk(), disk()];
     let (nodes, term) = three_voters(&wire, &disks).await;
-    let (leader, successor) = (&nodes[0], &nodes[2]);
+    let leader = &nodes[0];
+    let successor = &nodes[2];
     wire.sent.send_modify(Vec::clear);
     leader.transfer_leadership(successor.member()).await;
     assert_eq!(term_as_leader(successor).await, term + 1);
@@ -105,7 +109,8 @@ async fn a_leadership_transfer_reaches_the_chosen_voter_without_an_election_time
 /// The leader has the entry on its own disk, so the stalled step is `commit` and not `persist`.
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_reports_that_the_step_commit_is_stalled() {
-    let (wire, disks) = (Arc::<Wire>::default(), [disk(), disk(), disk()]);
+    let wire = Arc::<Wire>::default();
+    let disks = [disk(), disk(), disk()];
     let (nodes, term) = three_voters(&wire, &disks).await;
     let leader = &nodes[0];
     *wire.loss.lock().unwrap() = Some(Loss::Everything(leader.member()));

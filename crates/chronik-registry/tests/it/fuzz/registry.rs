@@ -14,8 +14,10 @@ use serde_json::Value;
 
 /// Panics if a property does not hold. Returns how many requests were refused.
 pub(crate) fn check(input: &[u8]) -> usize {
-    let (mut state, mut log) = (State::default(), Vec::new());
-    let (mut refused_count, mut has_foreign_records) = (0, false);
+    let mut state = State::default();
+    let mut log = Vec::new();
+    let mut refused_count = 0;
+    let mut has_foreign_records = false;
     for line in input
         .split(|byte| *byte == b'\n')
         .filter(|line| !line.is_empty())
@@ -23,7 +25,8 @@ pub(crate) fn check(input: &[u8]) -> usize {
         let (head, rest) = split(line, b' ');
         if line.starts_with(b"{") {
             has_foreign_records = true;
-            let (key, value) = (head.to_vec(), (!rest.is_empty()).then(|| rest.to_vec()));
+            let key = head.to_vec();
+            let value = (!rest.is_empty()).then(|| rest.to_vec());
             append(&mut state, &mut log, Record { key, value });
             continue;
         }

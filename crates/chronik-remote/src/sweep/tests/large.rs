@@ -121,7 +121,9 @@ async fn a_sweep_of_15_tib_keeps_16_bytes_per_chunk_and_reads_its_pages_side_by_
         }),
     };
     let archive = Archive::new(&store, ClusterId::new(Uuid::ZERO), Arc::default());
-    let (time, now, began) = (time(10), time(100), tokio::time::Instant::now());
+    let now = time(100);
+    let time = time(10);
+    let began = tokio::time::Instant::now();
     let sweep = Sweep::after_mark(&archive, Horizon { time, now });
     let pages = sweep.list_pages(PARTITION).await.unwrap();
     assert!(pages.is_large());

@@ -87,7 +87,8 @@ impl Generator {
             Some(0) => format!("{{'type':'array','items':{}}}", self.any_type(depth + 1)),
             Some(1) => format!("{{'type':'map','values':{}}}", self.any_type(depth + 1)),
             Some(_) => {
-                let (first, count) = (self.below(3), self.below(3));
+                let first = self.below(3);
+                let count = self.below(3);
                 let fields = WORDS[first..first + count]
                     .iter()
                     .map(|name| format!("{{'name':'{name}','type':{}}}", self.any_type(depth + 1)));
@@ -151,7 +152,8 @@ impl Generator {
                 }
             }
             (kind @ (Kind::Array(inner) | Kind::Map(inner)), _) => {
-                let (first, count) = (self.below(5), self.below(3));
+                let first = self.below(5);
+                let count = self.below(3);
                 begin_block(out, count);
                 for key in &WORDS[first..first + count] {
                     if matches!(kind, Kind::Map(_)) {

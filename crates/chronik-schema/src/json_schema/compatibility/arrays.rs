@@ -29,9 +29,10 @@ impl Comparison<'_> {
         // `unevaluatedItems` does not apply to the items that match `contains`.
         let is_exempt = writer.contains.is_some() && rest(writer) == writer.unevaluated;
         let writer_rest = Unlisted::new(self.writer, rest(writer));
-        let writer_rest = match is_exempt && !self.exempts_as_much(reader, writer)? {
-            true => Unlisted::Allowed,
-            false => writer_rest,
+        let writer_rest = if is_exempt && !self.exempts_as_much(reader, writer)? {
+            Unlisted::Allowed
+        } else {
+            writer_rest
         };
         let [reads, writes] =
             [reader, writer].map(|side| side.tuple.as_deref().unwrap_or_default());
@@ -84,7 +85,8 @@ impl Comparison<'_> {
             return Ok(());
         };
         if least(reader) > least(writer) {
-            let (reader, writer) = (least(reader), least(writer));
+            let reader = least(reader);
+            let writer = least(writer);
             let message =
                 format!("the reader's 'minContains' is {reader}, and the writer's is {writer}");
             self.broken("MIN_CONTAINS_INCREASED", "/minContains", message);
@@ -109,11 +111,13 @@ impl Comparison<'_> {
     fn added_item(&mut self, path: String, reader: Id, writer: Unlisted) -> Result<(), Invalid> {
         match writer {
             Unlisted::Allowed if !accepts_anything(self.reader.shape(reader)) => {
-                let message = "only the reader's tuple has this item, and the writer's tuple is open, so it allows any value here";
+                let message = "only the reader's tuple has this item, and the writer's tuple is open, so it allows \
+                               any value here";
                 self.broken("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", path, message);
             }
             Unlisted::Constrained(writer) if !self.nested(|| path.clone(), reader, writer)? => {
-                let message = "only the reader's tuple has this item, and it refuses values that the writer allows for further items";
+                let message = "only the reader's tuple has this item, and it refuses values that the writer allows \
+                               for further items";
                 self.broken(
                     "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
                     path,
@@ -133,7 +137,8 @@ impl Comparison<'_> {
                 self.broken("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", path, message);
             }
             Unlisted::Constrained(reader) if !self.nested(|| path.clone(), reader, writer)? => {
-                let message = "only the writer's tuple has this item, and the reader's schema for further items refuses some of its values";
+                let message = "only the writer's tuple has this item, and the reader's schema for further items \
+                               refuses some of its values";
                 self.broken(
                     "ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
                     path,

@@ -43,9 +43,11 @@ impl Comparison<'_> {
     }
 
     pub(super) fn combined(&mut self, reader: Combined, writer: Combined) -> Result<(), Invalid> {
-        let ((reads, readers), (writes, writers)) = (reader, writer);
+        let (reads, readers) = reader;
+        let (writes, writers) = writer;
         let pair = &self.pairs[self.current];
-        let (reader_id, writer_id) = (pair.reader, pair.writer);
+        let reader_id = pair.reader;
+        let writer_id = pair.writer;
         let is_extension = match (reads.keyword(), readers.len(), writers.len()) {
             ("anyOf", ..) | ("oneOf", _, 1) | (_, 1, 1) => true,
             (_, 1, _) if writes.needs_all() => true,
@@ -137,7 +139,8 @@ impl Comparison<'_> {
     }
 
     fn contrast(&self, reader: Id, writer: Id) -> String {
-        let (reader, writer) = (describe(self.reader, reader), describe(self.writer, writer));
+        let reader = describe(self.reader, reader);
+        let writer = describe(self.writer, writer);
         format!("the reader expects {reader}, and the writer has {writer}")
     }
 }

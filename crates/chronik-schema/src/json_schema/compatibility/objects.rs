@@ -97,7 +97,9 @@ impl<'a> Comparison<'a> {
             }
             Unlisted::Allowed => {
                 let message = format!(
-                    "{}, and the writer's object is open, so it allows any value under that name; an object can gain optional properties if it has \"additionalProperties\": false, or under the compatibilityPolicy LENIENT",
+                    "{}, and the writer's object is open, so it allows any value under that name; an object can gain \
+                     optional properties if it has \"additionalProperties\": false, or under the compatibilityPolicy \
+                     LENIENT",
                     only()
                 );
                 self.broken("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path(name), message);
@@ -105,7 +107,8 @@ impl<'a> Comparison<'a> {
             }
             Unlisted::Constrained(writer) if !self.nested(|| path(name), reader, writer)? => {
                 let message = format!(
-                    "{}, and it refuses values that the writer's 'patternProperties' or 'additionalProperties' allow under that name",
+                    "{}, and it refuses values that the writer's 'patternProperties' or 'additionalProperties' allow \
+                     under that name",
                     only()
                 );
                 self.broken(
@@ -133,9 +136,10 @@ impl<'a> Comparison<'a> {
         match self.unlisted_constraint(self.reader, reader, name)? {
             Unlisted::Forbidden if self.policy == Policy::Lenient => {}
             Unlisted::Forbidden if !matches!(self.writer.shape(writer), Shape::Literal(false)) => {
-                let cause = match reader.patterns.is_empty() {
-                    true => "the reader's object is closed",
-                    false => "none of the reader's 'patternProperties' matches that name",
+                let cause = if reader.patterns.is_empty() {
+                    "the reader's object is closed"
+                } else {
+                    "none of the reader's 'patternProperties' matches that name"
                 };
                 let message = format!("{}, and {cause}", only());
                 self.broken(

@@ -49,7 +49,8 @@ impl<'a> Comparison<'a> {
             };
             if !is_covered {
                 let message = format!(
-                    "only the writer has the pattern {}, and the reader refuses some of those properties; keep that pattern beside the new ones",
+                    "only the writer has the pattern {}, and the reader refuses some of those properties; keep that \
+                     pattern beside the new ones",
                     quote(text)
                 );
                 self.broken("PATTERN_PROPERTY_REMOVED", path(text), message);
@@ -101,7 +102,8 @@ impl<'a> Comparison<'a> {
         if !self.patterns.contains_key(text) {
             if self.patterns.len() == PATTERNS_MAX {
                 return Err(Invalid::new(format!(
-                    "the schema is too complex: comparing it needs more than {PATTERNS_MAX} patterns of 'patternProperties'"
+                    "the schema is too complex: comparing it needs more than {PATTERNS_MAX} patterns of \
+                     'patternProperties'"
                 )));
             }
             self.patterns.insert(text, self.engine.compile(text));

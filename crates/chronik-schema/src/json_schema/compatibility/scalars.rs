@@ -121,9 +121,10 @@ impl Comparison<'_> {
             1..=LISTED_MAX => {}
             count => listed.push(format!("and {} more", count - LISTED_MAX)),
         }
-        let rule = match reader.keys().all(|key| writer.contains_key(key)) {
-            true => "ENUM_ARRAY_NARROWED",
-            false => "ENUM_ARRAY_CHANGED",
+        let rule = if reader.keys().all(|key| writer.contains_key(key)) {
+            "ENUM_ARRAY_NARROWED"
+        } else {
+            "ENUM_ARRAY_CHANGED"
         };
         let listed = listed.join(", ");
         let message =

@@ -49,14 +49,16 @@ struct Evaluated<'a> {
 
 impl<'a> Comparison<'a> {
     pub(super) fn unevaluated(&mut self, reader: Id, writer: Id) -> Result<(), Invalid> {
-        let (in_reader, in_writer) = (keywords(self.reader, reader), keywords(self.writer, writer));
+        let in_reader = keywords(self.reader, reader);
+        let in_writer = keywords(self.writer, writer);
         if in_reader == [false; 2] && in_writer == [false; 2] {
             return Ok(());
         }
         let reads = Evaluated::of(self.reader, reader, &mut self.budget)?;
         let writes = Evaluated::of(self.writer, writer, &mut self.budget)?;
         for (&place, occurrences) in &writes.below {
-            let (kind, mut is_kept) = (usize::from(place.is_of_array()), true);
+            let kind = usize::from(place.is_of_array());
+            let mut is_kept = true;
             for (written, guards) in occurrences {
                 is_kept &= !in_reader[kind] || self.evaluates(&reads, (place, *written), guards)?;
                 if !in_writer[kind] || writes.own.contains_key(&place) {
@@ -185,8 +187,10 @@ impl<'a> Evaluated<'a> {
             if guards.len() > GUARDS_MAX || !seen.insert((id, guards.clone())) {
                 continue;
             }
-            let (shape, is_own) = (&graph.nodes[id].shape, own.contains(&id));
-            let (places, below) = (places(shape, is_own), in_place(shape));
+            let shape = &graph.nodes[id].shape;
+            let is_own = own.contains(&id);
+            let places = places(shape, is_own);
+            let below = in_place(shape);
             budget.spend_many((1 + places.len() + below.len()) * (1 + guards.len()))?;
             pending.extend(
                 below
@@ -194,13 +198,14 @@ impl<'a> Evaluated<'a> {
                     .map(|(id, guard)| (id, guards.iter().copied().chain(guard).collect())),
             );
             for (place, id) in places {
-                match is_own {
-                    true => found.own.entry(place).or_default().push(id),
-                    false => found
+                if is_own {
+                    found.own.entry(place).or_default().push(id)
+                } else {
+                    found
                         .below
                         .entry(place)
                         .or_default()
-                        .push((id, guards.clone())),
+                        .push((id, guards.clone()))
                 }
             }
         }

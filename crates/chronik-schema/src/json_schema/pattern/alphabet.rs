@@ -33,8 +33,10 @@ impl Alphabet {
                 *changes.entry(point).or_default() ^= 1_u128.checked_shl(bit)?;
             }
         }
-        let (mut ranges, mut samples) = (Vec::new(), Vec::new());
-        let (mut kinds, mut members) = (BTreeMap::new(), 0);
+        let mut ranges = Vec::new();
+        let mut samples = Vec::new();
+        let mut kinds = BTreeMap::new();
+        let mut members = 0;
         for (point, change) in changes {
             members ^= change;
             let kind = *kinds.entry(members).or_insert_with(|| {

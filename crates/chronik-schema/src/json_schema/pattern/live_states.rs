@@ -52,9 +52,10 @@ fn measure(hir: &Hir, is_aligned: bool) -> Measure {
             // pass linear.
             let body = measure(&repetition.sub, false);
             let copies = repetition.max.unwrap_or(repetition.min).max(1) as usize;
-            let live_copies = match is_aligned && body.width.is_some_and(|width| width > 0) {
-                true => 1,
-                false => copies,
+            let live_copies = if is_aligned && body.width.is_some_and(|width| width > 0) {
+                1
+            } else {
+                copies
             };
             let is_exact = repetition.max == Some(repetition.min);
             Measure {

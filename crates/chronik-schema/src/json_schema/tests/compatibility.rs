@@ -51,21 +51,31 @@ fn the_content_model_decides_which_properties_may_be_added_or_removed() {
     check("
         {'properties':{}} | {'properties':{'a':{'type':'null'}}} | PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL | -
         {'properties':{}} | {'properties':{'a':true}} | - | -
-        {'additionalProperties':false} | {'additionalProperties':false,'properties':{'a':{}}} | - | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL
+        {'additionalProperties':false} | {'additionalProperties':false,'properties':{'a':{}}} | - | \
+        PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL
         {'additionalProperties':false} | {'additionalProperties':false,'properties':{'a':false}} | - | -
-        {V2020,'unevaluatedProperties':false} | {V2020,'unevaluatedProperties':false,'properties':{'a':{}}} | - | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL
-        {'additionalProperties':false} | {'properties':{'a':{}},'required':['a']} | REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL ADDITIONAL_PROPERTIES_REMOVED
-        {'patternProperties':{'^n':{'type':'integer'}}} | {'patternProperties':{'^n':{'type':'integer'}},'properties':{'n1':{'type':'number'}}} | - | PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_NARROWED
-        {'patternProperties':{'^(?!x)':{'type':'null'}}} | {'properties':{'a':{'type':'boolean'}}} | PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED | PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL PATTERN_PROPERTY_ADDED TYPE_CHANGED
+        {V2020,'unevaluatedProperties':false} | {V2020,'unevaluatedProperties':false,'properties':{'a':{}}} | - | \
+        PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL
+        {'additionalProperties':false} | {'properties':{'a':{}},'required':['a']} | \
+        REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL | PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL \
+        ADDITIONAL_PROPERTIES_REMOVED
+        {'patternProperties':{'^n':{'type':'integer'}}} | \
+        {'patternProperties':{'^n':{'type':'integer'}},'properties':{'n1':{'type':'number'}}} | - | \
+        PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_NARROWED
+        {'patternProperties':{'^(?!x)':{'type':'null'}}} | {'properties':{'a':{'type':'boolean'}}} | \
+        PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED | \
+        PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL PATTERN_PROPERTY_ADDED TYPE_CHANGED
         {'additionalProperties':true} | {'additionalProperties':{'type':'null'}} | ADDITIONAL_PROPERTIES_NARROWED | -
         {'additionalProperties':{'type':'integer'}} | {'additionalProperties':{'type':'number'}} | - | TYPE_NARROWED
         {'properties':{'a':{}}} | {'properties':{'a':{}},'required':['a']} | REQUIRED_ATTRIBUTE_ADDED | -
         {'properties':{'a':{}}} | {'properties':{'a':{'default':null}},'required':['a']} | - | -
         {'minProperties':1} | {'maxProperties':1} | MAX_PROPERTIES_ADDED | MIN_PROPERTIES_ADDED
         {'dependencies':{'a':['b']}} | {V2019,'dependentRequired':{'a':['c','b']}} | DEPENDENCY_ARRAY_EXTENDED | -
-        {'dependencies':{'a':['b']}} | {'dependencies':{'a':['c']}} | DEPENDENCY_ARRAY_CHANGED | DEPENDENCY_ARRAY_CHANGED
+        {'dependencies':{'a':['b']}} | {'dependencies':{'a':['c']}} | DEPENDENCY_ARRAY_CHANGED | \
+        DEPENDENCY_ARRAY_CHANGED
         {'dependencies':{'a':['b']}} | {'dependencies':{'a':{}}} | DEPENDENCY_SCHEMA_ADDED | DEPENDENCY_ARRAY_ADDED
-        {'dependencies':{'a':{'maxProperties':2}}} | {'dependencies':{'a':{'maxProperties':3}}} | - | MAX_PROPERTIES_DECREASED");
+        {'dependencies':{'a':{'maxProperties':2}}} | {'dependencies':{'a':{'maxProperties':3}}} | - | \
+        MAX_PROPERTIES_DECREASED");
 }
 
 #[test]
@@ -82,15 +92,25 @@ fn every_keyword_that_can_refuse_a_value_is_compared() {
         {'if':{'minimum':1},'then':false} | {'if':{'minimum':0},'then':false} | CONDITION_CHANGED | -
         {V4,'minimum':1} | {V4,'minimum':1,'exclusiveMinimum':true} | EXCLUSIVE_MINIMUM_ADDED | -
         {'maximum':9007199254740993} | {'maximum':9007199254740992} | MAXIMUM_DECREASED | -
-        {'patternProperties':{'^x':{'type':'number'}}} | {'patternProperties':{'^x':{'type':'integer'}}} | TYPE_NARROWED | -
-        {'patternProperties':{'^x':{}},'additionalProperties':false} | {'patternProperties':{'^x':{},'^y':{'type':'null'}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
-        {V2020,'unevaluatedProperties':false,'if':{'minProperties':1},'then':{'properties':{'b':{}}}} | {V2020,'unevaluatedProperties':false,'if':{'minProperties':2},'then':{'properties':{'b':{}}}} | UNEVALUATED_NARROWED | COMBINED_TYPE_SUBSCHEMAS_CHANGED CONDITION_CHANGED
-        {V2020,'unevaluatedProperties':false,'anyOf':[{'properties':{'a':{'type':'string'}}}]} | {V2020,'unevaluatedProperties':false,'anyOf':[{},{'properties':{'a':{'type':'null'}}}]} | UNEVALUATED_NARROWED | COMBINED_TYPE_SUBSCHEMAS_CHANGED UNEVALUATED_NARROWED SUM_TYPE_NARROWED COMBINED_TYPE_SUBSCHEMAS_CHANGED COMBINED_TYPE_SUBSCHEMAS_CHANGED TYPE_CHANGED
-        {V2020,'unevaluatedItems':false,'contains':{'type':'null'},'allOf':[{'contains':{'type':'string'}}]} | {V2020,'unevaluatedItems':false,'contains':{'type':'null'}} | UNEVALUATED_NARROWED | TYPE_CHANGED
+        {'patternProperties':{'^x':{'type':'number'}}} | {'patternProperties':{'^x':{'type':'integer'}}} | \
+        TYPE_NARROWED | -
+        {'patternProperties':{'^x':{}},'additionalProperties':false} | \
+        {'patternProperties':{'^x':{},'^y':{'type':'null'}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
+        {V2020,'unevaluatedProperties':false,'if':{'minProperties':1},'then':{'properties':{'b':{}}}} | \
+        {V2020,'unevaluatedProperties':false,'if':{'minProperties':2},'then':{'properties':{'b':{}}}} | \
+        UNEVALUATED_NARROWED | COMBINED_TYPE_SUBSCHEMAS_CHANGED CONDITION_CHANGED
+        {V2020,'unevaluatedProperties':false,'anyOf':[{'properties':{'a':{'type':'string'}}}]} | \
+        {V2020,'unevaluatedProperties':false,'anyOf':[{},{'properties':{'a':{'type':'null'}}}]} | \
+        UNEVALUATED_NARROWED | COMBINED_TYPE_SUBSCHEMAS_CHANGED UNEVALUATED_NARROWED SUM_TYPE_NARROWED \
+        COMBINED_TYPE_SUBSCHEMAS_CHANGED COMBINED_TYPE_SUBSCHEMAS_CHANGED TYPE_CHANGED
+        {V2020,'unevaluatedItems':false,'contains':{'type':'null'},'allOf':[{'contains':{'type':'string'}}]} | \
+        {V2020,'unevaluatedItems':false,'contains':{'type':'null'}} | UNEVALUATED_NARROWED | TYPE_CHANGED
         {'type':'object'} | {'type':'object','propertyNames':{'type':'string'}} | - | -
-        {'patternProperties':{'^x':{}},'additionalProperties':false} | {'patternProperties':{'.*':{}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
+        {'patternProperties':{'^x':{}},'additionalProperties':false} | \
+        {'patternProperties':{'.*':{}},'additionalProperties':false} | - | PATTERN_PROPERTY_REMOVED
         {'additionalItems':false} | {'items':[],'additionalItems':false} | ADDITIONAL_ITEMS_REMOVED | -
-        {V2020,'allOf':[{'properties':{'a':{}}}],'unevaluatedProperties':false} | {V2020,'allOf':[{'properties':{}}],'unevaluatedProperties':false} | UNEVALUATED_NARROWED | -");
+        {V2020,'allOf':[{'properties':{'a':{}}}],'unevaluatedProperties':false} | \
+        {V2020,'allOf':[{'properties':{}}],'unevaluatedProperties':false} | UNEVALUATED_NARROWED | -");
 }
 
 #[test]
@@ -123,11 +143,15 @@ fn tuples_follow_the_same_content_models_in_every_draft() {
     check("
         {'type':'array'} | {'type':'array','items':{'type':'null'}} | SCHEMA_ADDED | -
         {'minItems':1} | {'minItems':2,'uniqueItems':true} | MIN_ITEMS_INCREASED UNIQUE_ITEMS_ADDED | -
-        {'items':[{'type':'integer'}]} | {'items':[{'type':'number'},{'type':'null'}]} | ITEM_ADDED_TO_OPEN_CONTENT_MODEL | TYPE_NARROWED
-        {'items':[{}],'additionalItems':false} | {V2020,'prefixItems':[{},{}],'items':false} | - | ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL
+        {'items':[{'type':'integer'}]} | {'items':[{'type':'number'},{'type':'null'}]} | \
+        ITEM_ADDED_TO_OPEN_CONTENT_MODEL | TYPE_NARROWED
+        {'items':[{}],'additionalItems':false} | {V2020,'prefixItems':[{},{}],'items':false} | - | \
+        ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL
         {'items':[{}]} | {V2020,'prefixItems':[{}],'unevaluatedItems':false} | ADDITIONAL_ITEMS_REMOVED | -
-        {'items':[],'additionalItems':{'type':'null'}} | {'items':[{}]} | - | ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL ADDITIONAL_ITEMS_NARROWED TYPE_CHANGED
-        {'items':[],'additionalItems':{}} | {'items':[false],'additionalItems':{}} | ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED | -");
+        {'items':[],'additionalItems':{'type':'null'}} | {'items':[{}]} | - | \
+        ITEM_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL ADDITIONAL_ITEMS_NARROWED TYPE_CHANGED
+        {'items':[],'additionalItems':{}} | {'items':[false],'additionalItems':{}} | \
+        ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL TYPE_CHANGED | -");
 }
 
 #[test]
@@ -141,8 +165,10 @@ fn branches_are_matched_one_to_one_in_any_order() {
         {'allOf':[{'type':'null'}]} | {'oneOf':[{'type':'string'},{'type':'null'}]} | - | COMBINED_TYPE_CHANGED
         {'allOf':[{'minimum':1}]} | {'allOf':[{'maximum':5},{'minimum':1}]} | PRODUCT_TYPE_EXTENDED | -
         {'type':'string','enum':['a']} | {'type':'string'} | - | TYPE_CHANGED
-        {'type':'string','enum':['a']} | {'type':'string','enum':['a','b']} | - | COMBINED_TYPE_SUBSCHEMAS_CHANGED ENUM_ARRAY_NARROWED
-        {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':3},{'maximum':2}]} | - | COMBINED_TYPE_SUBSCHEMAS_CHANGED MAXIMUM_DECREASED
+        {'type':'string','enum':['a']} | {'type':'string','enum':['a','b']} | - | COMBINED_TYPE_SUBSCHEMAS_CHANGED \
+        ENUM_ARRAY_NARROWED
+        {'anyOf':[{'maximum':1},{'maximum':3}]} | {'anyOf':[{'maximum':3},{'maximum':2}]} | - | \
+        COMBINED_TYPE_SUBSCHEMAS_CHANGED MAXIMUM_DECREASED
         {'not':{'type':'number'}} | {'not':{'type':'integer'}} | - | NOT_TYPE_EXTENDED
         {'not':{'not':{'type':'integer'}}} | {'not':{'not':{'type':'number'}}} | - | NOT_TYPE_EXTENDED");
 }
@@ -173,7 +199,8 @@ fn a_finding_in_a_branch_names_the_branch_and_the_change() {
         .unwrap();
     assert_eq!(
         findings[1].to_string(),
-        "ENUM_ARRAY_NARROWED at #/properties/a/anyOf/1/enum: the writer's 'enum' allows \"y\", and the reader's does not"
+        "ENUM_ARRAY_NARROWED at #/properties/a/anyOf/1/enum: the writer's 'enum' allows \"y\", and the reader's \
+         does not"
     );
 }
 

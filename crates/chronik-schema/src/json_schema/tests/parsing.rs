@@ -5,7 +5,8 @@ use super::{chain, json, parse_with, rows, schema};
 #[test]
 fn the_canonical_text_is_minified_in_its_own_order_and_the_normalized_one_is_sorted() {
     let parsed = schema(
-        "{ 'z': [{'b': 1, 'a': 2}],\r\n '\u{ff5e}': 1, '\u{10400}': '\\u00e4\\/\\u001f\\n', 'Z': 0, 'z': [{'d': 1, 'c': 2}] }",
+        "{ 'z': [{'b': 1, 'a': 2}],\r\n '\u{ff5e}': 1, '\u{10400}': '\\u00e4\\/\\u001f\\n', 'Z': 0, 'z': \
+         [{'d': 1, 'c': 2}] }",
     );
     assert_eq!(
         parsed.canonical(),

@@ -103,7 +103,8 @@ impl Generator {
             (Some(depth), 1..) => this.schema(depth, is_positive, kind),
             (_, choice) => (choice % 2 == 1).into(),
         };
-        let (name, count) = (self.pick(&NAMES), self.below(4));
+        let name = self.pick(&NAMES);
+        let count = self.below(4);
         match keyword {
             "properties" => schema[keyword][name] = sub(self, is_positive, None),
             "patternProperties" => {
@@ -169,7 +170,8 @@ impl Generator {
         let is_positive = is_positive && !["not", "if", "contains"].contains(&&**keyword);
         let has_map = ["properties", "patternProperties", "dependentSchemas"].contains(&&**keyword);
         let has_list = keyword.ends_with("Of") || keyword == "items" || keyword == "prefixItems";
-        let (choice, at) = (self.below(4), self.below(2));
+        let choice = self.below(4);
+        let at = self.below(2);
         let inner = match &mut keywords[keyword] {
             Value::Object(map) if has_map && choice == 0 => {
                 return drop(map.remove(self.pick(&NAMES)));
@@ -243,7 +245,8 @@ fn no_value_of_the_writer_is_invalid_for_a_compatible_reader() {
         rng: TestRng::deterministic_rng(RngAlgorithm::ChaCha),
         draft: 0,
     };
-    let (mut compared, mut faults) = (0, Vec::new());
+    let mut compared = 0;
+    let mut faults = Vec::new();
     let values: Vec<_> = (0..400)
         .map(|at| generator.value(at % 3).to_string())
         .collect();

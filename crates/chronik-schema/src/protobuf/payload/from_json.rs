@@ -133,7 +133,8 @@ impl Reader<'_> {
         let Json::Array(items) = json else {
             return Err(Fault::expected("an array", json));
         };
-        let (mut packed, mut buffer) = (Vec::new(), Vec::new());
+        let mut packed = Vec::new();
+        let mut buffer = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let value = self.value(field.kind, item, &mut buffer, depth);
             let value = value.map_err(|fault| fault.in_item(index))?;
@@ -169,7 +170,8 @@ impl Reader<'_> {
                 Ok(key) if fields[0].kind == Kind::Scalar(Scalar::Bool) => Json::Bool(key),
                 _ => Json::String(name.clone()),
             };
-            let (mut entry, mut buffer) = (Vec::new(), Vec::new());
+            let mut entry = Vec::new();
+            let mut buffer = Vec::new();
             for (field, json) in fields.iter().zip([&key, value]) {
                 let value = self.value(field.kind, json, &mut buffer, depth);
                 let value = value.map_err(|fault| fault.in_item(name))?;

@@ -172,7 +172,8 @@ impl Writer<'_> {
     }
 
     fn any(&mut self, url: Raw, position: usize, bytes: Raw, depth: usize) -> Result<(), Fault> {
-        let (message, parts) = (&self.layout.messages[position], &[(0, bytes)]);
+        let message = &self.layout.messages[position];
+        let parts = &[(0, bytes)];
         self.out.push_str("{\"@type\":");
         scalar::write(&mut self.out, Scalar::String, url);
         if message.form == Form::Object {

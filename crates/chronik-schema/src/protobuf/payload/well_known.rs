@@ -189,7 +189,8 @@ fn time_of_day(text: &str) -> Option<Vec<u8>> {
 /// Encodes a decimal. Precision and scale come from the number as it is written, as in Confluent's serializers.
 fn decimal(json: &Json) -> Option<Vec<u8>> {
     let (decimal, scale) = decimal::from_json(json)?;
-    let (unscaled, precision) = (decimal.to_bytes(None)?, decimal.precision().max(1));
+    let unscaled = decimal.to_bytes(None)?;
+    let precision = decimal.precision().max(1);
     let mut out = Vec::new();
     let key = (1, WireType::LengthDelimited);
     raw::put_field(&mut out, key, Raw::Bytes(&unscaled));

@@ -22,7 +22,8 @@ struct Provider(EcdsaKeyPair);
 
 impl Provider {
     fn new() -> Self {
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         Self(EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).unwrap())
     }
@@ -137,7 +138,8 @@ fn the_key_decides_the_algorithm_and_the_signature_must_be_its_own() {
 fn without_an_expected_audience_or_issuer_only_that_claim_is_unchecked() {
     let provider = Provider::new();
     let keys = provider.keys(&Value::Null);
-    let (mut any_audience, mut any_issuer) = (config(), config());
+    let mut any_audience = config();
+    let mut any_issuer = config();
     any_audience.audiences.clear();
     any_issuer.issuer.clear();
     for (config, claims, error) in [

@@ -83,8 +83,13 @@ fn no_request_is_served_nine_minutes_after_the_latest_confirmation() {
 
 proptest! {
     #[test]
-    fn within_a_lease_no_refresh_token_is_redeemed_twice(steps in prop::collection::vec((0..3usize, 0..3usize, any::<prop::sample::Index>()), 0..60)) {
-        let (mut holders, mut reports, now) = ([holder(), holder(), holder()], Vec::<Renewal>::new(), at(0));
+    fn within_a_lease_no_refresh_token_is_redeemed_twice(steps in prop::collection::vec(
+        (0..3usize, 0..3usize, any::<prop::sample::Index>()),
+        0..60
+    )) {
+        let mut holders = [holder(), holder(), holder()];
+        let mut reports = Vec::<Renewal>::new();
+        let now = at(0);
         for (own, reached, which) in steps {
             let (renewal, state) = &mut holders[own];
             if own == reached {
@@ -93,7 +98,8 @@ proptest! {
                 }
                 continue;
             }
-            let (claim, mut report) = (Claim { holder: IDS[own], generation: renewal.generation }, renewal.clone());
+            let claim = Claim { holder: IDS[own], generation: renewal.generation };
+            let mut report = renewal.clone();
             if state.claim(now).is_some() || !state.on_claim(renewal, claim, now) {
                 continue;
             }

@@ -64,7 +64,8 @@ impl FrameBuilder {
             encoder.write(&NO_TAGS.cast_signed())?;
         }
         let encoded = encoder.finish().into_bytes();
-        let (resource, configs) = (&encoded[start..middle], &encoded[middle..]);
+        let resource = &encoded[start..middle];
+        let configs = &encoded[middle..];
         let configs = self.distinct.get(configs).cloned().unwrap_or_else(|| {
             let configs = Bytes::copy_from_slice(configs);
             self.memory += configs.len();

@@ -97,7 +97,8 @@ pub(super) async fn read(visitor: &mut Visitor<'_>, bytes_max: usize) -> Outcome
 
 /// Returns the maximum size of the response's records, and the most expensive source that they are read from.
 fn demand(visitor: &Visitor<'_>, readable: &[usize], bytes_max: usize) -> (usize, ReadSource) {
-    let (mut wanted, mut source) = (0, ReadSource::Recent);
+    let mut wanted = 0;
+    let mut source = ReadSource::Recent;
     for index in readable {
         let entry = visitor.set.entry(*index);
         let bytes = entry
@@ -130,7 +131,8 @@ fn drop_revoked(visitor: &mut Visitor<'_>, outcome: &mut Outcome) {
     {
         return;
     }
-    (outcome.bytes, outcome.copied_bytes) = (0, 0);
+    outcome.bytes = 0;
+    outcome.copied_bytes = 0;
     for (index, (partition, read)) in std::mem::take(&mut outcome.reads) {
         match context.authorize_topic(partition.topic.as_str()) {
             Ok(()) => outcome.add(index, partition, read),
@@ -196,7 +198,8 @@ impl Reader<'_, '_> {
         let clock = &self.visitor.context.node.env.clock;
         let mut outcome = Outcome::default();
         let turn_end = self.takes_turns.then(|| clock.now() + TURN);
-        let (mut is_full, mut yields_at) = (false, YIELD_BYTES);
+        let mut is_full = false;
+        let mut yields_at = YIELD_BYTES;
         for &index in self.readable {
             let entry = self.visitor.set.entry(index);
             let left = limit.saturating_sub(outcome.bytes);

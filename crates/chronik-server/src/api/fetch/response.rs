@@ -30,7 +30,9 @@ pub(super) fn build(
         .set
         .report(outcome.reads.keys().copied(), outcome.next_start());
     let set = &*visitor.set;
-    let (mut responses, mut regions, mut leaders) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut responses = Vec::new();
+    let mut regions = Vec::new();
+    let mut leaders = BTreeSet::new();
     let mut response_index = 0;
     let topic = |index: &usize| {
         let key = &set.entry(*index).key;

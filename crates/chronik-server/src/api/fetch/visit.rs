@@ -273,7 +273,8 @@ impl<'a> Visitor<'a> {
     fn preferred_read_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let context = self.context;
-        let (image, (topic, number)) = (context.node.image(), partition.key());
+        let image = context.node.image();
+        let (topic, number) = partition.key();
         let registration = context
             .visible_topic(&image, TopicKey::Id(topic.get()))?
             .partition(number)?;

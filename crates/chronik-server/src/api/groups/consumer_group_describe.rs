@@ -27,7 +27,8 @@ impl Handler for ConsumerGroupDescribe {
     const ACCESS: Access<Self::Request> = Access::groups(AclOperation::Describe);
 
     async fn handle(context: Context, request: Self::Request) -> Handled<Response> {
-        let (ids, with_operations) = (&request.group_ids, request.include_authorized_operations);
+        let ids = &request.group_ids;
+        let with_operations = request.include_authorized_operations;
         Response {
             groups: describe(&context, GroupProtocol::Consumer, ids, with_operations).await,
             ..Response::default()
@@ -51,9 +52,10 @@ pub(super) async fn describe(
         .map(|(id, code)| failed(id, code))
         .collect();
     for (shard, ids) in by_shard {
-        let request = match protocol == GroupProtocol::Share {
-            true => Request::DescribeShareGroups(ids.clone()),
-            false => Request::DescribeConsumerGroups(ids.clone()),
+        let request = if protocol == GroupProtocol::Share {
+            Request::DescribeShareGroups(ids.clone())
+        } else {
+            Request::DescribeConsumerGroups(ids.clone())
         };
         match context.node.groups.submit_to_shard(shard, request).await {
             Ok(reply) => groups.extend(expect_reply!(reply, DescribeConsumerGroups)),

@@ -47,7 +47,8 @@ async fn heartbeat(
     let new_member = context.node.env.rng.uuid();
     let mut beat =
         ConsumerHeartbeat::from_wire(request, context.version, client(context), new_member)?;
-    let (groups, image) = (&context.node.groups, context.node.image());
+    let groups = &context.node.groups;
+    let image = context.node.image();
     let ask = |beat| groups.submit(&image, &group, Request::ConsumerHeartbeat(beat), None);
     let mut reply = ask(beat.clone()).await.map_err(bare)?;
     if let Reply::MatchPattern { pattern, is_new } = reply {

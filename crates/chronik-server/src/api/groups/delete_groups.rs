@@ -32,8 +32,8 @@ impl Handler for DeleteGroups {
             .map(|(group, code)| failed(group, code));
         let mut results: Vec<DeletableGroupResult> = rejected.collect();
         for (shard, groups) in by_shard {
-            let asked = Request::DeleteGroups(groups.clone());
-            match context.node.groups.submit_to_shard(shard, asked).await {
+            let requested = Request::DeleteGroups(groups.clone());
+            match context.node.groups.submit_to_shard(shard, requested).await {
                 Ok(reply) => results.extend(expect_reply!(reply, DeleteGroups)),
                 Err(code) => results.extend(groups.into_iter().map(|group| failed(group, code))),
             }
@@ -55,7 +55,13 @@ fn log_deleted(context: &Context, results: &[DeletableGroupResult]) {
         context.audit_change(&format!("delete group {group}"), Ok(()));
     }
     if !deleted.is_empty() {
-        tracing::info!(event = "group_deleted", groups = names(&deleted), client = context.client_id.as_deref(), peer = %context.connection.peer, "consumer groups deleted");
+        tracing::info!(
+            event = "group_deleted",
+            groups = names(&deleted),
+            client = context.client_id.as_deref(),
+            peer = %context.connection.peer,
+            "consumer groups deleted"
+        );
     }
 }
 

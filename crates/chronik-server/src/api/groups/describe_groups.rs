@@ -40,8 +40,8 @@ impl Handler for DescribeGroups {
             .map(|group| (group.group_id.clone(), group))
             .collect_btree();
         for (shard, groups) in by_shard {
-            let asked = Request::DescribeGroups(groups.clone());
-            let mut described = match context.node.groups.submit_to_shard(shard, asked).await {
+            let requested = Request::DescribeGroups(groups.clone());
+            let mut described = match context.node.groups.submit_to_shard(shard, requested).await {
                 Ok(reply) => expect_reply!(reply, DescribeGroups),
                 Err(code) => groups
                     .into_iter()
@@ -127,8 +127,11 @@ async fn add_events(
         // An error is ignored, because a shard that is moving to another node has no events to return.
         if let Ok(mut events) = context.node.groups.events(shard, id).await {
             if !wants_all {
-                let is_start =
-                    |event: &GroupEvent| event.what.starts_with(chronik_types::REBALANCE_STARTED);
+                let is_start = |event: &GroupEvent| {
+                    event
+                        .what
+                        .starts_with(chronik_types::group_event::REBALANCE_STARTED)
+                };
                 events.retain(is_start);
                 events.drain(..events.len().saturating_sub(REBALANCES_MAX));
             }

@@ -10,7 +10,7 @@ use chronik_coordinator::{JoinGroup as Join, Request};
 use chronik_protocol::generated::{JoinGroupRequest, JoinGroupResponse};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{ask_and_park, client, detached, expect_reply};
+use super::{client, detached, expect_reply, submit_and_park};
 
 pub(in crate::api) struct JoinGroup;
 
@@ -24,10 +24,11 @@ impl Handler for JoinGroup {
         request.member_id = detached(&request.member_id);
         request.group_instance_id = request.group_instance_id.as_ref().map(detached);
         let version = context.version;
-        let (group, member) = (request.group_id.clone(), request.member_id.clone());
+        let group = request.group_id.clone();
+        let member = request.member_id.clone();
         let new_member = context.node.env.rng.uuid();
         let join = Join::from_wire(request, version, client(&context), new_member);
-        let mut response = match ask_and_park(context, &group, Request::JoinGroup(join)).await {
+        let mut response = match submit_and_park(context, &group, Request::JoinGroup(join)).await {
             Ok(reply) => expect_reply!(reply, JoinGroup),
             Err(code) => JoinGroupResponse {
                 error_code: code.code(),

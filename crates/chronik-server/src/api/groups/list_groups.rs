@@ -26,8 +26,8 @@ impl Handler for ListGroups {
         };
         let mut response = ListGroupsResponse::default();
         for shard in context.node.groups.shards() {
-            let asked = Request::ListGroups(filter.clone());
-            match context.node.groups.submit_to_shard(shard, asked).await {
+            let requested = Request::ListGroups(filter.clone());
+            match context.node.groups.submit_to_shard(shard, requested).await {
                 Ok(reply) => response.groups.extend(expect_reply!(reply, ListGroups)),
                 // Another node leads the shard by now, or its log is unusable. This node cannot list its groups, and
                 // Kafka leaves them out too.

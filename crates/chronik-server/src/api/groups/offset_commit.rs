@@ -70,7 +70,8 @@ pub(super) fn resolve(
     Vec<OffsetCommitResponseTopic>,
 ) {
     let image = context.node.image();
-    let (mut known, mut topics) = (Vec::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut topics = Vec::new();
     for mut asked in requested {
         let key = TopicKey::new(by_id, &asked.name, asked.topic_id);
         match allowed.and_then(|()| context.resolve_topic(&image, key)) {
@@ -98,13 +99,13 @@ pub(super) fn resolve(
 }
 
 pub(super) fn failed(
-    asked: &OffsetCommitRequestTopic,
+    requested: &OffsetCommitRequestTopic,
     code: ErrorCode,
 ) -> OffsetCommitResponseTopic {
-    let partitions = asked.partitions.iter();
+    let partitions = requested.partitions.iter();
     OffsetCommitResponseTopic {
-        name: asked.name.clone(),
-        topic_id: asked.topic_id,
+        name: requested.name.clone(),
+        topic_id: requested.topic_id,
         partitions: partitions
             .map(|part| OffsetCommitResponsePartition {
                 partition_index: part.partition_index,

@@ -37,10 +37,10 @@ impl Handler for OffsetDelete {
                 Err(code) => Some(code),
             };
             let mut partitions = Vec::new();
-            topic.partitions.retain(|asked| {
-                let code = refusal(asked.partition_index);
+            topic.partitions.retain(|requested| {
+                let code = refusal(requested.partition_index);
                 partitions.extend(code.map(|code| OffsetDeleteResponsePartition {
-                    partition_index: asked.partition_index,
+                    partition_index: requested.partition_index,
                     error_code: code.code(),
                 }));
                 code.is_none()

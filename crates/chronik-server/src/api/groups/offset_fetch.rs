@@ -38,17 +38,18 @@ impl Handler for OffsetFetch {
         Access::groups(AclOperation::Describe).and_topics(AclOperation::Describe);
 
     async fn handle(context: Context, request: OffsetFetchRequest) -> Handled<OffsetFetchResponse> {
-        let require_stable = match request.require_stable {
-            true if !context.node.confirm_stable_offsets().await => {
+        let require_stable =
+            if request.require_stable && !context.node.confirm_stable_offsets().await {
                 Err(ErrorCode::CoordinatorNotAvailable)
-            }
-            require_stable => Ok(require_stable),
-        };
+            } else {
+                Ok(request.require_stable)
+            };
         if context.version >= 8 {
-            let (mut groups, mut asked) = (Vec::new(), BTreeSet::new());
+            let mut groups = Vec::new();
+            let mut requested = BTreeSet::new();
             for group in request.groups {
                 // A group that is named twice gets one result.
-                if !asked.insert(group.group_id.clone()) {
+                if !requested.insert(group.group_id.clone()) {
                     continue;
                 }
                 groups.push(fetch(&context, group, require_stable).await);
@@ -80,47 +81,53 @@ impl Handler for OffsetFetch {
 /// guarantee them now.
 async fn fetch(
     context: &Context,
-    asked: OffsetFetchRequestGroup,
+    requested: OffsetFetchRequestGroup,
     require_stable: Result<bool, ErrorCode>,
 ) -> OffsetFetchResponseGroup {
-    let require_stable = match context.authorize_group(&asked.group_id).and(require_stable) {
+    let require_stable = match context
+        .authorize_group(&requested.group_id)
+        .and(require_stable)
+    {
         Ok(require_stable) => require_stable,
-        Err(code) => return refused(context, asked, code),
+        Err(code) => return refused(context, requested, code),
     };
     let image = context.node.image();
     let by_id = context.version >= FIRST_VERSION_WITH_IDS;
     let mut unknown = Vec::new();
-    let topics = asked.topics.as_ref().map(|topics| {
-        let known = topics.iter().filter_map(|asked| {
-            let key = TopicKey::new(by_id, &asked.name, asked.topic_id);
+    let topics = requested.topics.as_ref().map(|topics| {
+        let known = topics.iter().filter_map(|requested| {
+            let key = TopicKey::new(by_id, &requested.name, requested.topic_id);
             let found = match context.resolve_topic(&image, key) {
                 Ok(found) => Some(found),
                 // A topic that is requested by name need not exist, because its offsets outlive it for a while.
                 Err(ErrorCode::UnknownTopicOrPartition) => None,
                 Err(code) => {
-                    unknown.push(failed(asked, code));
+                    unknown.push(failed(requested, code));
                     return None;
                 }
             };
             Some(FetchTopic {
-                name: found.map_or_else(|| asked.name.clone(), |found| found.name.as_str().into()),
+                name: found.map_or_else(
+                    || requested.name.clone(),
+                    |found| found.name.as_str().into(),
+                ),
                 topic_id: found.filter(|_| by_id).map(|found| found.id),
-                partitions: numbers(&asked.partition_indexes),
+                partitions: numbers(&requested.partition_indexes),
             })
         });
         known.collect()
     });
     let request = Request::OffsetFetch(Fetch {
-        group: asked.group_id.clone(),
-        member: member(&asked),
+        group: requested.group_id.clone(),
+        member: member(&requested),
         topics,
         require_stable,
     });
-    let mut response = match ask(context, &asked.group_id, request).await {
+    let mut response = match ask(context, &requested.group_id, request).await {
         Ok(reply) => expect_reply!(reply, OffsetFetch),
-        Err(code) => return refused(context, asked, code),
+        Err(code) => return refused(context, requested, code),
     };
-    if asked.topics.is_none() {
+    if requested.topics.is_none() {
         response
             .topics
             .retain(|topic| context.may_describe_topic(&topic.name));
@@ -132,15 +139,15 @@ async fn fetch(
     if context.version < 2 && response.error_code != 0 {
         let code =
             ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        return refused(context, asked, code);
+        return refused(context, requested, code);
     }
     response
 }
 
 /// Returns the member id and epoch, or `None` for an admin client, which sends neither.
-fn member(asked: &OffsetFetchRequestGroup) -> Option<(Str, i32)> {
-    let id = asked.member_id.clone().unwrap_or_default();
-    (!id.is_empty() || asked.member_epoch >= 0).then_some((id, asked.member_epoch))
+fn member(requested: &OffsetFetchRequestGroup) -> Option<(Str, i32)> {
+    let id = requested.member_id.clone().unwrap_or_default();
+    (!id.is_empty() || requested.member_epoch >= 0).then_some((id, requested.member_epoch))
 }
 
 fn numbers(indexes: &[i32]) -> Vec<PartitionId> {
@@ -152,23 +159,23 @@ fn numbers(indexes: &[i32]) -> Vec<PartitionId> {
 
 /// Replaces topic names with ids. The offsets of deleted topics are dropped, because those topics have no id.
 fn with_ids(context: &Context, image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics>) {
-    topics.retain_mut(
-        |answer| match context.visible_topic(image, TopicKey::Name(&answer.name)) {
+    topics.retain_mut(|response| {
+        match context.visible_topic(image, TopicKey::Name(&response.name)) {
             Some(found) => {
-                answer.topic_id = found.id.get();
-                answer.name = Str::default();
+                response.topic_id = found.id.get();
+                response.name = Str::default();
                 true
             }
             None => false,
-        },
-    );
+        }
+    });
 }
 
-fn failed(asked: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics {
-    let partitions = asked.partition_indexes.iter();
+fn failed(requested: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics {
+    let partitions = requested.partition_indexes.iter();
     OffsetFetchResponseTopics {
-        name: asked.name.clone(),
-        topic_id: asked.topic_id,
+        name: requested.name.clone(),
+        topic_id: requested.topic_id,
         partitions: partitions
             .map(|index| OffsetFetchResponsePartitions {
                 partition_index: *index,
@@ -184,19 +191,19 @@ fn failed(asked: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchRespo
 /// Builds the response for a group-level error. v1 has no field for it, so there every partition gets the error.
 fn refused(
     context: &Context,
-    asked: OffsetFetchRequestGroup,
+    requested: OffsetFetchRequestGroup,
     code: ErrorCode,
 ) -> OffsetFetchResponseGroup {
     if context.version < 2 {
-        let topics = asked.topics.iter().flatten();
+        let topics = requested.topics.iter().flatten();
         return OffsetFetchResponseGroup {
-            group_id: asked.group_id,
+            group_id: requested.group_id,
             topics: topics.map(|topic| failed(topic, code)).collect(),
             error_code: 0,
         };
     }
     OffsetFetchResponseGroup {
-        group_id: asked.group_id,
+        group_id: requested.group_id,
         topics: Vec::new(),
         error_code: code.code(),
     }

@@ -34,7 +34,12 @@ pub(super) async fn match_topics(
         Ok(topics) => (version, Some(topics)),
         Err(refusal) if is_new => return Err(refusal),
         Err(refusal) => {
-            tracing::warn!(event = "group_regex_not_matched", ?group, error = ?refusal.message, "cannot match the regular expression of a consumer group again; the group keeps its topics for now");
+            tracing::warn!(
+                event = "group_regex_not_matched",
+                ?group,
+                error = ?refusal.message,
+                "cannot match the regular expression of a consumer group again; the group keeps its topics for now"
+            );
             (0, None)
         }
     };
@@ -55,7 +60,8 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     let matched = task::blocking(move || {
         // The blocking task holds the permit, because it keeps running if the client disconnects.
         let _permit = permit;
-        let (clock, image) = (&context.node.env.clock, context.node.image());
+        let clock = &context.node.env.clock;
+        let image = context.node.image();
         let regex = compile(&pattern).map_err(|why| {
             let message = format!("SubscribedTopicRegex is not a valid regular expression: {why}.");
             Refusal::new(ErrorCode::InvalidRegularExpression, message)
@@ -66,7 +72,8 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
             if clock.now() > deadline {
                 // Retriable, because the cause may be a busy machine.
                 let message = format!(
-                    "Matching the topics took more than {TIME_MAX:?}. If this persists, simplify the regular expression."
+                    "Matching the topics took more than {TIME_MAX:?}. If this persists, simplify the regular \
+                     expression."
                 );
                 return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message));
             }

@@ -82,7 +82,8 @@ impl Handler for ShareGroupDescribe {
         context: Context,
         request: Self::Request,
     ) -> Handled<ShareGroupDescribeResponse> {
-        let (ids, with_operations) = (&request.group_ids, request.include_authorized_operations);
+        let ids = &request.group_ids;
+        let with_operations = request.include_authorized_operations;
         let groups =
             consumer_group_describe::describe(&context, GroupProtocol::Share, ids, with_operations)
                 .await;

@@ -15,8 +15,8 @@ use chronik_protocol::generated::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
 };
-use chronik_protocol::generated::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
-use chronik_protocol::generated::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as WantedGroup;
+use chronik_protocol::generated::delete_share_group_offsets_response as delete_response;
+use chronik_protocol::generated::describe_share_group_offsets_request as describe_request;
 use chronik_protocol::generated::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as DescribedGroup,
     DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
@@ -32,6 +32,9 @@ use chronik_types::{CollectBTree, ErrorCode, GroupProtocol, Offset, PartitionId,
 use super::super::access::TopicKey;
 use super::super::{Access, Context, Handled, Handler};
 use super::{ask, check_protocol, expect_reply};
+
+type DeletedTopic = delete_response::DeleteShareGroupOffsetsResponseTopic;
+type WantedGroup = describe_request::DescribeShareGroupOffsetsRequestGroup;
 
 async fn submit(
     context: &Context,
@@ -58,7 +61,8 @@ impl Handler for DescribeShareGroupOffsets {
         context: Context,
         request: Self::Request,
     ) -> Handled<DescribeShareGroupOffsetsResponse> {
-        let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut groups = Vec::new();
+        let mut seen = BTreeSet::new();
         // Describe each group only once, because a group that is named a million times would otherwise be copied a
         // million times.
         for wanted in request
@@ -160,14 +164,13 @@ impl Handler for AlterShareGroupOffsets {
         context: Context,
         request: Self::Request,
     ) -> Handled<AlterShareGroupOffsetsResponse> {
-        let (image, mut offsets) = (context.node.image(), BTreeMap::new());
+        let image = context.node.image();
+        let mut offsets = BTreeMap::new();
         let topics = request.topics.iter().map(|topic| {
             let found = context.resolve_topic(&image, TopicKey::Name(&topic.topic_name));
             let partitions = topic.partitions.iter().map(|partition| {
-                let (index, start) = (
-                    PartitionId::new(partition.partition_index),
-                    partition.start_offset,
-                );
+                let index = PartitionId::new(partition.partition_index);
+                let start = partition.start_offset;
                 let code = match found {
                     Err(code) => code,
                     Ok(found) if found.partition(index).is_none() => {
@@ -243,8 +246,8 @@ impl Handler for DeleteShareGroupOffsets {
         let deleted: BTreeSet<TopicId> = match submit(&context, &request.group_id, delete).await {
             Ok(deleted) => deleted.iter().map(|offset| offset.topic).collect_btree(),
             Err(refusal) => {
-                (response.error_code, response.error_message) =
-                    (refusal.code.code(), refusal.text());
+                response.error_code = refusal.code.code();
+                response.error_message = refusal.text();
                 return response.into();
             }
         };

@@ -37,8 +37,8 @@ impl Handler for StreamsGroupDescribe {
             .map(|(id, code)| failed(id, code))
             .collect();
         for (shard, ids) in by_shard {
-            let asked = Request::DescribeStreamsGroups(ids.clone());
-            match context.node.groups.submit_to_shard(shard, asked).await {
+            let requested = Request::DescribeStreamsGroups(ids.clone());
+            match context.node.groups.submit_to_shard(shard, requested).await {
                 Ok(reply) => all.extend(expect_reply!(reply, DescribeStreamsGroups)),
                 Err(code) => all.extend(ids.into_iter().map(|id| failed(id, code))),
             }

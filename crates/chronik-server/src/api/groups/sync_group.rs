@@ -9,7 +9,7 @@ use chronik_coordinator::{Request, SyncGroup as Sync};
 use chronik_protocol::generated::{SyncGroupRequest, SyncGroupResponse};
 
 use super::super::{Access, Context, Handled, Handler};
-use super::{ask_and_park, detached, expect_reply};
+use super::{detached, expect_reply, submit_and_park};
 
 pub(in crate::api) struct SyncGroup;
 
@@ -23,7 +23,7 @@ impl Handler for SyncGroup {
         request.member_id = detached(&request.member_id);
         let group = request.group_id.clone();
         let sync = Request::SyncGroup(Sync::from_wire(request));
-        match ask_and_park(context, &group, sync).await {
+        match submit_and_park(context, &group, sync).await {
             Ok(reply) => expect_reply!(reply, SyncGroup),
             Err(code) => SyncGroupResponse {
                 error_code: code.code(),

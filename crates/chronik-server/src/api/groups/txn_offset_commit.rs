@@ -86,10 +86,8 @@ async fn commit(
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let (producer_id, producer_epoch) = (
-        ProducerId::new(request.producer_id),
-        ProducerEpoch::new(request.producer_epoch),
-    );
+    let producer_id = ProducerId::new(request.producer_id);
+    let producer_epoch = ProducerEpoch::new(request.producer_epoch);
     let version = match context.version {
         ..5 => TransactionVersion::V1,
         _ => TransactionVersion::V2,

@@ -53,8 +53,10 @@ pub(super) async fn verify(
 ) -> Verified {
     let node = &context.node;
     let level = node.wait_for_level(Capability::Transactions).await;
-    let (mut verified, mut producer) = (Verified::new(), None);
-    let (mut places, mut partitions) = (Vec::new(), Vec::new());
+    let mut verified = Verified::new();
+    let mut producer = None;
+    let mut places = Vec::new();
+    let mut partitions = Vec::new();
     for (place, topic, data) in batches {
         let Some(write) = write_of(data, context.version) else {
             continue;
@@ -81,7 +83,8 @@ pub(super) async fn verify(
     {
         return verified;
     }
-    let (id, epoch) = (write.producer_id, write.producer_epoch);
+    let id = write.producer_id;
+    let epoch = write.producer_epoch;
     let check =
         node.check_transaction_partitions(transactional_id, id, epoch, &partitions, write.version);
     let codes = check.await;

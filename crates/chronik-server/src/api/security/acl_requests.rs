@@ -38,7 +38,8 @@ pub(super) fn filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
         let specific = (raw != AclFilter::ANY_CODE).then(|| code(what, raw, read));
         specific.transpose()
     }
-    let (resource_type, pattern) = (wire.resource_type_filter, wire.pattern_type_filter);
+    let resource_type = wire.resource_type_filter;
+    let pattern = wire.pattern_type_filter;
     Ok(AclFilter {
         resource_type: or_any("resource type", resource_type, ResourceType::from_code)?,
         pattern: code("pattern type", pattern, PatternFilter::from_code)?,
@@ -54,8 +55,11 @@ pub(super) fn filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
 /// the response is no larger than the request.
 pub(super) fn repeated(error: &ApiError, count: usize) -> impl Iterator<Item = ApiError> {
     const MESSAGES_MAX: usize = 100;
-    (0..count).map(|index| match index < MESSAGES_MAX {
-        true => error.clone(),
-        false => ApiError::bare(error.code),
+    (0..count).map(|index| {
+        if index < MESSAGES_MAX {
+            error.clone()
+        } else {
+            ApiError::bare(error.code)
+        }
     })
 }

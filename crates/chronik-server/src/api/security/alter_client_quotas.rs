@@ -61,7 +61,8 @@ impl Handler for AlterClientQuotas {
 }
 
 fn parse(entry: &EntryData) -> ItemResult<QuotaAlteration> {
-    let (entity, ops) = (entry.entity.iter(), entry.ops.iter());
+    let entity = entry.entity.iter();
+    let ops = entry.ops.iter();
     QuotaAlteration::parse(
         entity.map(|part| (&*part.entity_type, part.entity_name.as_deref())),
         ops.map(|op| (&*op.key, (!op.remove).then_some(op.value))),

@@ -123,7 +123,8 @@ fn leftovers(
     alterations: &[ScramAlteration],
     of_upsertions: bool,
 ) -> Vec<ScramAlteration> {
-    let (sasl, image) = (&context.node.config.sasl, context.node.image());
+    let sasl = &context.node.config.sasl;
+    let image = context.node.image();
     let stored = image.credentials();
     let mut named: BTreeMap<&str, usize> = BTreeMap::new();
     for alteration in alterations {
@@ -137,7 +138,8 @@ fn leftovers(
         .iter()
         .filter(|alteration| alteration.credential.is_some() == of_upsertions);
     let leftovers = changes.filter_map(|change| {
-        let (user, changed) = (&change.user, change.mechanism?);
+        let user = &change.user;
+        let changed = change.mechanism?;
         let other = ScramMechanism::ALL.into_iter().find(|of| *of != changed)?;
         stored.scram(user, other)?;
         let is_leftover = match stored.scram(user, changed) {

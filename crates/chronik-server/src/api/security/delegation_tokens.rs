@@ -174,7 +174,8 @@ async fn set_expiry(
 ) -> Result<Timestamp, ErrorCode> {
     check_login(context)?;
     let period = period(config(context)?);
-    let (now, hmac_digest) = (context.node.env.clock.wall(), keys::token_digest(hmac));
+    let now = context.node.env.clock.wall();
+    let hmac_digest = keys::token_digest(hmac);
     let image = context.node.image();
     let token = (image.credentials().tokens()).find(|token| token.hmac_digest == hmac_digest);
     let id = token.map_or("(unknown)", |token| &token.id);

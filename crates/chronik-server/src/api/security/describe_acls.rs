@@ -78,7 +78,8 @@ fn by_pattern<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<DescribeAclsResour
             operation: acl.operation.code(),
             permission_type: acl.permission.code(),
         };
-        let (resource_type, pattern_type) = (acl.resource_type.code(), acl.pattern_type.code());
+        let resource_type = acl.resource_type.code();
+        let pattern_type = acl.pattern_type.code();
         match resources.last_mut() {
             Some(last)
                 if (last.resource_type, last.pattern_type) == (resource_type, pattern_type)

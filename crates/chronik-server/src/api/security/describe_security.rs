@@ -37,13 +37,15 @@ impl Handler for DescribeSecurity {
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let node = &context.node;
         let of_provider = Box::pin(single_sign_on(node)).await;
-        let (config, has_internal) = (Arc::clone(&node.config), node.addresses.internal.is_some());
+        let config = Arc::clone(&node.config);
+        let has_internal = node.addresses.internal.is_some();
         let weaknesses = task::blocking(move || config.weaknesses(has_internal)).await;
         let weaknesses = weaknesses.into_iter().map(|weakness| DescribedFinding {
             code: weakness.code.into(),
             message: weakness.message.into(),
         });
-        let (certificates, now) = (certificates(node), node.env.clock.wall().as_millis());
+        let certificates = certificates(node);
+        let now = node.env.clock.wall().as_millis();
         let expiring = certificates
             .iter()
             .filter_map(|certificate| expiry(certificate, now, request.expiry_warning_ms));
@@ -61,7 +63,8 @@ impl Handler for DescribeSecurity {
 }
 
 async fn single_sign_on(node: &Broker) -> Vec<DescribedFinding> {
-    let (image, jwks) = (node.image(), &node.security.sasl.jwks);
+    let image = node.image();
+    let jwks = &node.security.sasl.jwks;
     let sasl = &node.config.sasl;
     let issuers = Vec::from_iter(
         sasl.listeners
@@ -81,7 +84,13 @@ async fn single_sign_on(node: &Broker) -> Vec<DescribedFinding> {
         found.extend(task::blocking(move || escape_as_user(image.acls(), has_groups)).await);
     }
     for (listener, _) in jwks.iter().filter(|(_, keys)| keys.is_failing()) {
-        found.push(("jwks_unavailable", format!("the listener {listener} cannot fetch its signing keys; jwks_failed in the log says why")));
+        found.push((
+            "jwks_unavailable",
+            format!(
+                "the listener {listener} cannot fetch its signing keys; jwks_failed \
+            in the log says why"
+            ),
+        ));
     }
     let found = found.into_iter();
     found

@@ -14,7 +14,9 @@ use chronik_types::ErrorCode;
 use crate::api::Context;
 
 pub(super) fn check(context: &Context, added: &[Acl], removed: &[AclFilter]) -> ItemResult<()> {
-    let (node, connection, principal) = (&context.node, &context.connection, &context.principal);
+    let node = &context.node;
+    let connection = &context.connection;
+    let principal = &context.principal;
     let is_ours = connection.activity.is_none()
         || connection
             .software

@@ -64,7 +64,8 @@ async fn fetch(
     )
     .await?;
     validate(&request).map_err(|why| Refusal::new(ErrorCode::InvalidRequest, why))?;
-    let (node, epoch) = (&context.node, request.share_session_epoch);
+    let node = &context.node;
+    let epoch = request.share_session_epoch;
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let deadline =
         node.env.clock.now() + wait.min(node.config.connection_idle_max.unwrap_or(Duration::MAX));
@@ -205,7 +206,8 @@ impl Exchange<'_> {
         wanted: &mut Wanted,
         mut deadline: Instant,
     ) {
-        let (node, clock) = (&self.context.node, &self.context.node.env.clock);
+        let node = &self.context.node;
+        let clock = &self.context.node.env.clock;
         let is_outdated = |(key, _): &(_, bool)| {
             self.resolve(*key)
                 .is_err_and(|(code, _)| may_be_outdated(code.code()))
@@ -265,7 +267,8 @@ impl Exchange<'_> {
     /// Loads the session's partitions that the client may read on this node. The flag is false if some of them are not
     /// loaded yet.
     async fn load(&mut self, session: &[(PartitionKey, bool)]) -> (Vec<Arc<SharePartition>>, bool) {
-        let (mut loaded, mut missing) = (Vec::new(), Vec::new());
+        let mut loaded = Vec::new();
+        let mut missing = Vec::new();
         // Authorize again, because a permission may be revoked while the fetch is parked.
         let allowed = self
             .context
@@ -280,7 +283,8 @@ impl Exchange<'_> {
                 (Ok(log), None) => missing.push(log),
                 (Err((code, leader)), _) => {
                     let result = self.results.entry(*key).or_default();
-                    (result.fetch_error, result.leader) = (Some(code), leader);
+                    result.fetch_error = Some(code);
+                    result.leader = leader;
                 }
             }
         }
@@ -340,7 +344,8 @@ impl Exchange<'_> {
 }
 
 fn respond(exchange: Exchange<'_>) -> Response {
-    let (context, mut bytes) = (exchange.context, 0);
+    let context = exchange.context;
+    let mut bytes = 0;
     let group = Arc::clone(&exchange.group);
     let leaders = exchange.leaders().into_iter().map(|broker| NodeEndpoint {
         node_id: broker.node.get(),
@@ -374,7 +379,8 @@ fn respond(exchange: Exchange<'_>) -> Response {
                 last_offset: records.offsets.end - 1,
                 delivery_count: records.count,
             });
-            (data.acquired_records, data.records) = (acquired.collect(), acquisition.batches);
+            data.acquired_records = acquired.collect();
+            data.records = acquisition.batches;
         }
         let topics = &mut response.responses;
         match topics

@@ -35,7 +35,8 @@ impl Handler for AddOffsetsToTxn {
 }
 
 async fn add(context: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    let (node, id) = (&context.node, &request.transactional_id);
+    let node = &context.node;
+    let id = &request.transactional_id;
     admit(context, id).await?;
     context.authorize_group(&request.group_id)?;
     // Clients look up the group's coordinator only after this request, so the topic may be missing.

@@ -91,9 +91,11 @@ async fn add(context: &Context, transaction: &AddPartitionsToTxnTransaction) -> 
             .collect();
     }
     let partitions: Vec<_> = resolved.into_iter().flatten().collect();
-    let (image, id) = (node.image(), &transaction.transactional_id);
+    let image = node.image();
+    let id = &transaction.transactional_id;
     let producer = producer(transaction.producer_id, transaction.producer_epoch);
-    let (coordinator, version) = (&node.transactions, TransactionVersion::V1);
+    let coordinator = &node.transactions;
+    let version = TransactionVersion::V1;
     if transaction.verify_only {
         return coordinator
             .check_partitions(
@@ -121,7 +123,8 @@ fn resolve(
     for topic in topics {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
         resolved.extend(topic.partitions.iter().map(|index| {
-            let (found, partition) = (found?, PartitionId::new(*index));
+            let found = found?;
+            let partition = PartitionId::new(*index);
             let is_internal = found.name.is_internal() && context.version < FOR_BROKERS;
             if is_internal || image.is_registry_topic(found) {
                 return Err(ErrorCode::TopicAuthorizationFailed);

@@ -48,7 +48,8 @@ async fn describe(context: &Context, id: &Str) -> Result<TransactionState, Error
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let (coordinator, image) = (&context.node.transactions, context.node.image());
+    let coordinator = &context.node.transactions;
+    let image = context.node.image();
     let metadata = coordinator.describe(&image, id.clone()).await?;
     let partitions = Vec::from_iter(metadata.partitions);
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic);

@@ -36,8 +36,8 @@ impl Handler for ImportTransactions {
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let mut response = Response::default();
         if let Err(error) = context.node.wait_for_level(Capability::CutOver).await {
-            (response.error_code, response.error_message) =
-                (error.code.code(), message(error.message));
+            response.error_code = error.code.code();
+            response.error_message = message(error.message);
             return response.into();
         }
         for chunk in request.transactions.chunks(IDS_AT_ONCE) {
@@ -57,10 +57,10 @@ impl Handler for ImportTransactions {
     }
 }
 
-async fn import(context: &Context, asked: &ImportedTransaction) -> Result<bool, ErrorCode> {
+async fn import(context: &Context, requested: &ImportedTransaction) -> Result<bool, ErrorCode> {
     let mut states = TransactionState::ALL.into_iter();
-    let result = match states.find(|state| state.as_str() == asked.transaction_state.as_str()) {
-        _ if asked.producer_id < 0 || asked.producer_epoch < 0 => {
+    let result = match states.find(|state| state.as_str() == requested.transaction_state.as_str()) {
+        _ if requested.producer_id < 0 || requested.producer_epoch < 0 => {
             return Err(ErrorCode::InvalidRequest);
         }
         None | Some(TransactionState::Ongoing) => return Err(ErrorCode::InvalidRequest),
@@ -69,14 +69,15 @@ async fn import(context: &Context, asked: &ImportedTransaction) -> Result<bool, 
             Some(result)
         }
     };
-    let started = asked.transaction_start_time_ms;
+    let started = requested.transaction_start_time_ms;
     let import = Operation::Import {
-        producer: producer(asked.producer_id, asked.producer_epoch),
+        producer: producer(requested.producer_id, requested.producer_epoch),
         result,
         started: (started >= 0).then(|| Timestamp::from_millis(started)),
     };
-    let (node, image) = (&context.node, context.node.image());
+    let node = &context.node;
+    let image = context.node.image();
     node.transactions
-        .import(&image, &asked.transactional_id, import)
+        .import(&image, &requested.transactional_id, import)
         .await
 }

@@ -53,7 +53,8 @@ async fn list(
     context: &Context,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<Listed>, ErrorCode> {
-    let (names, ids) = (&request.state_filters, &request.producer_id_filters);
+    let names = &request.state_filters;
+    let ids = &request.producer_id_filters;
     let filter = ListFilter {
         states: (!names.is_empty()).then(|| names.iter().filter_map(|n| parse_state(n)).collect()),
         producer_ids: (!ids.is_empty())

@@ -48,8 +48,10 @@ impl Broker {
         &self,
         markers: &[(TransactionMarker, Vec<TopicPartition>)],
     ) -> Vec<Vec<ErrorCode>> {
-        let (image, deadline) = (self.image(), self.env.clock.now() + COMMIT_TIMEOUT);
-        let (mut to_logs, mut to_groups) = (Vec::new(), Vec::new());
+        let image = self.image();
+        let deadline = self.env.clock.now() + COMMIT_TIMEOUT;
+        let mut to_logs = Vec::new();
+        let mut to_groups = Vec::new();
         for (marker, partitions) in markers {
             let others = partitions
                 .iter()
@@ -61,7 +63,8 @@ impl Broker {
         }
         let to_logs = self.replicas.append_markers(&image, &to_logs, deadline);
         let (of_groups, of_logs) = tokio::join!(biased; join_all(to_groups), to_logs);
-        let (mut of_groups, mut of_logs) = (of_groups.into_iter(), of_logs.into_iter().flatten());
+        let mut of_groups = of_groups.into_iter();
+        let mut of_logs = of_logs.into_iter().flatten();
         let mut next_code = |partition: &TopicPartition| {
             let code = if has_offsets(partition) {
                 of_groups.next()

@@ -52,9 +52,10 @@ impl ClusterMetadata for ClusterView {
         GroupTiming {
             session_timeout,
             // A node's settings may have changed since the group's values were validated.
-            heartbeat_interval: match interval < session_timeout {
-                true => interval,
-                false => session_timeout / 3,
+            heartbeat_interval: if interval < session_timeout {
+                interval
+            } else {
+                session_timeout / 3
             },
             assignment_interval: value("assignment.interval.ms"),
         }

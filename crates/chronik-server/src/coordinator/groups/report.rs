@@ -69,7 +69,8 @@ struct GroupOffset {
 impl GroupCoordinator {
     /// Adds the metrics of the groups that this node coordinates.
     pub(crate) async fn add_metrics(&self, scrape: &mut Scrape, image: &MetadataImage) {
-        let (mut facts, mut sizes) = (ShardCounts::default(), Vec::new());
+        let mut facts = ShardCounts::default();
+        let mut sizes = Vec::new();
         for shard in self.shards() {
             // A shard that is loading or unloading is skipped.
             let read_state = |shard: &GroupShard| (shard.facts(), group_sizes(shard, SERIES_MAX));
@@ -84,7 +85,8 @@ impl GroupCoordinator {
         let unreadable: u64 = loads.iter().map(|load| load.unreadable).sum();
         let damaged: u64 = loads.iter().map(|load| load.damaged).sum();
         let help = "Groups that this node coordinates, by state.";
-        let (by_state, mut groups) = (scrape.family(MetricType::Gauge, "groups", help), 0);
+        let by_state = scrape.family(MetricType::Gauge, "groups", help);
+        let mut groups = 0;
         for (state, count) in [
             ("Empty", facts.empty),
             ("PreparingRebalance", facts.preparing_rebalance),
@@ -145,9 +147,11 @@ impl GroupCoordinator {
 
     /// Adds consumer lag, up to [`SERIES_MAX`] series. Groups with members come first.
     async fn add_lags(&self, scrape: &mut Scrape, image: &MetadataImage) {
-        let help = "High watermark minus committed offset, or minus the log start if that is later; negative if the group is beyond the end.";
+        let help = "High watermark minus committed offset, or minus the log start if that is later; negative if the \
+                    group is beyond the end.";
         let lags = scrape.family(MetricType::Gauge, "group_lag", help);
-        let (mut left, mut left_out) = (SERIES_MAX, 0_usize);
+        let mut left = SERIES_MAX;
+        let mut left_out = 0_usize;
         let mut reported = BTreeSet::new();
         for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
             for shard in self.shards() {
@@ -155,7 +159,8 @@ impl GroupCoordinator {
                 let read_state = move |shard: &GroupShard| offsets(shard, of, left + 1);
                 let offsets = self.runtime.read_state(shard, read_state).await;
                 for committed in offsets.unwrap_or_default() {
-                    let (topic, partition) = (&committed.topic, committed.partition);
+                    let topic = &committed.topic;
+                    let partition = committed.partition;
                     // Skips groups that the first pass has reported, because their last member may have left since.
                     // Also skips offsets of a deleted topic, which are removed with the topic.
                     let is_reported =
@@ -242,9 +247,10 @@ impl GroupCoordinator {
         let is_assigned = view.group_type != "classic"
             || view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
-            let assigned = match is_assigned {
-                true => assigned(&member.assignment, limit),
-                false => None,
+            let assigned = if is_assigned {
+                assigned(&member.assignment, limit)
+            } else {
+                None
             };
             json!({
                 "id": member.id.as_str(),

@@ -27,7 +27,8 @@ impl GroupCoordinator {
     ) -> (Vec<GroupSample>, usize) {
         let mut left = *budget;
         let read_state = move |shard: &GroupShard| {
-            let (mut readings, mut left_out) = (Vec::new(), 0);
+            let mut readings = Vec::new();
+            let mut left_out = 0;
             for (id, _, _) in shard.sizes().filter(|(id, _, members)| {
                 (*members > 0) == have_members && (have_members || !is_generated(id))
             }) {
@@ -105,10 +106,8 @@ fn sample(
                 .or_default()
                 .entry(partition.get())
                 .or_default();
-            (entry.committed, entry.committed_ms) = (
-                Some(committed.offset.get()),
-                committed.committed_at.as_millis(),
-            );
+            entry.committed = Some(committed.offset.get());
+            entry.committed_ms = committed.committed_at.as_millis();
         }
     }
     let mut is_stable = view.state == GroupState::Stable

@@ -38,7 +38,8 @@ impl LedPartition {
     }
 
     async fn with_config(isr: &[NodeId], elr: &[NodeId], config: LogConfig) -> Self {
-        let (disk, dir) = (SimDisk::new(), Path::new("/data"));
+        let disk = SimDisk::new();
+        let dir = Path::new("/data");
         disk.create_dir_all(dir).unwrap();
         let env = Env {
             disk: Arc::new(disk.clone()),
@@ -124,7 +125,8 @@ impl LedPartition {
     }
 
     fn load(&self) -> tokio::task::JoinHandle<Option<Loaded<GroupShard>>> {
-        let (clock, partition) = (self.clock.clone(), Arc::clone(&self.partition));
+        let clock = self.clock.clone();
+        let partition = Arc::clone(&self.partition);
         tokio::spawn(async move {
             load::<GroupShard>(&clock, &partition, Settings::default(), None, None).await
         })
@@ -189,7 +191,8 @@ async fn a_corrupt_range_is_skipped_only_if_no_other_replica_may_have_it() {
 #[tokio::test(start_paused = true)]
 async fn the_only_in_sync_replica_loads_what_the_repair_restores() {
     let led = LedPartition::new(&[NODE], &[]).await;
-    let (log, last) = (led.partition.inspect().log, Offset::new(1));
+    let log = led.partition.inspect().log;
+    let last = Offset::new(1);
     let intact = log.read_verified(last, 1, last.next()).unwrap();
     let flip = |bytes: &mut Vec<u8>| *bytes.last_mut().unwrap() ^= 1;
     assert!(led.disk.damage(Path::new(LOG), flip));
@@ -211,7 +214,8 @@ async fn a_standby_pauses_while_a_leader_epoch_is_corrupt_and_continues_after_th
     let led = LedPartition::with_config(&[NODE], &[], one_batch_per_segment).await;
     let flip = |bytes: &mut Vec<u8>| bytes[LEADER_EPOCH_LOW_BYTE] ^= 1;
     assert!(led.disk.damage(Path::new(LOG), flip));
-    let (clock, partition) = (led.clock.clone(), Arc::clone(&led.partition));
+    let clock = led.clock.clone();
+    let partition = Arc::clone(&led.partition);
     let (stop, stopped) = oneshot::channel();
     let standby = tokio::spawn(async move {
         keep_warm::<GroupShard>(&clock, &partition, &Settings::default(), stopped).await

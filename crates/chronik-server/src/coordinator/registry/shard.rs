@@ -128,7 +128,8 @@ impl CoordinatorShard for RegistryShard {
     }
 
     fn replay(&mut self, key: Option<&Bytes>, value: Option<&Bytes>) -> Result<(), ReplayError> {
-        let (key, value) = (key.map(Bytes::as_ref), value.map(Bytes::as_ref));
+        let key = key.map(Bytes::as_ref);
+        let value = value.map(Bytes::as_ref);
         self.apply(self.next, key, value);
         self.next = self.next.next();
         Ok(())
@@ -151,7 +152,8 @@ impl CoordinatorShard for RegistryShard {
     fn replay_marker(&mut self, producer: ProducerId, result: TransactionResult) {
         let records = self.pending.remove(&producer).into_iter().flatten();
         for record in records.filter(|_| result == TransactionResult::Commit) {
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
             self.apply(record.offset, key, value);
         }
     }
@@ -165,7 +167,8 @@ impl CoordinatorShard for RegistryShard {
             tracing::error!(
                 event = "registry_read_only",
                 reason,
-                "the schema registry refuses changes, because it could give out an id twice; see docs/schema-registry.md"
+                "the schema registry refuses changes, because it could give out an id twice; see \
+                 docs/schema-registry.md"
             );
         } else {
             self.due = super::batches(self.state.missing_id_records()).into();
@@ -291,7 +294,11 @@ impl ServedShard for RegistryShard {
                 );
             }
             ShardEvent::Unusable { offset } => {
-                tracing::error!(event = "registry_unusable", %offset, "this replica of _schemas is corrupt; an intact replica will take over the schema registry");
+                tracing::error!(
+                    event = "registry_unusable",
+                    %offset,
+                    "this replica of _schemas is corrupt; an intact replica will take over the schema registry"
+                );
             }
             ShardEvent::Unread { offset, error } => {
                 tracing::error!(event = "registry_unread", %offset, %error, "cannot read _schemas; retrying");
@@ -300,7 +307,11 @@ impl ServedShard for RegistryShard {
                 tracing::error!(event = "registry_damaged", %offset, %next, "skipped a corrupt range of _schemas");
             }
             ShardEvent::Unreadable { error } => {
-                tracing::error!(event = "registry_record_unreadable", %error, "skipped an unreadable batch of _schemas");
+                tracing::error!(
+                    event = "registry_record_unreadable",
+                    %error,
+                    "skipped an unreadable batch of _schemas"
+                );
             }
             ShardEvent::AppendFailed { reason } => {
                 tracing::warn!(

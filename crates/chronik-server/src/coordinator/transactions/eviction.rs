@@ -22,7 +22,8 @@ const ROUND_MAX: Duration = Duration::from_secs(2);
 impl TransactionCoordinator {
     /// Runs one eviction round if the budget is nearly used up and no other request is running a round.
     pub(super) async fn evict_if_nearly_full(&self) {
-        let (clock, percent) = (&self.runtime.env.clock, self.memory().max() / 100);
+        let clock = &self.runtime.env.clock;
+        let percent = self.memory().max() / 100;
         if self.memory().used() <= percent * START_PERCENT {
             return;
         }
@@ -51,7 +52,8 @@ impl TransactionCoordinator {
 
     /// Evicts idle ids to free `wanted` bytes. Returns whether enough ids were idle.
     async fn evict(&self, now: Timestamp, wanted: usize) -> bool {
-        let (mut holdings, mut shards) = (Holdings::default(), Vec::new());
+        let mut holdings = Holdings::default();
+        let mut shards = Vec::new();
         for shard in self.runtime.shards() {
             let read_state = move |shard: &TransactionShard| shard.holdings(now);
             // A shard that is loading or unloading is skipped.

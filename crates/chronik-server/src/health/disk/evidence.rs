@@ -33,7 +33,9 @@ impl Evidence {
         probes: &Probes,
         known: Option<DiskFault>,
     ) -> (DiskLatency, Option<DiskFault>) {
-        let (env, logs, now) = (&node.env, node.replicas.logs(), node.env.clock.now());
+        let env = &node.env;
+        let logs = node.replicas.logs();
+        let now = node.env.clock.now();
         let before = std::mem::replace(&mut self.activity, logs.disk_activity());
         let commits = u32::try_from(self.activity.commits - before.commits).unwrap_or(u32::MAX);
         let commit = (self.activity.commit_time - before.commit_time)
@@ -93,10 +95,8 @@ async fn shortage(
 
 /// Writes and removes a test file. While there are no appends, nothing else would show that a quota is still exhausted.
 async fn write_new_file(node: &Broker) -> io::Result<()> {
-    let (disk, path) = (
-        Arc::clone(&node.env.disk),
-        node.data_dir.path.join(SPACE_PROBE_FILE),
-    );
+    let disk = Arc::clone(&node.env.disk);
+    let path = node.data_dir.path.join(SPACE_PROBE_FILE);
     task::blocking(move || {
         let written = disk
             .open(&path, OpenMode::CreateOrOpen)?

@@ -99,7 +99,9 @@ impl Probes {
 
 impl Probe {
     async fn run(&self, node: &Broker, interval: Duration) {
-        let (clock, mut images, mut file) = (&node.env.clock, node.image.clone(), None);
+        let clock = &node.env.clock;
+        let mut images = node.image.clone();
+        let mut file = None;
         loop {
             while super::peers(node, &images.borrow_and_update())
                 .next()
@@ -135,7 +137,8 @@ impl Probe {
 
     async fn attempt(&self, env: &Env, open: &mut Option<Arc<dyn File>>) -> io::Result<()> {
         let _waiting = env.waiting_for(self.cause);
-        let (disk, path) = (Arc::clone(&env.disk), self.path.clone());
+        let disk = Arc::clone(&env.disk);
+        let path = self.path.clone();
         let file =
             match open.clone() {
                 Some(file) => file,

@@ -23,7 +23,8 @@ pub(super) async fn watch(node: &Broker) {
         }
         if let Some(path) = removed {
             let reason = format!(
-                "{} was removed while the node was writing to it. If it was only moved, put it back; then start the node again",
+                "{} was removed while the node was writing to it. If it was only moved, put it back; then start the \
+                 node again",
                 path.display()
             );
             node.env.exit.fatal(ExitCode::Storage, &reason).await;

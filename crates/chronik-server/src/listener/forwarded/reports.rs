@@ -53,7 +53,8 @@ pub(super) fn traffic_history(node: &Broker) -> Value {
 /// A group's history. The samples are sums over the group's topics, so the list is empty unless the user may describe
 /// the group and all its topics.
 pub(super) fn group_history(node: &Broker, caller: Caller<'_>, group: &str) -> Value {
-    let (image, now) = (node.image(), node.env.clock.now());
+    let image = node.image();
+    let now = node.env.clock.now();
     let history = node.history.groups.lock().report(now, group);
     let may_describe = |resource: Resource<'_>| node.may(caller, AclOperation::Describe, resource);
     let history = history.filter(|(topics, _)| {
@@ -88,7 +89,8 @@ pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
 
 /// The followers outside the ISR, in the topics that the user may describe.
 pub(super) fn followers(node: &Broker, caller: Caller<'_>) -> Value {
-    let (image, now) = (node.image(), node.env.clock.now());
+    let image = node.image();
+    let now = node.env.clock.now();
     let mut items = Vec::new();
     for partition in node.replicas.all() {
         let (topic, id) = partition.key();

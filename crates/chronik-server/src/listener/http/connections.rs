@@ -104,10 +104,13 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
             open.remove(oldest);
         }
         let has_request = Arc::new(AtomicBool::new(false));
-        let (tls, router, flag) = (tls.clone(), router.clone(), Arc::clone(&has_request));
+        let tls = tls.clone();
+        let router = router.clone();
+        let flag = Arc::clone(&has_request);
         let served = async move {
             let _ = socket.set_nodelay(true);
-            let ((mut read, write), mut first) = (socket.into_split(), [0]);
+            let (mut read, write) = socket.into_split();
+            let mut first = [0];
             let is_plain = match tls {
                 Tls::Required(_) => false,
                 Tls::Off | Tls::Optional(_) => {
@@ -126,7 +129,13 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
                     serve(tokio::io::join(read, write), router, flag, reuse).await;
                 }
                 Err(error) => {
-                    tracing::warn!(event = "tls_handshake_failed", %peer, listener = HTTP_LISTENER, error, "closing a connection: the TLS handshake failed");
+                    tracing::warn!(
+                        event = "tls_handshake_failed",
+                        %peer,
+                        listener = HTTP_LISTENER,
+                        error,
+                        "closing a connection: the TLS handshake failed"
+                    );
                 }
             }
         };
@@ -188,7 +197,8 @@ async fn serve(
     let pages = TowerToHyperService::new(router);
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         has_request.store(true, Ordering::Relaxed);
-        let (response, has_request) = (pages.call(request), Arc::clone(&has_request));
+        let response = pages.call(request);
+        let has_request = Arc::clone(&has_request);
         let must_close = Arc::clone(&must_close);
         async move {
             let mut response = response.await;

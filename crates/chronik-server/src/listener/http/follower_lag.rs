@@ -35,7 +35,8 @@ pub(super) fn add_metrics(scrape: &mut Scrape, node: &Broker) {
 
 /// Every registered node has an entry, so that a series does not appear and disappear as leaderships move.
 fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
-    let (image, now) = (node.image(), node.env.clock.now());
+    let image = node.image();
+    let now = node.env.clock.now();
     let brokers = image.brokers().map(|broker| (broker.node, Lag::default()));
     let mut lags: BTreeMap<_, _> = brokers.collect_btree();
     for partition in node.replicas.all() {

@@ -128,9 +128,10 @@ impl Gateway {
             let (node, _) = self.started(request)?;
             let token = Token::parse(token).ok_or(LoginError::Required)?;
             let why = "it cannot reach the nodes that hold the session, which may not have ended";
-            match sessions::end(node, &token).await {
-                true => Ok(()),
-                false => Err(LoginError::Unavailable(why.to_owned())),
+            if sessions::end(node, &token).await {
+                Ok(())
+            } else {
+                Err(LoginError::Unavailable(why.to_owned()))
             }
         })
     }
@@ -257,9 +258,10 @@ impl ConsoleUser {
         let addresses = image.brokers().filter_map(|broker| {
             let mut listeners = broker.listeners.iter();
             let first = listeners.find(|listener| listener.name != crate::peer::LISTENER)?;
-            let address = match first.host.contains(':') {
-                true => format!("[{}]:{}", first.host, first.port),
-                false => format!("{}:{}", first.host, first.port),
+            let address = if first.host.contains(':') {
+                format!("[{}]:{}", first.host, first.port)
+            } else {
+                format!("{}:{}", first.host, first.port)
             };
             Some((broker.node, address))
         });

@@ -73,7 +73,8 @@ impl Client {
         node: &Arc<Broker>,
         header: &HeaderValue,
     ) -> Result<Principal, Failure> {
-        let (credentials, now) = (node.image().credentials().clone(), node.env.clock.wall());
+        let credentials = node.image().credentials().clone();
+        let now = node.env.clock.wall();
         if let Some(login) = &*self.login.lock()
             && login.header == header
             && login.credentials.is_shared_with(&credentials)
@@ -93,7 +94,8 @@ impl Client {
 
     /// Whether `max.connections.per.ip` is 0 for the client's address.
     pub(super) fn is_excluded(&self, node: &Broker) -> bool {
-        let (image, config) = (&node.image(), &node.config);
+        let image = &node.image();
+        let config = &node.config;
         let limits = BrokerSettings { image, config }.connection_limits(HTTP_LISTENER);
         limits.of_address(self.peer.ip()) == Some(0)
     }
@@ -111,10 +113,12 @@ impl Client {
             is_remote: !self.peer.ip().is_loopback(),
             has_certificate: grant.trusted.is_some(),
         });
-        let is_accepted = match grant.has_secret {
-            _ if grant.account.is_some() => node.security.oidc.is_some(),
-            true => !logins.listeners.is_empty(),
-            false => logins.accepts_certificate,
+        let is_accepted = if grant.account.is_some() {
+            node.security.oidc.is_some()
+        } else if grant.has_secret {
+            !logins.listeners.is_empty()
+        } else {
+            logins.accepts_certificate
         };
         (is_accepted || !node.config.sasl.is_http_login_required)
             && grant.is_trusted(&node.security.tls)
@@ -231,7 +235,8 @@ pub(super) async fn log_in(
     client: &Client,
     header: &HeaderValue,
 ) -> Result<Identity, Failure> {
-    let (peer, listeners) = (client.peer, client.logins(node).listeners);
+    let peer = client.peer;
+    let listeners = client.logins(node).listeners;
     let received = node.env.clock.now();
     let text = header.to_str().unwrap_or_default();
     let (scheme, value) = text.split_once(' ').unwrap_or_default();

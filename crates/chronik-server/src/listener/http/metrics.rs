@@ -102,7 +102,8 @@ fn add_open_transactions(scrape: &mut Scrape, node: &Broker) {
     let idle_ms_max = i64::try_from(idle_max.as_millis()).unwrap_or(i64::MAX);
     let now = node.env.clock.wall().as_millis();
     let late_since = Timestamp::from_millis(now.saturating_sub(idle_ms_max));
-    let (mut lag_max, mut late) = (0, 0);
+    let mut lag_max = 0;
+    let mut late = 0;
     for partition in node.replicas.all() {
         if let Ok(positions) = partition.positions(None) {
             let lag = positions.high_watermark.get() - positions.stable.last_stable_offset.get();
@@ -110,7 +111,8 @@ fn add_open_transactions(scrape: &mut Scrape, node: &Broker) {
             late += u64::from(partition.has_transaction_idle_since(late_since));
         }
     }
-    let help = "The most offsets by which a partition led by this node has its last stable offset behind its high watermark.";
+    let help = "The most offsets by which a partition led by this node has its last stable offset behind its high \
+                watermark.";
     scrape.gauge("last_stable_offset_lag_max", help, lag_max);
     let help = "Partitions led by this node with a transaction that is open long after transaction.max.timeout.ms.";
     scrape.gauge("partitions_with_late_transactions", help, late);
@@ -126,7 +128,8 @@ fn add_replication(scrape: &mut Scrape, node: &Broker) {
     replication.throttles.add_metrics(scrape);
     let partitions = node.replicas.all();
     let held = partitions.iter().filter(|p| p.is_removal_held()).count();
-    let help = "Partitions led by this node that keep tombstones and transaction markers for a replica outside the ISR.";
+    let help = "Partitions led by this node that keep tombstones and transaction markers for a replica outside \
+                the ISR.";
     scrape.gauge("partitions_removal_held", help, held);
     let rebuilding = partitions.iter().filter(|p| p.is_rebuilding()).count();
     let help = "Replicas on this node that are being rebuilt and still have their old log.";

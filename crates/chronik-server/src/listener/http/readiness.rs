@@ -42,21 +42,19 @@ async fn answer(
     let Some(node) = pages.node.get().filter(|_| stage == Stage::Ready) else {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("no: {stage}\n"));
     };
-    let asked = id.map_or(node.config.node_id, |Path(id)| NodeId::new(id));
+    let requested = id.map_or(node.config.node_id, |Path(id)| NodeId::new(id));
     let survey = Survey::take(node, Scope::None).await;
-    if !survey.nodes().contains(&asked) {
-        let text = format!("node {asked} is not part of the cluster\n");
+    if !survey.nodes().contains(&requested) {
+        let text = format!("node {requested} is not part of the cluster\n");
         return (StatusCode::NOT_FOUND, text);
     }
-    let blockers = blockers(&survey, asked);
-    match blockers.is_empty() {
-        true => (StatusCode::OK, "yes\n".to_owned()),
-        false if !viewer.is_some_and(|viewer| viewer.may_describe(Resource::CLUSTER)) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "no\n".to_owned())
-        }
-        false => {
-            let text = format!("no: {}\n", blockers.join("; "));
-            (StatusCode::SERVICE_UNAVAILABLE, text)
-        }
+    let blockers = blockers(&survey, requested);
+    if blockers.is_empty() {
+        (StatusCode::OK, "yes\n".to_owned())
+    } else if viewer.is_some_and(|viewer| viewer.may_describe(Resource::CLUSTER)) {
+        let text = format!("no: {}\n", blockers.join("; "));
+        (StatusCode::SERVICE_UNAVAILABLE, text)
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "no\n".to_owned())
     }
 }

@@ -208,9 +208,10 @@ async fn charge(
     let replies = &node.budgets.replies;
     // A response up to the size of a schema queues for memory along with the fetches. A larger response is a long list,
     // and must leave half of the budget to the fetches.
-    let memory = match body.len() <= BODY_BYTES_MAX {
-        true => (timeout(WAIT_MAX, replies.reserve(body.len())).await.ok()).and_then(Result::ok),
-        false => replies.try_reserve_spare(body.len()),
+    let memory = if body.len() <= BODY_BYTES_MAX {
+        (timeout(WAIT_MAX, replies.reserve(body.len())).await.ok()).and_then(Result::ok)
+    } else {
+        replies.try_reserve_spare(body.len())
     };
     let text = "The node has no memory for this response; retry, or page with offset and limit";
     let _memory = memory.ok_or_else(|| unavailable(text))?;

@@ -193,7 +193,8 @@ impl Connection {
 
     /// Runs an exchange within its deadline, records the outcome, and delays a failure.
     async fn authenticate(&mut self, handshake: Option<Frame>) -> Result<Success, End> {
-        let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
+        let node = Arc::clone(&self.node);
+        let info = Arc::clone(&self.info);
         let config = &node.config.sasl.listeners[&*info.listener];
         let mut progress = Progress {
             chosen: None,
@@ -249,7 +250,8 @@ impl Connection {
         handshake: Option<Frame>,
         progress: &mut Progress,
     ) -> Result<Success, Stop> {
-        let (node, info) = (Arc::clone(&self.node), Arc::clone(&self.info));
+        let node = Arc::clone(&self.node);
+        let info = Arc::clone(&self.info);
         let handshake = match handshake {
             Some(frame) => frame,
             None => self.serve_api_versions().await?,
@@ -296,8 +298,8 @@ impl Connection {
                 return Ok(frame);
             }
             let admitted = api::admit(Arc::clone(&self.node), Arc::clone(&self.info), frame);
-            let answer = admitted.await.map_err(End::Refused)?.await;
-            self.answer(answer, false).await?;
+            let response = admitted.await.map_err(End::Refused)?.await;
+            self.answer(response, false).await?;
         }
         Err(Failure::UnexpectedRequest.into())
     }
@@ -425,7 +427,7 @@ impl Connection {
     async fn send(&mut self, rope: Rope) -> Result<(), End> {
         let regions = Default::default();
         let reply = Reply { rope, regions };
-        let answer = Answer::Reply { reply, held: None };
-        self.answer(Ok(answer), false).await
+        let response = Answer::Reply { reply, held: None };
+        self.answer(Ok(response), false).await
     }
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 
-use crate::api::{Answer, PendingAnswer, Refused};
+use crate::api::{Answer, PendingResponse, Refused};
 
 /// A connection stops reading while its requests in flight have this many bytes.
 pub(super) const PIPELINE_BYTES: usize = 8 << 20;
@@ -17,7 +17,7 @@ const JOINED_BYTES: usize = 16 << 10;
 /// The pending responses of one connection.
 pub(super) struct Pipeline {
     /// Each pending response, with the size of its request.
-    pending: VecDeque<(PendingAnswer, usize)>,
+    pending: VecDeque<(PendingResponse, usize)>,
     bytes: usize,
     requests_max: usize,
     bytes_max: usize,
@@ -42,17 +42,17 @@ impl Pipeline {
         self.is_empty() || (self.pending.len() < self.requests_max && self.bytes < self.bytes_max)
     }
 
-    pub(super) fn push(&mut self, answer: PendingAnswer, request_bytes: usize) {
+    pub(super) fn push(&mut self, response: PendingResponse, request_bytes: usize) {
         self.bytes += request_bytes;
-        self.pending.push_back((answer, request_bytes));
+        self.pending.push_back((response, request_bytes));
     }
 
     /// Returns the oldest response, joined with the small responses behind it that are also ready. Cancel-safe, and
     /// never ready while the pipeline is empty.
     pub(super) async fn next(&mut self) -> Result<Answer, Refused> {
         poll_fn(|cx| {
-            let mut answer = std::task::ready!(self.poll_front(cx));
-            if let Ok(Answer::Reply { reply, held: None }) = &mut answer {
+            let mut response = std::task::ready!(self.poll_front(cx));
+            if let Ok(Answer::Reply { reply, held: None }) = &mut response {
                 while reply.regions.is_empty()
                     && reply.len() < JOINED_BYTES
                     && let Poll::Ready(next) = self.poll_front(cx)
@@ -74,19 +74,19 @@ impl Pipeline {
                     }
                 }
             }
-            Poll::Ready(answer)
+            Poll::Ready(response)
         })
         .await
     }
 
     fn poll_front(&mut self, cx: &mut Context<'_>) -> Poll<Result<Answer, Refused>> {
-        let Some((answer, bytes)) = self.pending.front_mut() else {
+        let Some((response, bytes)) = self.pending.front_mut() else {
             return Poll::Pending;
         };
-        let answer = std::task::ready!(answer.as_mut().poll(cx));
+        let response = std::task::ready!(response.as_mut().poll(cx));
         self.bytes -= *bytes;
         self.pending.pop_front();
-        Poll::Ready(answer)
+        Poll::Ready(response)
     }
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
     use crate::net::Reply;
 
-    fn ready(text: &'static str) -> PendingAnswer {
+    fn ready(text: &'static str) -> PendingResponse {
         let mut rope = Rope::default();
         rope.push(Bytes::from_static(text.as_bytes()));
         let regions = VecDeque::new();
@@ -116,9 +116,9 @@ mod tests {
     #[tokio::test]
     async fn ready_responses_are_joined_in_order_up_to_a_failure_or_a_pending_one() {
         let mut pipeline = Pipeline::new(100, 100);
-        let failure: PendingAnswer = Box::pin(async { Err(Refused::FailedWithoutResponse) });
-        let pending: PendingAnswer = Box::pin(std::future::pending());
-        for answer in [
+        let failure: PendingResponse = Box::pin(async { Err(Refused::FailedWithoutResponse) });
+        let pending: PendingResponse = Box::pin(std::future::pending());
+        for response in [
             ready("a"),
             ready("b"),
             failure,
@@ -126,7 +126,7 @@ mod tests {
             pending,
             ready("d"),
         ] {
-            pipeline.push(answer, 1);
+            pipeline.push(response, 1);
         }
         assert_eq!(next_text(&mut pipeline).await.unwrap(), "ab");
         assert_eq!(next_text(&mut pipeline).await, None);

@@ -37,7 +37,13 @@ pub(super) async fn open(
         Err(Some(error)) => {
             node.metrics.connection_closed(true);
             info.note_mismatch(Fault::TlsFailed, &error);
-            tracing::warn!(event = "tls_handshake_failed", peer = %info.peer, listener = %info.listener, error, "closing a connection: the TLS handshake failed");
+            tracing::warn!(
+                event = "tls_handshake_failed",
+                peer = %info.peer,
+                listener = %info.listener,
+                error,
+                "closing a connection: the TLS handshake failed"
+            );
         }
     }
     None

@@ -28,13 +28,15 @@ impl Admission {
         if accepted.has_secret {
             return Self::Admitted;
         }
-        let (config, image) = (&context.node.config, context.raft.image().borrow().clone());
+        let config = &context.node.config;
+        let image = context.raft.image().borrow().clone();
         let is_guarded =
             !config.cluster_secret.is_empty() || config.restricts_clients() || has_sasl(&image);
         let member = accepted.peer.member;
-        match !is_guarded || is_registered(&image, member) {
-            true => Self::Admitted,
-            false => Self::in_quorum(&context.raft.metrics(), member),
+        if !is_guarded || is_registered(&image, member) {
+            Self::Admitted
+        } else {
+            Self::in_quorum(&context.raft.metrics(), member)
         }
     }
 
@@ -71,7 +73,10 @@ impl Admission {
 /// The reason why a node without the secret is refused. Both nodes log it.
 pub(super) fn refusal(member: Member) -> String {
     format!(
-        "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with --cluster-secret-file; if instead it is a controller that joined while the refusing node was down, restart it so that an older member takes over"
+        "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to \
+         the running nodes (docs/security.md, \"The cluster secret\"), and start the new node with \
+         --cluster-secret-file; if instead it is a controller that joined while the refusing node was down, restart \
+         it so that an older member takes over"
     )
 }
 

@@ -20,7 +20,8 @@ const CONCURRENT_MAX: usize = 64;
 
 /// Checks the provider once, and then runs until the task is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
-    let (sessions, clock) = (&node.security.sessions, &node.env.clock);
+    let sessions = &node.security.sessions;
+    let clock = &node.env.clock;
     if let Some(oidc) = &node.security.oidc
         && let Err(error) = oidc.probe().await
     {
@@ -54,7 +55,8 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     let (Some(oidc), Some(mut renewal)) = (&node.security.oidc, session.renewal) else {
         unreachable!("the task runs only with a provider, and only a renewal has turns");
     };
-    let (sessions, clock) = (&node.security.sessions, &node.env.clock);
+    let sessions = &node.security.sessions;
+    let clock = &node.env.clock;
     let needed = majority(renewal.holders.len());
     if gather(node, key, &renewal.holders, &Request::Claim(claim), needed)
         .await
@@ -62,10 +64,8 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     {
         return sessions.on_claim_lost(&key, claim, clock.now());
     }
-    let (principal, token) = (
-        &session.grant.principal,
-        renewal.refresh_token.get_or_insert_default(),
-    );
+    let principal = &session.grant.principal;
+    let token = renewal.refresh_token.get_or_insert_default();
     let outcome = oidc
         .refresh(principal, &renewal.subject, renewal.user_info, token)
         .await;
@@ -83,12 +83,13 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     };
     renewal.advance(node.config.node_id, outcome.is_ok());
     let holders = renewal.holders.clone();
-    let report = match has_ended {
-        true => Request::End,
-        false => Request::Refreshed(Box::new(Refreshed {
+    let report = if has_ended {
+        Request::End
+    } else {
+        Request::Refreshed(Box::new(Refreshed {
             renewal,
             confirmed: outcome.ok(),
-        })),
+        }))
     };
     join_all(
         holders

@@ -205,7 +205,8 @@ fn write_renewal(w: &mut Writer, renewal: &Renewal) {
 }
 
 fn read_renewal(r: &mut Reader<'_>) -> Result<Renewal, DecodeError> {
-    let (mut subject, mut user_info) = (r.str()?, None);
+    let mut subject = r.str()?;
+    let mut user_info = None;
     if subject.is_empty() {
         user_info = Some(UserInfoParts {
             person: r.bool()?,
@@ -323,7 +324,8 @@ mod tests {
             address: [10, 0, 0, 1].into(),
             forwarded_for: Some(OTHER),
         };
-        let (five, applied) = (&b"\x01\0\0\0\0\0\0\0\x05"[..], Some(LogIndex::new(5)));
+        let five = &b"\x01\0\0\0\0\0\0\0\x05"[..];
+        let applied = Some(LogIndex::new(5));
         let tail = [&b"\0\0\0\x0810.0.0.1\x01"[..], &OTHER, five].concat();
         let hold = |stored: &[u8], source| {
             let session = Session {

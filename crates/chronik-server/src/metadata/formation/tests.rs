@@ -43,7 +43,8 @@ async fn formation(dir: &std::path::Path, with_majority: bool) -> Formation {
     };
     let options = RaftOptions::new(env.clone(), dir.join("m"), me, Arc::new(NoTransport));
     let raft = RaftNode::start(options).await.unwrap();
-    let (rng, clock) = (env.rng.clone(), env.clock.clone());
+    let rng = env.rng.clone();
+    let clock = env.clock.clone();
     let peers = Peers::new(me, data_dir.cluster_id(), Secret::default(), rng, clock);
     let part = FormationSettings {
         voters: vec![voter(2), voter(3), voter(4)],
@@ -90,9 +91,9 @@ async fn a_lower_voters_proposal_replaces_an_own_proposal_that_has_not_begun() {
             assert!(two.begin(chosen).await.is_ok());
         }
         let of_higher = form(member(3), cluster(8), &two);
-        assert!(two.answer_form(&of_higher).await.is_err());
+        assert!(two.handle_form(&of_higher).await.is_err());
         let of_lower = form(member(1), cluster(9), &two);
-        let accepted = two.answer_form(&of_lower).await;
+        let accepted = two.handle_form(&of_lower).await;
         assert_eq!(accepted.is_err(), has_begun, "{accepted:?}");
         if !has_begun {
             assert!(
@@ -132,11 +133,11 @@ async fn an_existing_cluster_replaces_an_own_proposal_that_has_not_begun() {
 async fn an_acceptance_ends_once_its_initiator_is_in_another_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let two = formation(dir.path(), true).await;
-    let accepted = two.answer_form(&form(member(1), cluster(9), &two)).await;
+    let accepted = two.handle_form(&form(member(1), cluster(9), &two)).await;
     assert!(accepted.is_ok(), "{accepted:?}");
     let of_other = form(member(0), cluster(8), &two);
     assert!(
-        two.answer_form(&of_other).await.is_err(),
+        two.handle_form(&of_other).await.is_err(),
         "a voter accepts only one proposal"
     );
 
@@ -153,7 +154,7 @@ async fn an_acceptance_ends_once_its_initiator_is_in_another_cluster() {
     two.drop_abandoned_proposal(before, &responses(cluster(8)))
         .await;
     assert_eq!(two.data_dir.membership().await, Membership::default());
-    let accepted = two.answer_form(&of_other).await;
+    let accepted = two.handle_form(&of_other).await;
     assert!(accepted.is_ok(), "{accepted:?}");
     two.raft.shutdown().await;
 }
@@ -162,7 +163,7 @@ async fn an_acceptance_ends_once_its_initiator_is_in_another_cluster() {
 async fn a_directory_of_another_cluster_cannot_join_and_the_error_has_a_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let two = formation(dir.path(), false).await;
-    let accepted = two.answer_form(&form(member(1), cluster(8), &two)).await;
+    let accepted = two.handle_form(&form(member(1), cluster(8), &two)).await;
     assert!(accepted.is_ok(), "{accepted:?}");
     let before = two.data_dir.membership().await;
     let other = introduction(member(3), cluster(9), true);
@@ -170,7 +171,8 @@ async fn a_directory_of_another_cluster_cannot_join_and_the_error_has_a_remedy()
         panic!("it belongs to another cluster");
     };
     let expected = format!(
-        "this data directory belongs to cluster {}, proposed by {}; start that node too, or start with an empty data directory",
+        "this data directory belongs to cluster {}, proposed by {}; start that node too, or start with an empty data \
+         directory",
         cluster(8),
         member(1)
     );
@@ -214,12 +216,12 @@ async fn a_member_contacts_the_nodes_in_its_metadata_log_and_in_its_settings() {
         node_id: ANY_NODE,
         ..three.clone()
     };
-    for (named, asked) in [
+    for (named, requested) in [
         (vec![], vec![three.clone()]),
         (vec![same, voter(4)], vec![three, voter(4)]),
     ] {
         two.others = named.into();
-        assert_eq!(two.all_others(), asked);
+        assert_eq!(two.all_others(), requested);
     }
     two.raft.shutdown().await;
 }

@@ -115,7 +115,9 @@ mod tests {
 
     #[test]
     fn voters_change_one_at_a_time_and_only_towards_a_responding_majority() {
-        let (leader, yes, no) = ((1, true, true, None), Some(true), Some(false));
+        let leader = (1, true, true, None);
+        let yes = Some(true);
+        let no = Some(false);
         assert_eq!(change(&[leader, (2, false, true, None)], 0), None);
         let two_wanted = [leader, (2, false, false, yes), (3, false, true, yes)];
         assert_eq!(change(&two_wanted, 0), voters(&[1, 3]));

@@ -39,7 +39,8 @@ impl Report {
         Ok(Self {
             member: read_member(&mut r)?,
             position: r.option(|r| {
-                let (term, index) = (r.u64()?, LogIndex::new(r.u64()?));
+                let term = r.u64()?;
+                let index = LogIndex::new(r.u64()?);
                 Ok(LogPosition { term, index })
             })?,
             leader: r.option(read_member)?,
@@ -75,7 +76,8 @@ impl fmt::Display for Refusal {
             }
             Self::LeaderAlive { heard_by, leader } => write!(
                 f,
-                "node {heard_by} is in contact with an active controller, node {leader}, so a majority may be running; check the network of this node"
+                "node {heard_by} is in contact with an active controller, node {leader}, so a majority may be \
+                 running; check the network of this node"
             ),
             Self::LongerLog(node) => write!(
                 f,

@@ -37,9 +37,9 @@ async fn register_other(broker: &Broker) -> BrokerEpoch {
         rack: None,
         features: features::supported(),
     });
-    let (_, answer) = submit(broker, register).await;
-    let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = answer else {
-        panic!("unexpected response: {answer:?}")
+    let (_, response) = submit(broker, register).await;
+    let ControllerResponse::RegisterBroker(Ok(broker_epoch)) = response else {
+        panic!("unexpected response: {response:?}")
     };
     broker_epoch
 }
@@ -84,14 +84,14 @@ async fn response_error_codes<R: Request>(
         mute: chronik_security::quota::Mute::default(),
     });
     let admitted = api::admit(node, connection, frame).await;
-    let answer = admitted.unwrap().await.unwrap();
-    let Answer::Reply { reply, .. } = answer else {
+    let response = admitted.unwrap().await.unwrap();
+    let Answer::Reply { reply, .. } = response else {
         panic!("the request got no response")
     };
     let frame = reply.rope.into_bytes().slice(4..);
-    let (_, answer) = decode_response::<R::Response>(version, &frame, Limits::default()).unwrap();
+    let (_, response) = decode_response::<R::Response>(version, &frame, Limits::default()).unwrap();
     let mut codes = Vec::new();
-    Response::visit_errors(&answer, &mut |code| codes.push(code));
+    Response::visit_errors(&response, &mut |code| codes.push(code));
     codes
 }
 
@@ -104,7 +104,8 @@ async fn assert_serves_client_with_newer_metadata<R: Request>(
     version: i16,
     request: impl FnOnce(i32) -> R,
 ) {
-    let (broker, me) = (&node.broker, node.broker.config.node_id);
+    let broker = &node.broker;
+    let me = node.broker.config.node_id;
     set_other(broker, other, WantedStatus::Unfenced).await;
     let create = ControllerRequest::CreateTopics(CreateTopics {
         topics: vec![CreatableTopic {
@@ -128,18 +129,18 @@ async fn assert_serves_client_with_newer_metadata<R: Request>(
     assert_eq!(led.leader, Some(me));
 
     let request = request(led.leader_epoch.get());
-    let mut answer = pin!(response_error_codes(
+    let mut response = pin!(response_error_codes(
         Arc::clone(&node.services),
         version,
         request
     ));
     tokio::select! {
         biased;
-        codes = &mut answer => panic!("{topic} is refused by an old image: {codes:?}"),
+        codes = &mut response => panic!("{topic} is refused by an old image: {codes:?}"),
         () = std::future::ready(()) => {}
     }
     drop(held);
-    let codes = tokio::time::timeout(DEADLINE, answer).await.unwrap();
+    let codes = tokio::time::timeout(DEADLINE, response).await.unwrap();
     assert!(codes.iter().all(|code| *code == 0), "{topic}: {codes:?}");
 }
 

@@ -65,7 +65,11 @@ impl Pressure {
         let filling = disks.iter().filter(is_filling).map(|(node, _)| *node);
         let filling: BTreeSet<_> = filling.collect_btree();
         if let Some(node) = filling.first().filter(|_| self.filling.is_empty()) {
-            tracing::info!(event = "remote_eviction_early", %node, "a disk is filling; tiered topics evict more than their local retention");
+            tracing::info!(
+                event = "remote_eviction_early",
+                %node,
+                "a disk is filling; tiered topics evict more than their local retention"
+            );
         }
         self.filling = filling;
         self.usable = (disks.iter().map(|(node, disk)| (*node, disk.usable))).collect_btree();

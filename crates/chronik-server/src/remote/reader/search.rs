@@ -52,7 +52,7 @@ impl Remote {
         let turns = Arc::clone(
             (self.reader.searching.lock().entry(partition.key())).or_insert_with(new_turns),
         );
-        let asked = async {
+        let requested = async {
             let turn = turns.acquire_owned().await;
             let slot = self.reader.searches.enter(1).await;
             let requests = task::spawn(async move {
@@ -63,7 +63,7 @@ impl Remote {
         };
         let result = tokio::select! {
             biased;
-            result = asked => result,
+            result = requested => result,
             () = self.node.env.clock.sleep_until(deadline) => Err(no_response(offset)),
         };
         let found = result.map_err(|problem| {

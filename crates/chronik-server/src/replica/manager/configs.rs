@@ -27,7 +27,8 @@ impl ReplicaManager {
 
     /// Sets the rates of the replication throttles.
     pub(super) fn apply_rates(&self, image: &MetadataImage) {
-        let (config, replication) = (&*self.config, &self.replication);
+        let config = &*self.config;
+        let replication = &self.replication;
         let rates = BrokerSettings { image, config }.replication_rates();
         let may_grant = image.has_level(ChronikVersion::Operations);
         let now = replication.clock.now();
@@ -70,15 +71,28 @@ impl ReplicaManager {
         if held.log.durability() == wanted || held.log.is_offline() {
             return;
         }
-        let (topic, partition) = (&held.topic, held.partition);
+        let topic = &held.topic;
+        let partition = held.partition;
         match held.set_durability(wanted).await {
             Ok(()) => {
-                tracing::info!(event = "durability_changed", %topic, %partition, durability = %wanted, "the partition's durability changed");
+                tracing::info!(
+                    event = "durability_changed",
+                    %topic,
+                    %partition,
+                    durability = %wanted,
+                    "the partition's durability changed"
+                );
             }
             Err(error) => {
                 self.has_pending_durability.store(true, Ordering::Relaxed);
                 if held.set_pending_durability(Some(wanted)).is_none() {
-                    tracing::error!(event = "durability_not_changed", %topic, %partition, %error, "cannot change the partition's durability; retrying");
+                    tracing::error!(
+                        event = "durability_not_changed",
+                        %topic,
+                        %partition,
+                        %error,
+                        "cannot change the partition's durability; retrying"
+                    );
                 }
             }
         }

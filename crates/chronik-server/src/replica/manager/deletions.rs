@@ -53,8 +53,17 @@ impl ReplicaManager {
                 )
                 .await;
         }
-        let strays: Vec<TopicIdPartition> = logs.iter().map(|log| log.key())
-            .inspect(|key| tracing::info!(event = "stray_log", topic = %key.topic, partition = %key.partition, "deleting the stray log of a deleted topic"))
+        let strays: Vec<TopicIdPartition> = logs
+            .iter()
+            .map(|log| log.key())
+            .inspect(|key| {
+                tracing::info!(
+                    event = "stray_log",
+                    topic = %key.topic,
+                    partition = %key.partition,
+                    "deleting the stray log of a deleted topic"
+                )
+            })
             .map(|key| (key.topic_id, key.partition))
             .collect();
         self.delete_logs(strays).await;
@@ -70,9 +79,11 @@ impl ReplicaManager {
         partitions: &[(&TopicImage, PartitionId)],
         was_present: bool,
     ) {
-        let (mut complete_elsewhere, mut kept) = (Vec::new(), Vec::new());
+        let mut complete_elsewhere = Vec::new();
+        let mut kept = Vec::new();
         for (topic, id) in partitions {
-            let (key, registration) = ((topic.id, *id), topic.partition(*id));
+            let key = (topic.id, *id);
+            let registration = topic.partition(*id);
             if registration.is_none_or(|registration| registration.replicas.contains(&self.node)) {
                 continue;
             }
@@ -93,7 +104,14 @@ impl ReplicaManager {
 
     async fn delete_moved(&self, moved: Vec<Arc<PartitionLog>>) {
         let keys = moved.iter().map(|log| log.key());
-        let keys = keys.inspect(|key| tracing::info!(event = "replica_deleted", topic = %key.topic, partition = %key.partition, "the partition was reassigned to other nodes; deleting the local replica"));
+        let keys = keys.inspect(|key| {
+            tracing::info!(
+                event = "replica_deleted",
+                topic = %key.topic,
+                partition = %key.partition,
+                "the partition was reassigned to other nodes; deleting the local replica"
+            )
+        });
         let keys = keys.map(|key| (key.topic_id, key.partition)).collect();
         self.delete_logs(keys).await;
     }
@@ -112,11 +130,23 @@ impl ReplicaManager {
                 } = log.key();
                 match manager.set_aside(*topic_id, *partition).await {
                     Ok(Some(directory)) => {
-                        tracing::warn!(event = "replica_set_aside", %topic, %partition, directory, "{reason}; keeping its log as a stray directory")
+                        tracing::warn!(
+                            event = "replica_set_aside",
+                            %topic,
+                            %partition,
+                            directory,
+                            "{reason}; keeping its log as a stray directory"
+                        )
                     }
                     Ok(None) => {}
                     Err(error) => {
-                        tracing::error!(event = "log_not_set_aside", %topic, %partition, %error, "cannot rename a log to a stray directory")
+                        tracing::error!(
+                            event = "log_not_set_aside",
+                            %topic,
+                            %partition,
+                            %error,
+                            "cannot rename a log to a stray directory"
+                        )
                     }
                 }
             });
@@ -141,7 +171,12 @@ impl ReplicaManager {
         if registration.unclean_epoch.is_some() {
             return self.set_aside(log, AFTER_UNCLEAN_ELECTION).await;
         }
-        tracing::warn!(event = "damaged_log_replaced", %topic, partition = %key.1, "deleting a corrupt log to replicate it again from the leader");
+        tracing::warn!(
+            event = "damaged_log_replaced",
+            %topic,
+            partition = %key.1,
+            "deleting a corrupt log to replicate it again from the leader"
+        );
         self.delete_logs(vec![key]).await;
     }
 

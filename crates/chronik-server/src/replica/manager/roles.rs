@@ -105,7 +105,13 @@ impl ReplicaManager {
                     Ok(log) => log,
                     Err(error) => {
                         self.unopened_mut().insert((topic.id, id));
-                        tracing::error!(event = "log_not_opened", topic = %topic.name, partition = %id, %error, "cannot open the log; the partition stays offline");
+                        tracing::error!(
+                            event = "log_not_opened",
+                            topic = %topic.name,
+                            partition = %id,
+                            %error,
+                            "cannot open the log; the partition stays offline"
+                        );
                         return None;
                     }
                 }

@@ -57,10 +57,8 @@ async fn a_partition_whose_log_cannot_be_opened_is_offline_until_the_stray_of_it
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let name = TopicName::new("taken").unwrap();
-    let (id, other) = (
-        TopicId::new(Uuid::from_bytes([1; 16])),
-        TopicId::new(Uuid::from_bytes([2; 16])),
-    );
+    let id = TopicId::new(Uuid::from_bytes([1; 16]));
+    let other = TopicId::new(Uuid::from_bytes([2; 16]));
     // A stray log of an earlier topic with the same name, which no metadata record mentions.
     let key = PartitionKey {
         topic: name.clone(),
@@ -104,10 +102,8 @@ async fn a_log_gets_its_topics_durability_at_startup_even_without_a_config_recor
 async fn a_reassigned_log_is_kept_as_a_stray_if_the_node_was_down_and_deleted_otherwise() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
-    let (name, id) = (
-        TopicName::new("moved").unwrap(),
-        TopicId::new(Uuid::from_bytes([1; 16])),
-    );
+    let name = TopicName::new("moved").unwrap();
+    let id = TopicId::new(Uuid::from_bytes([1; 16]));
     let partition = PartitionId::new(0);
     let led_by_other = |replicas| MetadataRecord::PartitionChanged {
         topic: id,
@@ -274,10 +270,8 @@ async fn a_replica_that_is_added_again_forgets_its_old_high_watermark() {
     for (adding, known) in [(vec![], 1), (vec![NODE], 0)] {
         let dir = tempfile::tempdir().unwrap();
         let manager = manager(dir.path()).await;
-        let (name, id) = (
-            TopicName::new("returned").unwrap(),
-            TopicId::new(Uuid::from_bytes([1; 16])),
-        );
+        let name = TopicName::new("returned").unwrap();
+        let id = TopicId::new(Uuid::from_bytes([1; 16]));
         let mut image = MetadataImage::default();
         apply_records(&manager, &mut image, vec![broker(NODE), broker(OTHER)]).await;
         apply_records(&manager, &mut image, records(&name, id)).await;
@@ -348,10 +342,8 @@ async fn registered(
     image: &mut MetadataImage,
     registration: PartitionRegistration,
 ) -> Arc<Partition> {
-    let (name, id) = (
-        TopicName::new("led").unwrap(),
-        TopicId::new(Uuid::from_bytes([1; 16])),
-    );
+    let name = TopicName::new("led").unwrap();
+    let id = TopicId::new(Uuid::from_bytes([1; 16]));
     let partition = PartitionId::new(0);
     let begin = vec![
         broker(NODE),
@@ -372,12 +364,10 @@ async fn broker_configs_apply_to_the_logs_until_they_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
     let mut image = MetadataImage::default();
-    let default = manager.logs().upkeep().cleaner_bytes_per_second;
-    let (all, own, other) = (
-        ConfigResource::ClusterDefault,
-        ConfigResource::Broker(NODE),
-        ConfigResource::Broker(OTHER),
-    );
+    let default = manager.logs().maintenance().cleaner_bytes_per_second;
+    let all = ConfigResource::ClusterDefault;
+    let own = ConfigResource::Broker(NODE);
+    let other = ConfigResource::Broker(OTHER);
     for (resource, value, expected) in [
         (&all, Some("1000"), Some(1000)),
         (&own, Some("2000"), Some(2000)),
@@ -391,8 +381,11 @@ async fn broker_configs_apply_to_the_logs_until_they_are_deleted() {
             value: value.map(str::to_owned),
         };
         apply_records(&manager, &mut image, vec![changed]).await;
-        let upkeep = manager.logs().upkeep();
-        assert_eq!(upkeep.cleaner_bytes_per_second, expected, "{resource:?}");
+        let maintenance = manager.logs().maintenance();
+        assert_eq!(
+            maintenance.cleaner_bytes_per_second, expected,
+            "{resource:?}"
+        );
     }
 }
 
@@ -483,7 +476,8 @@ async fn a_damaged_log_is_replicated_again_if_another_node_leads() {
 #[tokio::test]
 async fn a_broker_fenced_before_this_process_registered_is_not_recently_fenced() {
     let dir = tempfile::tempdir().unwrap();
-    let (manager, mut image) = (manager(dir.path()).await, MetadataImage::default());
+    let manager = manager(dir.path()).await;
+    let mut image = MetadataImage::default();
     apply_records(&manager, &mut image, vec![broker(OTHER)]).await;
     let fenced = MetadataRecord::BrokerChanged {
         node: OTHER,

@@ -76,13 +76,13 @@ impl Partition {
         self.replication.bulk.record(Transfer::CatchUp, now, bytes);
     }
 
-    /// Called after the follower has appended the records of `answer` to a log that ended at `start`. Starts syncing
+    /// Called after the follower has appended the records of `response` to a log that ended at `start`. Starts syncing
     /// the backlog if that is due.
     pub(super) fn on_replicated(
         self: &Arc<Self>,
         state: &mut State,
         start: Offset,
-        answer: &LeaderFetchResponse,
+        response: &LeaderFetchResponse,
     ) {
         if self.log.durability() != Durability::QuorumMemory {
             return;
@@ -90,7 +90,7 @@ impl Partition {
         let records = Replicated {
             start,
             end: self.log.offsets().log_end,
-            high_watermark: answer.high_watermark.unwrap_or(Offset::ZERO),
+            high_watermark: response.high_watermark.unwrap_or(Offset::ZERO),
         };
         let now = self.replication.clock.now();
         if state.backlog_sync.on_append(now, records) {

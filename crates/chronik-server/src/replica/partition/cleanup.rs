@@ -93,7 +93,8 @@ impl Partition {
     /// the old one, so a rebuild can also run out of space during its turn.
     pub(super) fn must_drop_rebuild_response(&self, state: &mut State, bytes: usize) -> bool {
         if bytes > 0 && state.cleanup.has_turn && self.is_rebuilding() {
-            let (bytes, disk) = (bytes as u64, &self.replication.disk_space);
+            let bytes = bytes as u64;
+            let disk = &self.replication.disk_space;
             let fits = bytes <= disk.free_bytes_for_rebuild(self.log.size_bytes());
             state.cleanup.has_turn = fits;
             state.cleanup.refused_bytes = if fits { 0 } else { bytes };
@@ -133,7 +134,8 @@ impl Partition {
     /// Returns the offset from which tombstones and markers are kept for the backup. The hold on a stuck backup times
     /// out, like the hold on an absent replica, and the backup then uploads the whole log again.
     fn backup_hold(&self, state: &State) -> Option<Offset> {
-        let (timeout, (offset, since)) = (state.rules.backup_wait_max?, state.cleanup.backup_hold);
+        let timeout = state.rules.backup_wait_max?;
+        let (offset, since) = state.cleanup.backup_hold;
         (self.replication.clock.now().since(since) < timeout).then_some(offset)
     }
 
@@ -176,9 +178,10 @@ impl Partition {
 
     /// On the leader: returns the offset up to which a follower must have compacted to join the ISR.
     pub(super) fn removal_offset_to_join(&self) -> Offset {
-        match self.replication.coordinates_cleanup() {
-            true => self.compacted().removal,
-            false => Offset::ZERO,
+        if self.replication.coordinates_cleanup() {
+            self.compacted().removal
+        } else {
+            Offset::ZERO
         }
     }
 
@@ -204,7 +207,13 @@ impl Partition {
         leader.set_removal_offset(removal);
         state.cleanup.is_held = review.is_held;
         for node in review.given_up {
-            tracing::warn!(event = "replica_absent_too_long", partition = %self.name(), %node, "a replica has been absent for longer than chronik.replica.absence.max.ms; tombstones and markers are no longer kept for it, and it will be rebuilt when it returns");
+            tracing::warn!(
+                event = "replica_absent_too_long",
+                partition = %self.name(),
+                %node,
+                "a replica has been absent for longer than chronik.replica.absence.max.ms; tombstones and markers \
+                 are no longer kept for it, and it will be rebuilt when it returns"
+            );
         }
         if std::mem::replace(&mut state.cleanup.announced, removal) != removal {
             for handle in &state.followers {
@@ -267,7 +276,12 @@ impl Partition {
                     error,
                     LogError::Busy | LogError::NotFound | LogError::Closed
                 ) {
-                    tracing::warn!(event = "rebuild_put_off", partition = %partition.name(), %error, "cannot change the replica's files; retrying");
+                    tracing::warn!(
+                        event = "rebuild_put_off",
+                        partition = %partition.name(),
+                        %error,
+                        "cannot change the replica's files; retrying"
+                    );
                 }
                 let clock = &partition.replication.clock;
                 clock.sleep_until(clock.now() + RETRY).await;
@@ -286,7 +300,13 @@ impl Partition {
             RebuildStep::Adopt(offset) => self.log.set_removal_offset(offset).await?,
             RebuildStep::Begin => {
                 self.log.begin_rebuild().await?;
-                tracing::warn!(event = "replica_rebuilding", partition = %self.name(), %log_end, "compaction has removed records that this replica needs to follow the leader; replicating the partition again, and keeping the old log until that is done");
+                tracing::warn!(
+                    event = "replica_rebuilding",
+                    partition = %self.name(),
+                    %log_end,
+                    "compaction has removed records that this replica needs to follow the leader; replicating the \
+                     partition again, and keeping the old log until that is done"
+                );
             }
             RebuildStep::Finish => {
                 if !self.log.flush_to_disk().await? {
@@ -294,7 +314,12 @@ impl Partition {
                 }
                 self.log.finish_rebuild().await?;
                 self.replication.rebuilds.mark(self.key());
-                tracing::info!(event = "replica_rebuilt", partition = %self.name(), %log_end, "the rebuilt replica has caught up; deleting its old log");
+                tracing::info!(
+                    event = "replica_rebuilt",
+                    partition = %self.name(),
+                    %log_end,
+                    "the rebuilt replica has caught up; deleting its old log"
+                );
             }
         }
         Ok(())
@@ -312,10 +337,21 @@ impl Partition {
                     let mut state = self.lock();
                     state.committed = Offset::ZERO;
                     state.cleanup.rebuilds += 1;
-                    tracing::warn!(event = "old_log_restored", partition = %self.name(), log_end = %self.log.offsets().log_end, "this replica was elected before its rebuild had ended; it leads with its old log");
+                    tracing::warn!(
+                        event = "old_log_restored",
+                        partition = %self.name(),
+                        log_end = %self.log.offsets().log_end,
+                        "this replica was elected before its rebuild had ended; it leads with its old log"
+                    );
                 }
                 Err(error) => {
-                    tracing::error!(event = "old_log_not_restored", partition = %self.name(), %error, "cannot restore the old log, so the partition is not served; remove the cause and restart this node");
+                    tracing::error!(
+                        event = "old_log_not_restored",
+                        partition = %self.name(),
+                        %error,
+                        "cannot restore the old log, so the partition is not served; remove the cause and restart \
+                         this node"
+                    );
                     return false;
                 }
             }

@@ -88,7 +88,13 @@ impl Partition {
         range: &CorruptRange,
     ) -> Result<Option<PathBuf>, LogError> {
         let copy = self.log.drop_range(range.clone()).await?;
-        tracing::warn!(event = "corrupt_range_dropped", partition = %self.name(), from = %range.offsets.start, upto = %range.offsets.end, "dropped a corrupt range on request; its records are lost");
+        tracing::warn!(
+            event = "corrupt_range_dropped",
+            partition = %self.name(),
+            from = %range.offsets.start,
+            upto = %range.offsets.end,
+            "dropped a corrupt range on request; its records are lost"
+        );
         Ok(copy)
     }
 

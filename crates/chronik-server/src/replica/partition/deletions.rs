@@ -64,7 +64,8 @@ impl Partition {
             .positions(None)
             .ok()
             .filter(|positions| positions.has_caught_up)?;
-        let (start, end) = (positions.start?, positions.high_watermark);
+        let start = positions.start?;
+        let end = positions.high_watermark;
         let expiry = Some(position.max(start))
             .filter(|next| *next < end)
             .and_then(|next| self.expiry(now, next));
@@ -102,11 +103,9 @@ impl Partition {
 
     /// Adds this replica to the disk usage of its topic.
     pub(crate) fn add_usage(&self, now: Now, usage: &mut TopicUsage) {
-        let (size, segment, (retention_ms, retention_bytes)) = (
-            self.size_bytes(),
-            self.rules().segment_bytes as u64,
-            self.retention(),
-        );
+        let size = self.size_bytes();
+        let segment = self.rules().segment_bytes as u64;
+        let (retention_ms, retention_bytes) = self.retention();
         let growth = match retention_bytes {
             // A tiered log needs no space to grow, because its records are evicted early when the disk fills.
             _ if self.store().is_some() => Some(0),
@@ -120,7 +119,7 @@ impl Partition {
         usage.segment_bytes += segment;
         usage.retention_ms = retention_ms;
         usage.due_bytes += due.map_or(0, |time| self.log.bytes_older_than(time));
-        usage.room_bytes =
-            growth.map(|growth| growth.saturating_add(usage.room_bytes.unwrap_or(0)));
+        usage.available_bytes =
+            growth.map(|growth| growth.saturating_add(usage.available_bytes.unwrap_or(0)));
     }
 }

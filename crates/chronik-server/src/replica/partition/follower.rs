@@ -116,10 +116,11 @@ impl Partition {
         }
         // A node that was down while the partition was reassigned away and back still has its old log. Its high
         // watermark is outdated, so any records that the leader lacks may be truncated.
-        let known = match registration.adding.contains(&self.replication.node) {
-            true => Offset::ZERO,
+        let known = if registration.adding.contains(&self.replication.node) {
+            Offset::ZERO
+        } else {
             // A reset at the end of the last epoch can leave the log end offset below the old high watermark.
-            false => committed.min(self.log.offsets().log_end),
+            committed.min(self.log.offsets().log_end)
         };
         state.leave(self.key());
         state.committed = known;
@@ -221,7 +222,8 @@ impl Partition {
         part: &ReplicaFetchPartition,
     ) -> AfterFetch {
         let now = self.replication.clock.now();
-        let (isr, min_isr) = (&state.followed_isr, state.rules.min_isr.0);
+        let isr = &state.followed_isr;
+        let min_isr = state.rules.min_isr.0;
         let is_in_isr = isr.contains(&self.replication.node);
         let is_needed = self.replication.others_with_disk_space(isr) < min_isr;
         let is_compacted = state.rules.keys_required;
@@ -246,16 +248,21 @@ impl Partition {
         }
         let may_have_gaps = is_compacted || part.cleanup.is_some();
         let batches = describe_batches(&part.records, view.log_end, may_have_gaps);
-        let answer = match follower.check_response(&part.answer, batches.as_ref(), view.log_end) {
-            Checked::Apply(answer) => answer,
+        let response = match follower.check_response(&part.answer, batches.as_ref(), view.log_end) {
+            Checked::Apply(response) => response,
             Checked::Ignore => return AfterFetch::Nothing,
             Checked::Confirm => return AfterFetch::Pause(now),
             Checked::Refuse(reason) => {
-                tracing::warn!(event = "leader_response_refused", partition = %self.name(), reason, "refused a response of the leader that cannot be true; fetching again");
+                tracing::warn!(
+                    event = "leader_response_refused",
+                    partition = %self.name(),
+                    reason,
+                    "refused a response of the leader that cannot be true; fetching again"
+                );
                 return AfterFetch::Pause(follower.on_failed(now));
             }
         };
-        let effect = view.with(|log| follower.on_response(now, &request, &answer, log));
+        let effect = view.with(|log| follower.on_response(now, &request, &response, log));
         match effect {
             FollowerEffect::None => AfterFetch::Nothing,
             FollowerEffect::Advance(progress) => {
@@ -266,9 +273,10 @@ impl Partition {
                 let records = up_to_epoch(&part.records, epoch_max);
                 // A follower outside the ISR uses the disk reserve only for records that let it join the ISR.
                 let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
-                let appended = match self.has_disk_space(&records, is_compacted, may_use_reserve) {
-                    true => self.append_replicated(records),
-                    false => Err(NotAppended::NoSpace),
+                let appended = if self.has_disk_space(&records, is_compacted, may_use_reserve) {
+                    self.append_replicated(records)
+                } else {
+                    Err(NotAppended::NoSpace)
                 };
                 // This also runs after a failed append, because adopting the leader's log start offset frees disk
                 // space.
@@ -298,7 +306,14 @@ impl Partition {
                 truncate_to,
                 high_watermark,
             } => {
-                tracing::error!(event = "committed_data_missing", partition = %self.name(), %truncate_to, %high_watermark, "the leader lacks committed records that this follower has; refusing to truncate the log. To give them up, move this node's data directory aside and restart it");
+                tracing::error!(
+                    event = "committed_data_missing",
+                    partition = %self.name(),
+                    %truncate_to,
+                    %high_watermark,
+                    "the leader lacks committed records that this follower has; refusing to truncate the log. To \
+                     give them up, move this node's data directory aside and restart it"
+                );
                 AfterFetch::Changing
             }
         }
@@ -308,7 +323,12 @@ impl Partition {
         let wall = self.replication.clock.latest_wall();
         let appended = self.log.append_as_follower(wall, records);
         appended.map(drop).map_err(|error| {
-            tracing::warn!(event = "copy_not_appended", partition = %self.name(), %error, "cannot append records replicated from the leader; retrying");
+            tracing::warn!(
+                event = "copy_not_appended",
+                partition = %self.name(),
+                %error,
+                "cannot append records replicated from the leader; retrying"
+            );
             match error {
                 AppendError::Storage(_) => NotAppended::NoSpace,
                 AppendError::Malformed => NotAppended::Corrupt,
@@ -333,9 +353,10 @@ impl Partition {
             return true;
         }
         let headers = || BatchIter::new(records).map_while(Result::ok);
-        let purpose = match headers().any(|(_, header)| header.is_transactional()) {
-            true => ReserveUse::TransactionReplication,
-            false => ReserveUse::Replication,
+        let purpose = if headers().any(|(_, header)| header.is_transactional()) {
+            ReserveUse::TransactionReplication
+        } else {
+            ReserveUse::Replication
         };
         let admits = |purpose| disk.admits_from_reserve(purpose, records.len());
         headers().all(|(_, header)| header.is_control())
@@ -359,7 +380,12 @@ impl Partition {
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(event = "log_start_not_moved", partition = %partition.name(), %error, "cannot advance the log start offset; retrying when the leader sends it again");
+                        tracing::debug!(
+                            event = "log_start_not_moved",
+                            partition = %partition.name(),
+                            %error,
+                            "cannot advance the log start offset; retrying when the leader sends it again"
+                        );
                     }
                 }
             });
@@ -384,11 +410,21 @@ impl Partition {
         chronik_io::task::spawn(async move {
             let done = match change {
                 Change::Truncate(to) => {
-                    tracing::info!(event = "truncating", partition = %partition.name(), %to, "truncating the log to where it diverges from the leader's");
+                    tracing::info!(
+                        event = "truncating",
+                        partition = %partition.name(),
+                        %to,
+                        "truncating the log to where it diverges from the leader's"
+                    );
                     partition.log.truncate(to).await.map(drop)
                 }
                 Change::Reset(to) => {
-                    tracing::info!(event = "resetting", partition = %partition.name(), %to, "truncating the whole log to restart at the leader's log start offset");
+                    tracing::info!(
+                        event = "resetting",
+                        partition = %partition.name(),
+                        %to,
+                        "truncating the whole log to restart at the leader's log start offset"
+                    );
                     partition.log.reset(to).await
                 }
             };
@@ -424,7 +460,12 @@ impl Partition {
             (until, source)
         };
         if let Err(error) = done {
-            tracing::warn!(event = "log_not_cut", partition = %self.name(), %error, "cannot truncate the log; retrying");
+            tracing::warn!(
+                event = "log_not_cut",
+                partition = %self.name(),
+                %error,
+                "cannot truncate the log; retrying"
+            );
         }
         if let Some(until) = until {
             clock.sleep_until(until + Duration::from_millis(1)).await;

@@ -89,7 +89,8 @@ impl Partition {
         begin: &Begin,
     ) -> Result<(), ReplicaFetchError> {
         self.check_online()?;
-        let (offsets, log_start) = (&begin.offsets, self.log.offsets().log_start);
+        let offsets = &begin.offsets;
+        let log_start = self.log.offsets().log_start;
         let first = (offsets.log_end <= log_start).then(|| self.replication_start(log_start));
         let mut state = self.lock();
         self.check_follower_epoch(&mut state, begin.leader_epoch)?;
@@ -125,7 +126,8 @@ impl Partition {
                 return Err(ReplicaFetchError::Diverges(Diverging { epoch, end_offset }));
             }
         }
-        let (node, broker_epoch) = (handle.node, handle.broker_epoch);
+        let node = handle.node;
+        let broker_epoch = handle.broker_epoch;
         // An empty log has no epoch to compare. After an unclean election, the follower may have deleted offsets at
         // which this leader has acknowledged different records. It would never fetch those (I1), so it restarts at the
         // leader's log start offset.
@@ -147,11 +149,10 @@ impl Partition {
     /// Hands the leadership to a follower with a longer log, if this log may have lost the extra records and no unclean
     /// election explains the difference.
     fn yields_to(&self, state: &mut State, longer: &LongerLog) -> bool {
-        let (now, live) = (
-            self.replication.clock.now(),
-            self.replication.all_live_brokers(),
-        );
-        let (is_confirmed, is_explained) = (state.is_confirmed, state.had_unclean_election);
+        let now = self.replication.clock.now();
+        let live = self.replication.all_live_brokers();
+        let is_confirmed = state.is_confirmed;
+        let is_explained = state.had_unclean_election;
         let leader = state.leader().ok().filter(|_| !is_explained);
         let Some(effects) = leader.and_then(|leader| {
             leader.yield_to(now, longer, is_confirmed, &|node| live.get(&node).copied())
@@ -159,7 +160,13 @@ impl Partition {
             return false;
         };
         if effects.proposal.is_some() && longer.high_watermark > longer.diverges_at {
-            tracing::error!(event = "leader_incomplete", partition = %self.name(), log_end = %longer.diverges_at, successor = %longer.node, "this node's disk has lost committed records; handing the leadership to a replica that has them");
+            tracing::error!(
+                event = "leader_incomplete",
+                partition = %self.name(),
+                log_end = %longer.diverges_at,
+                successor = %longer.node,
+                "this node's disk has lost committed records; handing the leadership to a replica that has them"
+            );
         }
         self.apply_effects(state, effects);
         true
@@ -307,18 +314,18 @@ impl Partition {
     }
 
     /// Handles the response to AlterPartition, or its timeout.
-    pub(crate) fn on_proposal_answered(
+    pub(crate) fn on_proposal_response(
         &self,
         proposal: &IsrProposal,
-        answer: Result<&PartitionRegistration, ErrorCode>,
+        response: Result<&PartitionRegistration, ErrorCode>,
     ) {
-        let isr = answer.ok().map(|registration| &registration.isr[..]);
+        let isr = response.ok().map(|registration| &registration.isr[..]);
         let live = self.isr_candidates(&mut self.lock(), isr);
         let now = self.replication.clock.now();
-        let registration = answer.map(registration);
-        let answer = registration.as_ref().map_err(|code| *code);
+        let registration = response.map(registration);
+        let response = registration.as_ref().map_err(|code| *code);
         self.with_leader(|leader| {
-            leader.on_response(now, proposal, answer, &|n| live.get(&n).copied())
+            leader.on_response(now, proposal, response, &|n| live.get(&n).copied())
         });
     }
 

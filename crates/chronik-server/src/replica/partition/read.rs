@@ -226,7 +226,8 @@ impl Partition {
                 && self.log.needs_device(region.next_offset(), ahead)
                 && !throttle.restricts(ReadSource::Device)
             {
-                let (log, next) = (Arc::clone(&self.log), region.next_offset());
+                let log = Arc::clone(&self.log);
+                let next = region.next_offset();
                 self.replication
                     .read_threads
                     .hint(move || log.read_ahead(next, ahead));
@@ -312,7 +313,13 @@ impl Partition {
     fn read_failed(&self, error: &ReadError) -> ErrorCode {
         let code = of_read(error);
         if code == ErrorCode::KafkaStorageError {
-            tracing::error!(event = "read_failed", topic = %self.topic, partition = %self.partition, %error, "cannot read records");
+            tracing::error!(
+                event = "read_failed",
+                topic = %self.topic,
+                partition = %self.partition,
+                %error,
+                "cannot read records"
+            );
         }
         code
     }
@@ -342,7 +349,9 @@ impl Partition {
         bytes_max: usize,
         has_sent: bool,
     ) -> Result<LogRead, ReadError> {
-        let (log, from, upto) = (Arc::clone(&self.log), offsets.start, offsets.end);
+        let log = Arc::clone(&self.log);
+        let from = offsets.start;
+        let upto = offsets.end;
         if from >= upto {
             return log.read(from, bytes_max, upto, true);
         }

@@ -48,9 +48,10 @@ impl Partition {
     /// `retention.ms` and `retention.bytes`, where they apply.
     pub(crate) fn retention(&self) -> (Option<u64>, Option<u64>) {
         let config = self.log.config();
-        match config.cleanup_delete {
-            true => (config.retention_ms, config.retention_bytes),
-            false => (None, None),
+        if config.cleanup_delete {
+            (config.retention_ms, config.retention_bytes)
+        } else {
+            (None, None)
         }
     }
 

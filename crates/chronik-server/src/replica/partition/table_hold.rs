@@ -64,7 +64,8 @@ impl Partition {
             self.lock().table = None;
             return None;
         };
-        let (now, is_filling) = (self.replication.clock.now(), self.fills_disk());
+        let now = self.replication.clock.now();
+        let is_filling = self.fills_disk();
         let committed = self.high_watermark();
         let mut state = self.lock();
         let hold = state
@@ -79,7 +80,12 @@ impl Partition {
             } else {
                 "the table has not advanced for chronik.table.wait.max.ms"
             };
-            tracing::warn!(event = "table_not_awaited", topic = %self.topic, partition = %self.partition, "compaction and retention may remove records that the table lacks: {reason}");
+            tracing::warn!(
+                event = "table_not_awaited",
+                topic = %self.topic,
+                partition = %self.partition,
+                "compaction and retention may remove records that the table lacks: {reason}"
+            );
         }
         None
     }

@@ -87,9 +87,10 @@ impl Partition {
     pub(crate) fn known_start(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
-        match state.leader().is_ok() {
-            true => state.start(log_start),
-            false => state.follower_start(log_start),
+        if state.leader().is_ok() {
+            state.start(log_start)
+        } else {
+            state.follower_start(log_start)
         }
     }
 
@@ -144,9 +145,10 @@ impl Partition {
         manifest: Arc<Manifest>,
     ) -> Arc<Manifest> {
         let mut state = self.lock();
-        match since == Some(state.led_since) {
-            true => Arc::clone(state.remote.manifest.get_or_insert(manifest)),
-            false => manifest,
+        if since == Some(state.led_since) {
+            Arc::clone(state.remote.manifest.get_or_insert(manifest))
+        } else {
+            manifest
         }
     }
 

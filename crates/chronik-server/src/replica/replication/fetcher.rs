@@ -207,7 +207,8 @@ struct Session {
 
 impl Fetcher {
     async fn run(self, mut share: ThrottleShare) {
-        let (mut pause, mut has_logged) = (RETRY_MIN, false);
+        let mut pause = RETRY_MIN;
+        let mut has_logged = false;
         // The pauses are kept across connections, because nothing else resumes a paused partition.
         let mut pauses = BTreeSet::new();
         loop {
@@ -222,10 +223,16 @@ impl Fetcher {
             // be read.
             self.peers.hang_up(self.leader, Channel::Replication);
             if session.has_response {
-                (pause, has_logged) = (RETRY_MIN, false);
+                pause = RETRY_MIN;
+                has_logged = false;
             }
             if !has_logged {
-                tracing::info!(event = "replica_fetcher_waits", leader = %self.leader, why, "cannot replicate from the leader; retrying");
+                tracing::info!(
+                    event = "replica_fetcher_waits",
+                    leader = %self.leader,
+                    why,
+                    "cannot replicate from the leader; retrying"
+                );
                 has_logged = true;
             }
             let clock = &self.env.clock;
@@ -270,7 +277,8 @@ impl Fetcher {
                         received: session.confirmable(),
                         bytes,
                     });
-                    (session.at_last_request, session.needs_request) = (session.received, false);
+                    session.at_last_request = session.received;
+                    session.needs_request = false;
                     match self.send(&mut session.address, &request) {
                         Ok(response) => session.in_flight.push_back(response),
                         Err(why) => return why,
@@ -317,7 +325,8 @@ impl Fetcher {
         if *first_address.get_or_insert_with(|| address.clone()) != address {
             return Err("the leader has a new address".to_owned());
         }
-        let (channel, key) = (Channel::Replication, PeerApiKey::ReplicaFetch);
+        let channel = Channel::Replication;
+        let key = PeerApiKey::ReplicaFetch;
         Ok(self
             .peers
             .call(self.leader, &address, channel, key, request.encode()))
@@ -333,7 +342,8 @@ impl Session {
     fn confirmable(&mut self) -> u64 {
         self.unsynced.confirmable(self.received, |(key, end)| {
             self.streams.get(key).is_some_and(|stream| {
-                let (log, offsets) = (&stream.partition.log, stream.partition.log.offsets());
+                let log = &stream.partition.log;
+                let offsets = stream.partition.log.offsets();
                 offsets.durable_end < offsets.log_end.min(*end) && !log.is_offline()
             })
         })
@@ -394,7 +404,8 @@ impl Session {
     }
 
     fn stream(&mut self, key: TopicIdPartition, partition: Arc<Partition>) -> &mut Stream {
-        let (next_index, by_index) = (&mut self.next_index, &mut self.by_index);
+        let next_index = &mut self.next_index;
+        let by_index = &mut self.by_index;
         let stream = self.streams.entry(key).or_insert_with(|| {
             *next_index += 1;
             by_index.insert(*next_index, key);
@@ -424,7 +435,8 @@ impl Session {
     ) -> Result<(), String> {
         let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
         self.has_response = true;
-        let (leader, now) = (fetcher.leader, fetcher.env.clock.now());
+        let leader = fetcher.leader;
+        let now = fetcher.env.clock.now();
         // A response without records is replaced with a new request, unless the leader sent it because too many
         // requests were parked.
         let has_window = fetcher.windows.memory_budget.get().is_some();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! request ─► the follower's offsets (high watermark, ISR) ─► parked ─┬─ records ──────────────► response
-//!                                                                    ├─ too many are parked ──► response with offsets only
+//!                                                                    ├─ too many are parked ──► only the offsets
 //!                                                                    └─ no response for a while ┘
 //! ```
 //! Several requests are parked, so new records are sent at once, and `flow` limits the bytes in flight. The session
@@ -113,7 +113,8 @@ pub(crate) async fn serve(
         flow: Flow::default(),
         backlog: Backlog::new(share),
     };
-    let (mut parked, mut is_new) = (VecDeque::new(), true);
+    let mut parked = VecDeque::new();
+    let mut is_new = true;
     let mut reading: Option<Reading> = None;
     let mut keepalive_at = clock.now() + KEEPALIVE;
     let mut last_request_at = clock.now();
@@ -277,7 +278,8 @@ impl Session {
             // This report may make the high watermark wait for the follower, so the stream is checked again.
             self.records.mark(index);
         }
-        let (partition, epoch) = (Arc::clone(&stream.partition), stream.epoch);
+        let partition = Arc::clone(&stream.partition);
+        let epoch = stream.epoch;
         if let Err(refused) =
             partition.on_follower_offsets(self.follower, broker_epoch, epoch, offsets)
         {
@@ -313,7 +315,8 @@ impl Session {
             .take()
             .into_iter()
             .partition(|index| *index > self.last);
-        let (bytes_max, mut bytes) = (self.flow.in_sync_bytes_max(), 0);
+        let bytes_max = self.flow.in_sync_bytes_max();
+        let mut bytes = 0;
         for index in first.into_iter().chain(then) {
             if self.queue_if_behind(now, index) {
                 continue;
@@ -413,7 +416,8 @@ impl Stream {
         left: usize,
     ) -> Result<Option<(ReplicaFetchPartition, bool)>, ReplicaFetchError> {
         let positions = self.partition.positions(Some(self.epoch))?;
-        let (mut from, log) = (self.next, Arc::clone(&self.partition.log));
+        let mut from = self.next;
+        let log = Arc::clone(&self.partition.log);
         if from < positions.log_start
             && from == self.partition.replication_start(positions.log_start)
         {

@@ -213,12 +213,13 @@ impl ReplicaFetchRequest {
             offsets: r.list(|r| Ok((r.u32()?, read_offsets(r)?)))?,
             end: r.list(Reader::u32)?,
             window: None,
-            grant: match r.is_empty() {
-                true => None,
-                false => Some(Grant {
+            grant: if r.is_empty() {
+                None
+            } else {
+                Some(Grant {
                     follower_bytes: r.u32()?,
                     move_bytes: r.u32()?,
-                }),
+                })
             },
         };
         if !r.is_empty() {
@@ -362,7 +363,8 @@ fn decode_notices(bytes: &[u8]) -> Result<Vec<(usize, CleanupNotice)>, DecodeErr
 pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut parts = r.list(|r| {
-        let (index, number) = (r.u32()?, r.u32()?);
+        let index = r.u32()?;
+        let number = r.u32()?;
         let error =
             ErrorCode::from_code(r.i16()?).ok_or(DecodeError::Invalid { what: "error code" })?;
         let diverging = r.option(|r| {
@@ -371,7 +373,8 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
                 end_offset: offset(r)?,
             })
         })?;
-        let (high_watermark, log_start) = (r.option(offset)?, r.option(offset)?);
+        let high_watermark = r.option(offset)?;
+        let log_start = r.option(offset)?;
         let len = r.u32()? as usize;
         let answer = LeaderFetchResponse {
             error,

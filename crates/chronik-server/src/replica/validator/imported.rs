@@ -99,12 +99,14 @@ async fn read_records(
     codecs: &CodecPool,
     allowance: &Allowance,
 ) -> Result<Result<usize, BatchError>, CodecPoolBusy> {
-    let (demand, records) = (read_demand(batch), batch.clone());
+    let demand = read_demand(batch);
+    let records = batch.clone();
     let job = move |limits| for_each_record(&records, limits, |_| {});
     if header.codec() == Ok(Codec::None) {
-        return Ok(match batch.len() > INLINE_UNCOMPRESSED_BYTES {
-            true => task::blocking(move || job(CodecLimits::NONE)).await,
-            false => job(CodecLimits::NONE),
+        return Ok(if batch.len() > INLINE_UNCOMPRESSED_BYTES {
+            task::blocking(move || job(CodecLimits::NONE)).await
+        } else {
+            job(CodecLimits::NONE)
         });
     }
     match codecs.try_inline(demand, &job) {
@@ -114,12 +116,13 @@ async fn read_records(
 }
 
 fn imported_producer(header: &BatchHeader) -> ProducerStamp {
-    match header.is_transactional() {
-        true => ProducerStamp {
+    if header.is_transactional() {
+        ProducerStamp {
             producer_id: header.producer_id | ProducerId::IMPORTED_BIT,
             producer_epoch: header.producer_epoch,
             base_sequence: header.base_sequence,
-        },
-        false => ProducerStamp::NONE,
+        }
+    } else {
+        ProducerStamp::NONE
     }
 }

@@ -104,12 +104,13 @@ impl RecordChecker {
             index: record.index,
             message: violation.message(record, partition, self.now),
         });
-        Err(match self.has_invalid_timestamp {
-            true => Rejected::Timestamp(errors.collect()),
-            false => Rejected::InvalidRecords {
+        Err(if self.has_invalid_timestamp {
+            Rejected::Timestamp(errors.collect())
+        } else {
+            Rejected::InvalidRecords {
                 listed: errors.collect(),
                 total: self.total,
-            },
+            }
         })
     }
 }
@@ -122,7 +123,8 @@ impl Violation {
                 "Compacted topic cannot accept message without key in topic partition {partition}"
             ),
             Self::TooLarge(max) => format!(
-                "A record of {} bytes after decompression exceeds max.decompressed.message.bytes ({max}) in topic partition {partition}",
+                "A record of {} bytes after decompression exceeds max.decompressed.message.bytes ({max}) in topic \
+                 partition {partition}",
                 record.bytes
             ),
             Self::OutOfRange(bounds) => format!(

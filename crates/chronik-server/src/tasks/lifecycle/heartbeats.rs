@@ -29,7 +29,8 @@ pub(super) async fn run(
     let Ok(Some(broker_epoch)) = broker_epoch else {
         unreachable!("the broker holds the sender");
     };
-    let (clock, peers) = (node.env.clock.clone(), Arc::clone(&node.peers));
+    let clock = node.env.clock.clone();
+    let peers = Arc::clone(&node.peers);
     let healthy_at = watch::Sender::new(Some(HealthCheck {
         at: clock.now(),
         has_slow_syncs: false,
@@ -54,8 +55,10 @@ async fn check_health(
     healthy_at: &watch::Sender<Option<HealthCheck>>,
     disk_hangs: &watch::Sender<bool>,
 ) {
-    let (clock, timing) = (&node.env.clock, sessions.timing());
-    let (mut due, mut awake_since) = (clock.now(), clock.now());
+    let clock = &node.env.clock;
+    let timing = sessions.timing();
+    let mut due = clock.now();
+    let mut awake_since = clock.now();
     let mut slow_until = None;
     loop {
         let now = clock.now();
@@ -84,7 +87,8 @@ async fn check_health(
         if hangs && has_changed {
             tracing::error!(
                 event = "disk_hangs",
-                "a write to the journal or the data directory is hanging; pausing heartbeats, so this broker will be fenced unless the write completes soon"
+                "a write to the journal or the data directory is hanging; pausing heartbeats, so this broker will be \
+                 fenced unless the write completes soon"
             );
         }
         due = now + timing.heartbeat_interval;

@@ -13,7 +13,12 @@ use crate::broker::Broker;
 pub(super) async fn create(node: &Broker) -> Result<Vec<CreatableTopic>, Failed> {
     let postponed = create_missing(node, &node.config.startup_topics).await?;
     for (topic, error) in &postponed {
-        tracing::warn!(event = "startup_topic_postponed", topic = topic.name, %error, "a topic of chronik.create.topics will be created once enough brokers have joined");
+        tracing::warn!(
+            event = "startup_topic_postponed",
+            topic = topic.name,
+            %error,
+            "a topic of chronik.create.topics will be created once enough brokers have joined"
+        );
     }
     Ok(postponed.into_iter().map(|(topic, _)| topic).collect())
 }
@@ -65,7 +70,12 @@ async fn create_missing(
                     postponed.push((topic.clone(), error));
                 }
                 Err(error) => {
-                    tracing::warn!(event = "startup_topic_refused", topic = name, %error, "cannot create a topic of chronik.create.topics");
+                    tracing::warn!(
+                        event = "startup_topic_refused",
+                        topic = name,
+                        %error,
+                        "cannot create a topic of chronik.create.topics"
+                    );
                 }
             }
         }

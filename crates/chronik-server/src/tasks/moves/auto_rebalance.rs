@@ -36,13 +36,13 @@ impl AutoRebalance {
         for (node, is_active) in nodes {
             self.seen.entry(*node).or_insert((*is_active, now));
         }
-        let settled = self
-            .seen
-            .values()
-            .map(|(is_active, since)| match is_active {
-                true => *since + SETTLE,
-                false => *since + dead_after,
-            });
+        let settled = self.seen.values().map(|(is_active, since)| {
+            if *is_active {
+                *since + SETTLE
+            } else {
+                *since + dead_after
+            }
+        });
         settled
             .max()
             .filter(|_| self.balanced_for.as_ref() != Some(nodes))
@@ -61,7 +61,8 @@ mod tests {
     fn a_join_and_a_long_absence_start_a_rebalance_and_a_restart_does_not() {
         let at = |second: u64| Instant::from_nanos(second * 1_000_000_000);
         let nodes = |active: &[bool]| (1..).map(NodeId::new).zip(active.iter().copied()).collect();
-        let (mut auto, dead_after) = (AutoRebalance::default(), Duration::from_secs(60));
+        let mut auto = AutoRebalance::default();
+        let dead_after = Duration::from_secs(60);
         auto.accepted(nodes(&[true, true]));
         let mut due = |active: &[bool], second| auto.due(&nodes(active), dead_after, at(second));
         assert_eq!(due(&[true, true], 0), None);

@@ -73,9 +73,11 @@ impl Instance {
 
     /// Updates the instance's activity time, address and subscription. Called before each request is handled.
     pub(super) fn refresh(&mut self, now: Instant, client: &Client<'_>, current: &Subscription) {
-        (self.active_at, self.address) = (now, client.address);
+        self.active_at = now;
+        self.address = client.address;
         if self.subscription_id != current.id {
-            (self.subscription_id, self.interval) = (current.id, current.interval);
+            self.subscription_id = current.id;
+            self.interval = current.interval;
             self.pacing = Pacing::default();
         }
     }
@@ -111,7 +113,8 @@ impl Instance {
         self.is_terminated = push.is_terminating;
         // A closing client may push an empty payload. Its previous payload is then kept, because it is more useful.
         if !(push.is_terminating && push.payload.is_empty()) {
-            (self.payload, self.payload_at) = (Bytes::copy_from_slice(push.payload), Some(now));
+            self.payload = Bytes::copy_from_slice(push.payload);
+            self.payload_at = Some(now);
         }
         Ok(())
     }

@@ -66,8 +66,10 @@ fn matching_subscriptions_give_the_union_of_prefixes_and_the_smallest_interval()
 
 #[test]
 fn a_client_without_a_subscription_takes_no_memory() {
-    let (metrics, me) = (ClientMetrics::new(1 << 20), client(1));
-    let (some, none) = (subscription(&[["*", "1000", ""]]), subscription(&[]));
+    let metrics = ClientMetrics::new(1 << 20);
+    let me = client(1);
+    let some = subscription(&[["*", "1000", ""]]);
+    let none = subscription(&[]);
     assert_eq!(metrics.subscribe(at(0), &me, &none), Ok(()));
     assert_eq!(metrics.push(at(0), &me, &none, &push(&none, b"x")), Ok(()));
     assert_eq!(metrics.memory().0, 0);
@@ -79,7 +81,8 @@ fn a_client_without_a_subscription_takes_no_memory() {
 
 #[test]
 fn requests_keep_the_interval_except_after_a_change_and_at_termination() {
-    let (metrics, me) = (ClientMetrics::new(1 << 20), client(1));
+    let metrics = ClientMetrics::new(1 << 20);
+    let me = client(1);
     let [old, new] = ["a", "b"].map(|prefix| subscription(&[[prefix, "1000", ""]]));
     let subscribe = |ms, current| metrics.subscribe(at(ms), &me, current);
     let send = |ms, current, push| metrics.push(at(ms), &me, current, &push);
@@ -92,7 +95,8 @@ fn requests_keep_the_interval_except_after_a_change_and_at_termination() {
     let outdated = send(1002, &new, request);
     assert_eq!(outdated, Err(Rejection::UnknownSubscription));
     assert_eq!(subscribe(1003, &new), Ok(()));
-    (request.subscription_id, request.is_compressed) = (new.id, true);
+    request.subscription_id = new.id;
+    request.is_compressed = true;
     assert_eq!(send(1004, &new, request), Err(Rejection::Compressed));
     assert_eq!(subscribe(1005, &new), Ok(()));
     let large = send(1006, &new, push(&new, &[0; 4001]));
@@ -108,9 +112,11 @@ fn requests_keep_the_interval_except_after_a_change_and_at_termination() {
 
 #[test]
 fn a_principal_cannot_replace_or_remove_the_instance_of_another() {
-    let (metrics, all) = (ClientMetrics::new(9999), subscription(&[["*", "100", ""]]));
+    let metrics = ClientMetrics::new(9999);
+    let all = subscription(&[["*", "100", ""]]);
     assert_eq!(metrics.subscribe(at(0), &client(1), &all), Ok(()));
-    let (before, bob) = (metrics.report(at(500)), Principal::user("bob"));
+    let before = metrics.report(at(500));
+    let bob = Principal::user("bob");
     let other = Client {
         principal: &bob,
         ..client(1)

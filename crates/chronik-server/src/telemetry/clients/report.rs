@@ -74,10 +74,8 @@ impl Clients {
 
     /// The open connections, with their requests by API.
     pub(crate) fn connected(&self) -> Value {
-        let (now, clients) = (
-            self.0.clock.now(),
-            self.sums(|_, usage| usage.connections > 0),
-        );
+        let now = self.0.clock.now();
+        let clients = self.sums(|_, usage| usage.connections > 0);
         let listed = clients.iter().take(REPORTED_MAX).map(|(client, usage)| {
             let apis = usage.apis.iter().map(|api| {
                 json!({
@@ -115,10 +113,8 @@ impl Clients {
     ) -> report::Clients {
         let now = self.0.clock.now();
         let table = self.0.table.lock();
-        let (measured, watched) = (
-            now.since(table.rounds[1]),
-            now.since(table.departed.complete_since),
-        );
+        let measured = now.since(table.rounds[1]);
+        let watched = now.since(table.departed.complete_since);
         drop(table);
         let seconds = measured.as_secs_f64().max(0.1);
         let is_wanted = |id: &TopicId| topics.is_none_or(|topics| topics.contains(id));

@@ -91,7 +91,9 @@ impl GroupTotals {
         let mut totals = Self::default();
         for (partition, committed) in commits {
             let log = bounds.get(partition)?;
-            let (start, end, committed) = (log.start.get(), log.end.get(), committed.get());
+            let start = log.start.get();
+            let end = log.end.get();
+            let committed = committed.get();
             totals.topics.insert(partition.0);
             totals.partitions += 1;
             totals.lag += end - committed.max(start).min(end);

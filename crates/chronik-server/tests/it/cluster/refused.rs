@@ -26,9 +26,11 @@ fn voter_mismatch_message(other: i32, theirs: &[Voter], ours: &[Voter]) -> Strin
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voters_with_different_lists_name_both_and_form_a_cluster_once_they_agree() {
     let cluster = Cluster::new();
-    let (all, mut without_two) = (cluster.voters(), cluster.voters());
+    let all = cluster.voters();
+    let mut without_two = cluster.voters();
     without_two.remove(1);
-    let (one, two) = (cluster.start(1).await, cluster.start(2).await);
+    let one = cluster.start(1).await;
+    let two = cluster.start(2).await;
     let three = cluster.start_with(3, |config| config.voters.clone_from(&without_two));
     let three = three.await;
     for message in [
@@ -86,7 +88,8 @@ async fn a_broker_that_lacks_a_feature_level_logs_why_and_does_not_advertise_its
     finalise(&cluster.data_dir(1), member, "chronik.version", 99).await;
 
     let one = cluster.start_with(1, |_| {}).await;
-    let message = "UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 99 of chronik.version.";
+    let message = "UNSUPPORTED_VERSION: Unable to register because the broker does not support finalized version 99 \
+                   of chronik.version.";
     in_time(message, log::says(message)).await;
     let address = one.kafka_addresses()[0].to_string();
     let about_brokers = m::MetadataRequest {
@@ -96,8 +99,8 @@ async fn a_broker_that_lacks_a_feature_level_logs_why_and_does_not_advertise_its
     let no_brokers_listed = async {
         loop {
             let connection = Connection::connect(&address).await.unwrap();
-            let answer = connection.call(&about_brokers, 12).await;
-            if answer.is_ok_and(|answer| answer.brokers.is_empty()) {
+            let response = connection.call(&about_brokers, 12).await;
+            if response.is_ok_and(|response| response.brokers.is_empty()) {
                 break;
             }
             // The broker may not have caught up with its controller yet.

@@ -32,7 +32,8 @@ pub(super) fn parse(text: &str) -> Result<LoginModule, &'static str> {
     if !CONTROL_FLAGS.iter().any(|f| f.eq_ignore_ascii_case(flag)) {
         return Err("the control flag must be required, requisite, sufficient or optional");
     }
-    let (mut rest, mut options) = (rest, BTreeMap::new());
+    let mut rest = rest;
+    let mut options = BTreeMap::new();
     loop {
         match rest {
             [
@@ -56,7 +57,8 @@ pub(super) fn parse(text: &str) -> Result<LoginModule, &'static str> {
 }
 
 fn tokenize(text: &str) -> Result<Vec<Token>, &'static str> {
-    let (mut tokens, mut chars) = (Vec::new(), text.chars().peekable());
+    let mut tokens = Vec::new();
+    let mut chars = text.chars().peekable();
     while let Some(first) = chars.next() {
         match first {
             '=' => tokens.push(Token::Equals),

@@ -39,7 +39,8 @@ fn each_listener_has_its_own_mechanisms_users_and_session_lifetime() {
         ("chronik.admin.password", "n"),
     ]);
     let config = config.unwrap();
-    let (a, b) = (&config.listeners["A"], &config.listeners["B"]);
+    let a = &config.listeners["A"];
+    let b = &config.listeners["B"];
     assert_eq!(a.mechanisms, [(Mechanism::Plain, None)]);
     assert!(a.plain_users.keys().eq(["alice"]) && b.plain_users.is_empty());
     let lifetimes = b.mechanisms.iter().map(|(_, lifetime)| *lifetime);

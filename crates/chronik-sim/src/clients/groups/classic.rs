@@ -154,7 +154,7 @@ struct Owned {
     generation: i32,
     /// The member id under which the partitions are owned.
     member: Str,
-    asked_ns: u64,
+    requested_ns: u64,
     from_ns: u64,
     positions: BTreeMap<i32, i64>,
     /// Whether the positions have been initialised from the group's committed offsets.
@@ -267,7 +267,7 @@ impl Member {
     }
 
     async fn sync(&self, wire: &GroupWire, joined: &Joined) -> Result<Owned, Failed> {
-        let asked_ns = self.clients.recorder.stamp();
+        let requested_ns = self.clients.recorder.stamp();
         let assigned = |member: &Str| assignment(member, joined);
         let partitions = wire.sync(&self.id, joined, assigned).await?;
         let mut positions = BTreeMap::new();
@@ -281,7 +281,7 @@ impl Member {
         Ok(Owned {
             generation: joined.generation,
             member: self.id.clone(),
-            asked_ns,
+            requested_ns,
             from_ns: self.clients.recorder.stamp(),
             positions,
             has_positions: false,
@@ -313,7 +313,7 @@ impl Member {
                 .collect(),
         };
         let recorder = &self.clients.recorder;
-        recorder.ended(self.process, own.asked_ns, Outcome::Ok, operation);
+        recorder.ended(self.process, own.requested_ns, Outcome::Ok, operation);
         self.before = Some(own);
     }
 

@@ -51,12 +51,14 @@ impl Deliveries {
     ) -> Result<(), String> {
         let history = self.records.entry(at).or_default();
         if count > history.count {
-            (history.count, history.counted_at) = (count, began);
+            history.count = count;
+            history.counted_at = began;
         }
         let (partition, offset) = at;
         match history.confirmed_at.filter(|confirmed| *confirmed < began) {
             Some(confirmed) => Err(format!(
-                "I16: offset {offset} of {TOPIC}-{partition} was confirmed as finished at {confirmed:?}, and a fetch that began at {began:?} returned it"
+                "I16: offset {offset} of {TOPIC}-{partition} was confirmed as finished at {confirmed:?}, and a fetch \
+                 that began at {began:?} returned it"
             )),
             None => Ok(()),
         }
@@ -101,11 +103,13 @@ impl Deliveries {
                         && time.start() <= finished_at
                         && *time.end() >= history.counted_at
                 });
-                let (count, unknown) = (history.count, unknown.count());
+                let count = history.count;
+                let unknown = unknown.count();
                 let attempts_left = usize::try_from(DELIVERY_COUNT_LIMIT - count).unwrap_or(0);
                 if !history.may_be_finished && unknown < attempts_left {
                     return Err(format!(
-                        "I16: offset {offset} of {TOPIC}-{partition} was finished by {finished_at:?} without an acknowledgement, after {count} deliveries and {unknown} fetches with an unknown outcome"
+                        "I16: offset {offset} of {TOPIC}-{partition} was finished by {finished_at:?} without an \
+                         acknowledgement, after {count} deliveries and {unknown} fetches with an unknown outcome"
                     ));
                 }
             }
@@ -120,7 +124,8 @@ impl fmt::Display for Deliveries {
         let exhausted = records.filter(|history| history.count >= DELIVERY_COUNT_LIMIT);
         write!(
             f,
-            "share group: {} records delivered, {} confirmed, {} at the delivery limit, {} fetches with an unknown outcome",
+            "share group: {} records delivered, {} confirmed, {} at the delivery limit, {} fetches with an unknown \
+             outcome",
             self.records.len(),
             self.confirmations,
             exhausted.count(),

@@ -56,7 +56,8 @@ pub(super) struct Member {
 impl Member {
     /// Runs a series of members in one process, each with a new member id.
     pub(super) async fn run(groups: GroupClients, protocol: Protocol, process: u32, role: Role) {
-        let (rng, mut sessions) = (groups.clients.rng(process), JoinSet::new());
+        let rng = groups.clients.rng(process);
+        let mut sessions = JoinSet::new();
         let has_ended = || match role {
             Role::Lasting => groups.observed().is_checked,
             Role::Temporary => groups.clients.is_stopping(),
@@ -75,7 +76,8 @@ impl Member {
             };
             if protocol == Protocol::Share {
                 for address in &groups.clients.addresses {
-                    let (id, fetched) = (member.id.clone(), member.fetched.clone());
+                    let id = member.id.clone();
+                    let fetched = member.fetched.clone();
                     let session = ShareSession::new(groups.clone(), id, fetched, rng.next_u64());
                     sessions.spawn(session.run(address.clone()));
                 }
@@ -119,7 +121,8 @@ impl Member {
             self.send(&self.request()).await;
             self.has_missed_response = true;
         }
-        let (beat, sent) = (self.request(), now());
+        let beat = self.request();
+        let sent = now();
         let may_be_stale = self.groups.observed().may_be_partitioned;
         let response = self.send(&beat).await;
         self.has_missed_response = response.is_none();
@@ -140,7 +143,8 @@ impl Member {
             Ok(response) => return Some(response),
             Err(failed) => failed,
         };
-        let (recorder, id) = (&self.groups.clients.recorder, &self.id);
+        let recorder = &self.groups.clients.recorder;
+        let id = &self.id;
         recorder.note(format_args!("{id} in epoch {}: {failed}", beat.epoch));
         let owners = &mut self.groups.observed().owners;
         match failed {
@@ -150,7 +154,8 @@ impl Member {
                 | ErrorCode::GroupIdNotFound,
             ) => {
                 owners.release(self.protocol, id);
-                (self.epoch, self.assignment) = (0, Partitions::new());
+                self.epoch = 0;
+                self.assignment = Partitions::new();
             }
             Failed::Refused(_) | Failed::Lost(_) => {
                 owners.forget_coordinator(self.protocol, id);
@@ -167,7 +172,8 @@ impl Member {
         sent: Duration,
         may_be_stale: bool,
     ) {
-        let (clients, epoch) = (&self.groups.clients, response.epoch);
+        let clients = &self.groups.clients;
+        let epoch = response.epoch;
         if let Some(new) = response.assignment.filter(|new| *new != self.assignment) {
             let event = format!("{} in epoch {epoch} is assigned {new:?}", self.id);
             clients.recorder.note(event);

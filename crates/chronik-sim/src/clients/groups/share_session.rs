@@ -91,7 +91,8 @@ impl ShareSession {
     }
 
     async fn consume(&mut self, connection: &Connection) -> Result<(), Failed> {
-        let (mut led, mut refresh_at) = (Partitions::new(), now());
+        let mut led = Partitions::new();
+        let mut refresh_at = now();
         loop {
             let Some(fetched) = self.fetched.lock().clone() else {
                 break;
@@ -164,7 +165,8 @@ impl ShareSession {
         connection: &Connection,
         mut wanted: Partitions,
     ) -> Result<(), Failed> {
-        let (sent, began) = (self.take_pending(), now());
+        let sent = self.take_pending();
+        let began = now();
         wanted.extend(sent.keys());
         let request = self.fetch_request(&wanted, &sent);
         self.partitions = wanted;
@@ -232,8 +234,10 @@ impl ShareSession {
 
     /// Records the deliveries of one partition, and chooses their acknowledgements.
     fn process(&mut self, data: &PartitionData, began: Duration) {
-        let (partition, recorder) = (data.partition_index, &self.groups.clients.recorder);
-        let (intact, is_dropped) = (intact_offsets(&data.records), self.misbehaves(20));
+        let partition = data.partition_index;
+        let recorder = &self.groups.clients.recorder;
+        let intact = intact_offsets(&data.records);
+        let is_dropped = self.misbehaves(20);
         for acquired in &data.acquired_records {
             let offsets = acquired.first_offset..=acquired.last_offset;
             let count = acquired.delivery_count;

@@ -112,7 +112,8 @@ impl TransactionWriter {
     /// Sends a duplicate of one transaction's EndTxn on an old connection during the next transaction.
     async fn repeat_end_late(&mut self) -> Option<()> {
         let old = self.connect_to_coordinator().await?;
-        let (topics, rng) = (&self.topics, &self.rng);
+        let topics = &self.topics;
+        let rng = &self.rng;
         let is_commit = rng.below(4) > 0;
         let result = TransactionResult::from_committed(is_commit);
         let mut first = self.producer.begin().await?;
@@ -138,7 +139,8 @@ impl TransactionWriter {
     /// verification.
     async fn race_with_abort(&mut self) -> Option<()> {
         let other = self.connect_to_coordinator().await?;
-        let (input, rng) = (&self.topics[0], &self.rng);
+        let input = &self.topics[0];
+        let rng = &self.rng;
         let mut transaction = self.producer.begin().await?;
         let partitions = input.partitions().map(|id| (input.topic.clone(), id));
         let partitions: Vec<_> = partitions.collect();

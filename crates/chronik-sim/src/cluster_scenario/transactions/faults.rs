@@ -109,7 +109,8 @@ fn stop_coordinator(world: &mut World<'_>, stalls: Option<&mut Stalls>) -> Resul
         .is_none_or(|stalls| stalls.target != Target::Replication);
     stop_when(world, stalls, |world| {
         leaders(world).into_iter().find_map(|(machine, leader)| {
-            let (key, end) = (leader.log.key(), leader.log.offsets().log_end);
+            let key = leader.log.key();
+            let end = leader.log.offsets().log_end;
             let epoch = leader.status?.leader_epoch;
             if key.topic.as_str() != TRANSACTION_STATE {
                 return None;
@@ -137,9 +138,10 @@ fn stop_when(
     };
     let delay = millis(&world.rng, 0, 20) * u32::from(world.rng.below(3) > 0);
     run_until(world, delay, stalls, |_| None)?;
-    match coin(&world.rng) {
-        true => world.kill(machine),
-        false => world.cut_power(machine),
+    if coin(&world.rng) {
+        world.kill(machine)
+    } else {
+        world.cut_power(machine)
     }
     Ok(())
 }

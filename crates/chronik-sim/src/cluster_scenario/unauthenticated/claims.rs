@@ -31,7 +31,7 @@ impl UnauthenticatedPeer {
     /// Sends a replica fetch in the name of this broker, as if the broker were fully caught up.
     pub(super) async fn fetch_as(&self, broker: &BrokerRegistration) {
         if let Err(error) = self.try_fetch_as(broker).await {
-            let text = format!("a stranger cannot fetch: {error}");
+            let text = format!("an unauthenticated client cannot fetch: {error}");
             self.recorder.note(text);
         }
     }
@@ -58,15 +58,17 @@ impl UnauthenticatedPeer {
             }
         }
         let response = connection.call(&request, version).await?;
-        let (node, code) = (self.node, response.error_code);
+        let node = self.node;
+        let code = response.error_code;
         let refused = ErrorCode::ClusterAuthorizationFailed.code();
-        match code == refused && response.responses.is_empty() {
-            true => self.recorder.note(format_args!(
+        if code == refused && response.responses.is_empty() {
+            self.recorder.note(format_args!(
                 "{node} refuses a client as replica {replica_id}"
-            )),
-            false => self.recorder.violation(format_args!(
+            ))
+        } else {
+            self.recorder.violation(format_args!(
                 "I6: {node} serves a client as replica {replica_id}, with code {code}"
-            )),
+            ))
         }
         Ok(())
     }
@@ -81,7 +83,7 @@ impl UnauthenticatedPeer {
         let Some(topic) = self.image.topic(TOPIC) else {
             return Ok(Vec::new());
         };
-        let asked = topic.partitions().map(|(id, _)| ListOffsetsPartition {
+        let requested = topic.partitions().map(|(id, _)| ListOffsetsPartition {
             partition_index: id.get(),
             timestamp: LATEST,
             ..Default::default()
@@ -90,7 +92,7 @@ impl UnauthenticatedPeer {
             replica_id: broker.node.get(),
             topics: vec![ListOffsetsTopic {
                 name: TOPIC.into(),
-                partitions: asked.collect(),
+                partitions: requested.collect(),
             }],
             ..Default::default()
         };
@@ -116,7 +118,8 @@ impl UnauthenticatedPeer {
     /// Sends a request in the name of this broker: to shrink the ISR to that broker alone, to shut the broker down, or
     /// for a Raft vote.
     pub(super) async fn send_broker_request_as(&self, broker: &BrokerRegistration) {
-        let (broker_id, broker_epoch) = (broker.node.get(), epoch(broker));
+        let broker_id = broker.node.get();
+        let broker_epoch = epoch(broker);
         match self.rng.below(3) {
             0 => {
                 let request = m::AlterPartitionRequest {
@@ -147,7 +150,7 @@ impl UnauthenticatedPeer {
 
     fn alone_in_sync(&self, broker: &BrokerRegistration) -> Vec<TopicData> {
         let topic = self.image.topic(TOPIC).into_iter();
-        let asked = topic.map(|topic| TopicData {
+        let requested = topic.map(|topic| TopicData {
             topic_id: topic.id.get(),
             partitions: topic
                 .partitions()
@@ -163,7 +166,7 @@ impl UnauthenticatedPeer {
                 })
                 .collect(),
         });
-        asked.collect()
+        requested.collect()
     }
 
     /// Sends a request, and reports a violation unless the connection ends without a response.

@@ -73,7 +73,8 @@ async fn store_state(address: String) -> ProducerId {
     let changed = client.alter_topic_configs("kept", &[change]).await;
     changed.unwrap();
     for group in 0..GROUPS {
-        let (name, offsets) = (format!("group-{group}"), committed(group));
+        let name = format!("group-{group}");
+        let offsets = committed(group);
         client.set_group_offsets(&name, &offsets).await.unwrap();
     }
     client.init_producer_id().await.unwrap().id
@@ -96,15 +97,15 @@ async fn verify_state(address: String) -> ProducerId {
 fn s09_configs_offsets_and_producer_ids_survive_the_loss_of_the_node_that_set_them() {
     on_three(1..=3, |nodes| {
         nodes.start_all()?;
-        let [asked, others @ ..] = in_any_order(nodes);
+        let [requested, others @ ..] = in_any_order(nodes);
         let first = nodes.run_client(
             "not everything can be set",
-            store_state(nodes.address(asked)),
+            store_state(nodes.address(requested)),
         )?;
         let image = nodes.until_healthy()?;
         let offsets = image.topic(OFFSETS_TOPIC).unwrap();
         assert!(offsets.partitions().all(|(_, state)| state.isr.len() == 3));
-        nodes.kill(asked);
+        nodes.kill(requested);
         let mut producers = BTreeSet::from([first]);
         for node in others {
             let next =
@@ -174,7 +175,8 @@ type Api = (i16, i16, i16);
 /// supported APIs, the number of brokers and the topic's leader.
 async fn query_in_each_version(address: String) -> (Vec<Api>, (usize, i32)) {
     let connection = Connection::connect(&address).await.unwrap();
-    let (mut served, mut led) = (BTreeSet::new(), BTreeSet::new());
+    let mut served = BTreeSet::new();
+    let mut led = BTreeSet::new();
     for version in 0..=5 {
         let request = m::ApiVersionsRequest {
             client_software_name: "test".into(),

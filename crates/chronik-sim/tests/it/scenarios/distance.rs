@@ -80,7 +80,8 @@ fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
         nodes.set_round_trip(far, ROUND_TRIP);
         let addresses = [nodes.address(controller)];
         let slowest = nodes.run_client("the offsets are not returned", async move {
-            let (client, mut slowest) = (connect(&addresses).await, Duration::ZERO);
+            let client = connect(&addresses).await;
+            let mut slowest = Duration::ZERO;
             for group in groups() {
                 let begun = Instant::now();
                 let fetched = client.stable_group_offsets(&group).await;

@@ -49,7 +49,8 @@ fn a_log_acknowledges_nothing_until_it_has_switched_to_the_stronger_durability()
             tokio::time::sleep(PROPAGATION_TIME).await;
             write(client, TOPIC, "in memory".to_owned()).await;
         })?;
-        let (addresses, (acknowledge, mut acknowledged)) = (nodes.addresses(), oneshot::channel());
+        let addresses = nodes.addresses();
+        let (acknowledge, mut acknowledged) = oneshot::channel();
         nodes.begin(async move {
             let client = connect(&addresses).await;
             set_durability(&client, "quorum-fsync").await;

@@ -173,9 +173,10 @@ fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same
 /// steps.
 fn assert_steps(before: &str, after: &str) {
     let is_answer = |line: &&str| line.contains("step=\"answer\"");
-    let answered = before.lines().rfind(is_answer).unwrap();
+    let responded = before.lines().rfind(is_answer).unwrap();
     let index_of = |line: &str| field(line, "index").map(|index| index.parse::<u64>().unwrap());
-    let (controller, index) = (host(answered), index_of(answered));
+    let controller = host(responded);
+    let index = index_of(responded);
     let has_done = |node: &str, step: &str| {
         let traced = format!("step=\"{step}\"");
         let mut lines = before.lines().chain(after.lines());
@@ -192,12 +193,13 @@ fn assert_steps(before: &str, after: &str) {
         })
     };
     for node in ALL.map(|node| format!("node-{node}")) {
-        let steps: &[&str] = match node == controller {
-            true => &["propose", "persist", "commit", "apply", "answer"],
-            false => &["persist", "apply"],
+        let steps: &[&str] = if node == controller {
+            &["propose", "persist", "commit", "apply", "answer"]
+        } else {
+            &["persist", "apply"]
         };
         for step in steps {
-            assert!(has_done(&node, step), "{node}: no {step} of {answered}");
+            assert!(has_done(&node, step), "{node}: no {step} of {responded}");
         }
     }
 }
@@ -271,7 +273,8 @@ fn s08_replicas_leader_and_isr_are_the_same_everywhere_and_fenced_by_epoch() {
         assert_eq!(again.replicas, before.replicas);
         assert!(again.leader_epoch > after.leader_epoch, "{again:?}");
         // Every replica rejects a fetch whose leader epoch is older or newer than the current epoch.
-        let (old, now) = (after.leader_epoch, again.leader_epoch);
+        let old = after.leader_epoch;
+        let now = again.leader_epoch;
         for node in ALL {
             let address = nodes.address(node);
             let codes = async move {

@@ -55,7 +55,8 @@ fn stop_during_describe_quorum(nodes: &mut Nodes<'_, '_>) -> Result<(), Stuck> {
     for node in ALL.into_iter().filter(|node| *node != last) {
         nodes.kill(node);
     }
-    let (address, responses) = (nodes.address(last), Rc::new(Cell::new(0)));
+    let address = nodes.address(last);
+    let responses = Rc::new(Cell::new(0));
     let counter = Rc::clone(&responses);
     nodes.begin(async move {
         let connection = Connection::connect(&address).await.unwrap();

@@ -41,7 +41,8 @@ fn steps_aside(files: &str, fault: Fault, cause: DiskFault) {
                 .into_iter()
                 .find(|node| (*node == controller) == (seed % 2 == 0))
                 .unwrap();
-            let (began, injected) = (nodes.elapsed(), nodes.disk(faulty).inject(files, fault));
+            let began = nodes.elapsed();
+            let injected = nodes.disk(faulty).inject(files, fault);
             let image = nodes.until_any_shows("the node does not step aside", |image| {
                 is_in_no_isr(image, faulty) && image.broker(faulty).unwrap().disk_fault.is_some()
             })?;

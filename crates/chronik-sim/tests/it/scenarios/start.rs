@@ -19,7 +19,8 @@ const SINGLE_NODE_FIRST_RECORD_MAX: Duration = Duration::from_secs(1);
 
 /// Measures how long a client needs to create a topic and get a write acknowledged by the whole ISR.
 fn first_record(nodes: &mut Nodes<'_, '_>, topic: &'static str) -> Result<Duration, Stuck> {
-    let (begun, addresses) = (nodes.elapsed(), nodes.addresses());
+    let begun = nodes.elapsed();
+    let addresses = nodes.addresses();
     let written = async move {
         let client = connect(&addresses).await;
         ensure_topic(&client, topic, 1).await;

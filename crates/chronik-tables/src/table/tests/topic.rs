@@ -23,7 +23,8 @@ impl crate::Node for GrowingTopic {
     fn send(&self, _: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let end = RECORDS.min(self.0.elapsed().as_secs().cast_signed());
         let frame = decode_request_header(&request).unwrap();
-        let (id, version) = (frame.correlation_id, frame.version);
+        let id = frame.correlation_id;
+        let version = frame.version;
         let response = match frame.api_key {
             ApiKey::ApiVersions => encode_response(id, version, &api_versions()),
             ApiKey::Metadata => encode_response(id, version, &metadata()),

@@ -47,10 +47,8 @@ impl Topic {
         )
         .metadata
         .to_json();
-        (
-            json["properties"]["chronik.version"],
-            json["properties"]["chronik.format"],
-        ) = (json!("0"), json!("2"));
+        json["properties"]["chronik.version"] = json!("0");
+        json["properties"]["chronik.format"] = json!("2");
         self.metadata = Metadata::decode(json.to_string().as_bytes(), 0).unwrap();
     }
 }
@@ -242,7 +240,12 @@ fn envelope() -> String {
     let variable =
         json!([{"field": "scale", "type": "int32"}, {"field": "value", "type": "bytes"}]);
     let fields = json!([
-        {"field": "price", "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}},
+        {
+            "field": "price",
+            "type": "bytes",
+            "name": "org.apache.kafka.connect.data.Decimal",
+            "parameters": {"scale": "2"}
+        },
         {"field": "rate", "type": "struct", "name": "io.debezium.data.VariableScaleDecimal", "fields": variable},
         {"field": "day", "type": "int32", "name": "io.debezium.time.Date"},
     ]);
@@ -271,7 +274,11 @@ async fn the_envelope_of_kafka_connect_has_its_own_schema() {
 
 #[tokio::test]
 async fn a_table_of_format_1_keeps_filling_the_columns_that_its_queries_read() {
-    let parts = json!({"type": "record", "name": "D", "fields": [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]});
+    let parts = json!({
+        "type": "record",
+        "name": "D",
+        "fields": [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]
+    });
     let text = avro(json!([["kafka_type", "int"], ["rate", parts]]));
     let mut topic = Topic::new(&[(Format::Avro, EVENTS), (Format::Avro, &text)]);
     assert_eq!(
@@ -307,8 +314,19 @@ async fn a_field_finds_its_column_despite_renumbering_or_the_same_name_in_anothe
         "phone=1"
     );
 
-    let texts = [("D", "price", &[][..]), ("W", "amount", &[]), ("D", "amount", &["price"])]
-        .map(|(record, name, aliases)| json!({"type": "record", "name": record, "fields": [{"name": name, "type": "long", "aliases": aliases}]}).to_string());
+    let texts = [
+        ("D", "price", &[][..]),
+        ("W", "amount", &[]),
+        ("D", "amount", &["price"]),
+    ]
+    .map(|(record, name, aliases)| {
+        json!({
+            "type": "record",
+            "name": record,
+            "fields": [{"name": name, "type": "long", "aliases": aliases}]
+        })
+        .to_string()
+    });
     let mut shared = topic(Format::Avro, &texts.each_ref().map(String::as_str));
     for (id, expected) in [
         (1, "price=1"),

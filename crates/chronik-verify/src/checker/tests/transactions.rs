@@ -14,7 +14,8 @@ impl Script {
     /// In one transaction, sends an output for input 10 and commits the offset after that input. The output's value is
     /// `20 + offset`.
     fn process(self, transaction: u32, offset: u64) -> Self {
-        let (transaction, output) = (Transaction(transaction), Value(20 + offset));
+        let transaction = Transaction(transaction);
+        let output = Value(20 + offset);
         let transform = Operation::Transform {
             group: GROUP.to_owned(),
             input: Value(10),

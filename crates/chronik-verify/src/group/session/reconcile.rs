@@ -36,7 +36,8 @@ impl Session {
         let coordinator = self.membership.find().await?;
         self.send_heartbeat(&coordinator, state).await?;
         while !*self.stop.borrow() {
-            let (generation, partitions) = (state.epoch, state.partitions());
+            let generation = state.epoch;
+            let partitions = state.partitions();
             let fetched = self.fetch_offsets(&coordinator, generation, &partitions);
             let positions = fetched.await?;
             let reader = self.open_reader(&positions).await?;
@@ -78,7 +79,8 @@ impl Session {
         coordinator: &Connection,
         state: &mut Reconciled,
     ) -> Result<(), Interrupt> {
-        let (invoked, before) = (self.stamp(), state.partitions());
+        let invoked = self.stamp();
+        let before = state.partitions();
         let sent = self
             .membership
             .reconcile(coordinator, state.epoch, &state.owned);

@@ -77,7 +77,8 @@ pub(super) async fn until(mut holds: impl AsyncFnMut() -> bool) {
 
 #[tokio::test]
 async fn every_api_needs_exactly_the_rights_that_it_needs_in_kafka() {
-    let (dir, kafka) = (data_dir(), std::env::var("CHRONIK_TEST_KAFKA").ok());
+    let dir = data_dir();
+    let kafka = std::env::var("CHRONIK_TEST_KAFKA").ok();
     let mut launcher = Launcher::new(BINARY, dir.path());
     let node = kafka
         .is_none()
@@ -183,9 +184,12 @@ pub(super) async fn init_transactions(admin: &mut Admin, id: &str) -> (i64, i16)
 }
 
 async fn check_authorized_operations(client: &mut Socket, grants: &Grants) {
-    let expected = |kind, hidden| match grants.has((kind, AclOperation::Describe)) {
-        true => grants.bits(kind),
-        false => hidden,
+    let expected = |kind, hidden| {
+        if grants.has((kind, AclOperation::Describe)) {
+            grants.bits(kind)
+        } else {
+            hidden
+        }
     };
     let mut metadata = rows::metadata(Some(TOPIC));
     metadata.include_topic_authorized_operations = true;
@@ -208,10 +212,8 @@ async fn check_authorized_operations(client: &mut Socket, grants: &Grants) {
         client.call(&cluster, 1).await.cluster_authorized_operations,
         client.call(&groups, 5).await.groups[0].authorized_operations,
     ];
-    let (topic, cluster) = (
-        expected(ResourceType::Topic, i32::MIN),
-        expected(ResourceType::Cluster, 0),
-    );
+    let topic = expected(ResourceType::Topic, i32::MIN);
+    let cluster = expected(ResourceType::Cluster, 0);
     let group = expected(ResourceType::Group, i32::MIN);
     assert_eq!(
         actual,

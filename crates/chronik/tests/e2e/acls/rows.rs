@@ -203,7 +203,8 @@ fn records(t: &mut Table, fixture: &Fixture) {
 fn transaction_coordinator(t: &mut Table) {
     let id = || Str::from(TRANSACTIONAL_ID);
     let right = |operation| (ResourceType::TransactionalId, operation);
-    let (write, describe) = (|| any(&[right(Write)]), || any(&[right(Describe)]));
+    let write = || any(&[right(Write)]);
+    let describe = || any(&[right(Describe)]);
     t.add(
         3,
         &[describe()],
@@ -489,7 +490,8 @@ fn configs(t: &mut Table) {
 }
 
 fn cluster_apis(t: &mut Table) {
-    let (describe, alter) = (&[cluster(Describe)], &[cluster(Alter)]);
+    let describe = &[cluster(Describe)];
+    let alter = &[cluster(Alter)];
     t.add(0, &[], m::ApiVersionsRequest::default());
     t.add(1, &[], m::DescribeClusterRequest::default());
     t.add(4, describe, m::DescribeLogDirsRequest::default());
@@ -622,7 +624,8 @@ fn cluster_apis(t: &mut Table) {
 }
 
 fn security(t: &mut Table) {
-    let (describe, alter) = (&[cluster(Describe)], &[cluster(Alter)]);
+    let describe = &[cluster(Describe)];
+    let alter = &[cluster(Alter)];
     let all = with!(DescribeAclsRequest {
         resource_type_filter: 1,
         pattern_type_filter: 1,

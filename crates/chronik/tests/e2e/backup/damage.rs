@@ -265,9 +265,10 @@ async fn a_lost_marker_neither_shows_aborted_records_nor_hides_committed_ones() 
         topic.write(&mut own, value).await;
         topic.write(&mut other, "lost").await;
         let before = site.objects("orders", "chunks").len();
-        match commits {
-            true => own.commit().await.unwrap(),
-            false => own.abort().await.unwrap(),
+        if commits {
+            own.commit().await.unwrap()
+        } else {
+            own.abort().await.unwrap()
         }
         super::until("the first record is uploaded", || {
             site.objects("orders", "chunks").len() > before

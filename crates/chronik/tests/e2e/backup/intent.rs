@@ -171,10 +171,8 @@ fn a_restore_resumes_after_new_records_partitions_leaders_and_a_deletion_at_the_
             .run(&format!("produce orders --partition {partition}"), "a\n");
         site.backed_up();
     }
-    let (chunk, aside) = (
-        files(&site.store, "/0/chunks/").remove(0),
-        site.dir.path().join("aside"),
-    );
+    let chunk = files(&site.store, "/0/chunks/").remove(0);
+    let aside = site.dir.path().join("aside");
     std::fs::rename(&chunk, &aside).unwrap();
     site.fails("orders", "is missing");
     site.fails("orders --at -0s --as relative", "is missing");

@@ -16,7 +16,8 @@ struct Stopped {
 impl Stopped {
     fn new(configs: &str) -> Self {
         let dir = data_dir();
-        let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+        let data = dir.path().join("data");
+        let store = dir.path().join("store");
         let node = start_backed_up(&data, &store);
         node.run(
             &format!("topic create t --partitions 1 -c segment.bytes=1048576{configs}"),
@@ -187,7 +188,8 @@ async fn transactions_keep_their_outcomes_when_a_salvaged_log_and_the_store_both
  {
     const ABORT_RECORD: [u8; 10] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12];
     let dir = data_dir();
-    let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+    let data = dir.path().join("data");
+    let store = dir.path().join("store");
     let node = start_backed_up(&data, &store);
     let client = connect(&node).await;
     let topic = Topic::create(&client, "t", 1).await;
@@ -225,9 +227,11 @@ async fn transactions_keep_their_outcomes_when_a_salvaged_log_and_the_store_both
 #[test]
 fn a_repair_of_a_compacted_log_brings_back_no_deleted_key() {
     let dir = data_dir();
-    let (data, store) = (dir.path().join("data"), dir.path().join("store"));
+    let data = dir.path().join("data");
+    let store = dir.path().join("store");
     let node = start_backed_up(&data, &store);
-    node.run("topic create t --partitions 1 -c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0 -c delete.retention.ms=1 -c min.compaction.lag.ms=600000", "");
+    node.run("topic create t --partitions 1 -c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0 \
+              -c delete.retention.ms=1 -c min.compaction.lag.ms=600000", "");
     node.run(
         "produce t -K :",
         &format!(

@@ -50,11 +50,10 @@ pub(crate) fn run_as(node: &Node, (user, password): (&str, &str), line: &str) ->
 #[test]
 fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwritten() {
     let dir = data_dir();
-    let (old, new) = (
-        start_secured(dir.path(), "old"),
-        start_secured(dir.path(), "new"),
-    );
-    let (old_admin, new_admin) = (("admin", "old-password"), ("admin", "new-password"));
+    let old = start_secured(dir.path(), "old");
+    let new = start_secured(dir.path(), "new");
+    let old_admin = ("admin", "old-password");
+    let new_admin = ("admin", "new-password");
     for line in [
         "topic create orders",
         "topic create salaries",
@@ -137,7 +136,8 @@ fn a_restored_registry_keeps_its_ids_and_reuses_no_id_that_may_have_been_lost() 
     let flags = ["--set", listener, "--set", &url, "--set", interval];
     site.source = Node::start_with(&site.dir.path().join("old"), &flags);
     site.target = Node::start_with(&site.dir.path().join("new"), &flags[..2]);
-    let (old, new) = (Registry::of(&site.source), Registry::of(&site.target));
+    let old = Registry::of(&site.source);
+    let new = Registry::of(&site.target);
     let ids = [old.id_of("a", "First"), old.id_of("b", "Second")];
     site.source.run(
         "topic create a --config confluent.value.schema.validation=true",

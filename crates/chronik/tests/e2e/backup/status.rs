@@ -36,10 +36,8 @@ fn a_problem_ends_with_its_cause_although_no_client_reads_again() {
     // Use the default upload interval, so that the problem cannot be cleared by an upload round.
     let url = format!("chronik.remote.url=file://{}", site.store.display());
     let node = Node::start_with(&site.dir.path().join("source"), &["--set", &url]);
-    let (chunk, aside) = (
-        files(&site.store, "/chunks/").remove(0),
-        site.dir.path().join("aside"),
-    );
+    let chunk = files(&site.store, "/chunks/").remove(0);
+    let aside = site.dir.path().join("aside");
     std::fs::rename(&chunk, &aside).unwrap();
     until("the status names the chunk", || {
         node.command(&["consume", "orders", "--from-beginning", "--timeout", "1s"]);

@@ -47,7 +47,8 @@ impl Site {
     /// Asserts that a fetch from offset 0 fails with a retriable error, and that the status gives the reason.
     async fn assert_unreadable(&self, reason: &str) {
         let mut request = wire::fetch_request("orders", 0, 1 << 20);
-        (request.max_wait_ms, request.min_bytes) = (5_000, 1);
+        request.max_wait_ms = 5_000;
+        request.min_bytes = 1;
         let client = connect(&self.source).await;
         let connection = client.connection(&self.source.kafka).await.unwrap();
         let id = client.all_topics().await.unwrap()["orders"].id.unwrap();
@@ -127,10 +128,8 @@ async fn evicted_records_are_found_by_offset_and_time_also_after_a_restart_and_i
     for (timestamp, offset) in [(-4, 3), (-5, 3), (-6, -1)] {
         assert_eq!(listed_raw(&client, &site.source, timestamp).await, offset);
     }
-    let (orders, plain) = (
-        described(&site.source, "orders"),
-        described(&site.source, "plain"),
-    );
+    let orders = described(&site.source, "orders");
+    let plain = described(&site.source, "plain");
     assert!(orders["remote_bytes"].as_u64() > orders["size_bytes"].as_u64());
     let metric = site
         .source
@@ -243,7 +242,8 @@ async fn a_topic_that_is_compacted_and_tiered_again_returns_no_removed_value() {
 #[tokio::test]
 async fn a_damaged_or_replaced_store_blocks_consumers_until_it_is_repaired() {
     let mut site = Site::tiered();
-    let (store, chunk) = (site.store.clone(), files(&site.store, "/chunks/").remove(0));
+    let store = site.store.clone();
+    let chunk = files(&site.store, "/chunks/").remove(0);
     let intact = std::fs::read(&chunk).unwrap();
     let mut flipped = intact.clone();
     flipped[30] ^= 1;
@@ -260,10 +260,8 @@ async fn a_damaged_or_replaced_store_blocks_consumers_until_it_is_repaired() {
     assert_eq!(read(&site.source, "orders"), "0=a 1=b 2=c 3=d");
     until_evicted(&site.source, "orders");
 
-    let (partition, aside) = (
-        chunk.ancestors().nth(2).unwrap(),
-        site.dir.path().join("aside"),
-    );
+    let partition = chunk.ancestors().nth(2).unwrap();
+    let aside = site.dir.path().join("aside");
     std::fs::rename(partition, &aside).unwrap();
     site.restart_with(&store);
     site.assert_unreadable("orders-0: the store ").await;

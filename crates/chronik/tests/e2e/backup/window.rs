@@ -72,7 +72,8 @@ fn a_sweep_has_a_missing_chunk_uploaded_again() {
 #[test]
 fn a_topic_lost_in_a_disk_rollback_is_never_deleted_from_the_store() {
     let mut site = site(1_000);
-    let (data, copy) = (site.dir.path().join("source"), site.dir.path().join("copy"));
+    let data = site.dir.path().join("source");
+    let copy = site.dir.path().join("copy");
     site.fill("deleted", "a\n");
     site.source.terminate();
     let copied = std::process::Command::new("cp")

@@ -162,8 +162,8 @@ async fn invalid_batches_get_kafkas_error_codes_and_stored_records_stay_readable
 
     create_topic(&connection, "good", &[]).await;
     let good = batch(Codec::None, b"value");
-    let answer = produce(&connection, "good", good).await;
-    assert_eq!(answer, Some((0, 0)));
+    let response = produce(&connection, "good", good).await;
+    assert_eq!(response, Some((0, 0)));
     let stored = read_all(&connection, "good").await;
     assert_eq!(stored, [(0, b"value".to_vec())]);
     assert_bounded(&node, BUDGET);
@@ -181,7 +181,9 @@ fn zstd_bomb(window_log: u8, blocks: u32) -> Bytes {
         })
     };
     let block = |size: u32, kind: u32| (size << 3 | kind).to_le_bytes()[..3].to_vec();
-    let (raw, run, last_run) = (0, 2, 3);
+    let raw = 0;
+    let run = 2;
+    let last_run = 3;
     let value = blocks * BLOCK;
     let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
     frame.extend(block(15, raw));

@@ -171,7 +171,8 @@ fn a_flood_of_one_warning_is_logged_in_part_and_the_rest_is_counted() {
     for _ in 0..200 {
         send(&node.kafka, &(-1_i32).to_be_bytes());
     }
-    let (mut lines, mut reported) = (0, 0);
+    let mut lines = 0;
+    let mut reported = 0;
     while reported < 200 {
         let line = node.wait_for_line("event=\"connection_refused\"");
         lines += 1;

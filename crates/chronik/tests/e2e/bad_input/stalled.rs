@@ -97,7 +97,8 @@ async fn a_parked_fetch_gives_its_memory_to_requests_that_wait() {
     create_topic(&connection, "quiet", &[]).await;
     create_topic(&connection, "busy", &[("max.message.bytes", "4000000")]).await;
     let mut request = fetch_request("quiet", 0, 1 << 20);
-    (request.max_wait_ms, request.min_bytes) = (i32::MAX, 1);
+    request.max_wait_ms = i32::MAX;
+    request.min_bytes = 1;
     let request = encode_request(1, None, 11, &request).unwrap().into_bytes();
     let padded = frame(&[&request[4..], &vec![0; 3 * MIB]].concat());
     let mut consumer = TcpStream::connect(&node.kafka).await.unwrap();

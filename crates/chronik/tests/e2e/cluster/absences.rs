@@ -140,7 +140,8 @@ impl Absence {
         };
         let ranges = [range];
         let fetcher = Fetcher::open(self.client.clone(), &ranges, options).await;
-        let (mut fetcher, mut table) = (fetcher.unwrap(), Table::new());
+        let mut fetcher = fetcher.unwrap();
+        let mut table = Table::new();
         let text = |bytes: bytes::Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         while let Some(record) = in_time("a record", fetcher.next()).await.unwrap() {
             table.insert(text(record.key.unwrap()), record.value.map(text));
@@ -213,7 +214,8 @@ async fn a_replica_that_becomes_the_only_one_during_its_rebuild_leads_with_its_o
     let mut test = Absence::begin(2, &configs).await;
     // For a second after its election, a leader waits for returning followers and does not throttle them.
     let election_is_old = tokio::time::sleep(std::time::Duration::from_millis(1100));
-    let (absent, leader) = (test.absent, test.present[0]);
+    let absent = test.absent;
+    let leader = test.present[0];
     test.cluster
         .node(leader)
         .run(&SHORTEN_ABSENCE_LIMIT.join(" "), "");

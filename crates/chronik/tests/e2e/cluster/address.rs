@@ -53,14 +53,18 @@ fn a_flag_overrides_the_environment_which_overrides_the_config_file() {
     let write = |name: &str, address: &str| {
         let file = dir.path().join(name);
         let text = format!(
-            "listeners = \"0.0.0.0:1\"\nadvertised.listeners = {address:?}\nchronik.cluster.secret.file = \"/not/there\"\n"
+            "listeners = \"0.0.0.0:1\"\nadvertised.listeners = {address:?}\nchronik.cluster.secret.file = \
+             \"/not/there\"\n"
         );
         std::fs::write(&file, text).unwrap();
         file.to_str().unwrap().to_owned()
     };
-    let (right, wrong) = (write("right", &node.kafka), write("wrong", &nowhere));
-    let (right, wrong) = (right.as_str(), wrong.as_str());
-    let (there, nowhere) = (node.kafka.as_str(), nowhere.as_str());
+    let right = write("right", &node.kafka);
+    let wrong = write("wrong", &nowhere);
+    let right = right.as_str();
+    let wrong = wrong.as_str();
+    let there = node.kafka.as_str();
+    let nowhere = nowhere.as_str();
     let cases: [(&[&str], (&str, &str)); 4] = [
         (
             &["--bootstrap", there, "--config", wrong],

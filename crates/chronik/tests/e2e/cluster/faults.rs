@@ -44,8 +44,8 @@ fn short_sessions() -> String {
 /// Waits until the other two nodes have taken over all partitions from `gone`, and the load makes progress again.
 async fn until_failed_over(cluster: &Cluster, load: &Load, gone: usize) {
     let is_gone = |id: &i32| usize::try_from(*id) == Ok(gone);
-    let without = |told: &MetadataView| {
-        let mut partitions = told.partitions.values();
+    let without = |reported: &MetadataView| {
+        let mut partitions = reported.partitions.values();
         partitions.all(|p| p.leader > 0 && !p.isr.iter().any(is_gone))
     };
     let others = cluster.others(gone);

@@ -87,7 +87,8 @@ async fn a_node_that_joined_and_left_can_be_unregistered_but_a_voter_cannot() {
         return skip("unregistering a node", why);
     };
     let cluster = Cluster::start();
-    let (dir, internal) = (data_dir(), Reserved::new().unwrap());
+    let dir = data_dir();
+    let internal = Reserved::new().unwrap();
     let joined = join(&cluster, dir.path(), &internal);
     assert_eq!(joined.terminate(), Some(0));
 
@@ -107,12 +108,13 @@ async fn a_node_that_joined_and_left_can_be_unregistered_but_a_voter_cannot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_node_that_is_unregistered_exits_and_does_not_register_again() {
     let cluster = Cluster::start();
-    let (dir, internal) = (data_dir(), Reserved::new().unwrap());
+    let dir = data_dir();
+    let internal = Reserved::new().unwrap();
     let joined = join(&cluster, dir.path(), &internal);
     until_registered(&cluster, &[1, 2, 3, 4]).await;
     let request = m::UnregisterBrokerRequest { broker_id: 4 };
-    let answer = cluster.connect(1).await.call(&request, 0).await.unwrap();
-    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let response = cluster.connect(1).await.call(&request, 0).await.unwrap();
+    assert_eq!(response.error_code, 0, "{response:?}");
     assert_eq!(joined.ended(), Some(7));
     until_registered(&cluster, &[1, 2, 3]).await;
 }
@@ -149,26 +151,26 @@ async fn an_unclean_election_elects_a_stale_replica_and_the_old_leader_truncates
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&on_two_nodes(TORN)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(2);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(2);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &[TORN], whole)
         .await;
     let place = (TORN.to_owned(), 0);
-    let partition = &told.partitions[&place];
+    let partition = &reported.partitions[&place];
     let mut replicas = partition.replicas.iter();
     let other = replicas.find(|id| **id != partition.leader).unwrap();
     let [gone, behind] = [partition.leader, *other].map(|id| usize::try_from(id).unwrap());
 
     write(&cluster, gone, TORN, b"on both").await;
     cluster.kill(behind);
-    let alone = |told: &MetadataView| told.in_sync(1);
+    let alone = |reported: &MetadataView| reported.in_sync(1);
     let others = cluster.others(behind);
     cluster.until_metadata_agrees(&others, &[TORN], alone).await;
     write(&cluster, gone, TORN, b"on the one that goes").await;
     cluster.kill(gone);
     cluster.restart(behind);
     let left = cluster.others(gone);
-    let is_offline = |told: &MetadataView| told.partitions[&place].leader < 0;
+    let is_offline = |reported: &MetadataView| reported.partitions[&place].leader < 0;
     cluster
         .until_metadata_agrees(&left, &[TORN], is_offline)
         .await;
@@ -179,9 +181,9 @@ async fn an_unclean_election_elects_a_stale_replica_and_the_old_leader_truncates
     let (code, text) = elect_leaders(&cluster, &["--unclean"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains(" elected"), "{text}");
-    let led = |told: &MetadataView| {
-        let leader = told.partitions[&place].leader;
-        told.in_sync(1) && usize::try_from(leader) == Ok(behind)
+    let led = |reported: &MetadataView| {
+        let leader = reported.partitions[&place].leader;
+        reported.in_sync(1) && usize::try_from(leader) == Ok(behind)
     };
     cluster.until_metadata_agrees(&left, &[TORN], led).await;
     write(&cluster, behind, TORN, b"after the election").await;

@@ -18,8 +18,8 @@ use crate::wire::{batch, produce_request};
 
 /// Waits until the coordinator of the empty group `idle` reports a lag of one record on each of three partitions.
 /// Returns the coordinator.
-async fn until_lag_is_reported(cluster: &Cluster, asked: usize) -> usize {
-    let client = cluster.client(asked).await;
+async fn until_lag_is_reported(cluster: &Cluster, requested: usize) -> usize {
+    let client = cluster.client(requested).await;
     let coordinator = client.describe_group("idle").await.unwrap().coordinator;
     let coordinator = (1..=3).find(|id| cluster.address(*id) == coordinator);
     let coordinator = coordinator.unwrap();
@@ -30,7 +30,7 @@ async fn until_lag_is_reported(cluster: &Cluster, asked: usize) -> usize {
         let labels = format!("group=\"idle\",topic=\"read\",partition=\"{partition}\"");
         format!("chronik_group_lag{{{labels}}}")
     };
-    let told = async {
+    let reported = async {
         loop {
             let metrics = node.metrics();
             if (0..3).all(|partition| metrics.value(&series(partition)) == Some(1.0)) {
@@ -39,7 +39,7 @@ async fn until_lag_is_reported(cluster: &Cluster, asked: usize) -> usize {
             pause().await;
         }
     };
-    let metrics = in_time("a lag of 1 on each partition", told).await;
+    let metrics = in_time("a lag of 1 on each partition", reported).await;
     assert_eq!(metrics.value("chronik_group_lag_left_out"), Some(0.0));
     let page = node.get("/groups/idle");
     let page: Value = serde_json::from_str(page.split("\r\n\r\n").nth(1).unwrap()).unwrap();
@@ -54,17 +54,17 @@ async fn lag_is_reported_for_partitions_led_elsewhere_and_after_a_coordinator_fa
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
-    let told = cluster
-        .until_metadata_agrees(&[1, 2, 3], &["read"], |told| told.in_sync(3))
+    let reported = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["read"], |reported| reported.in_sync(3))
         .await;
-    let leaders: BTreeSet<_> = told.partitions.values().map(|led| led.leader).collect();
-    assert!(leaders.len() > 1, "{told:?}");
-    for ((name, partition), led) in &told.partitions {
+    let leaders: BTreeSet<_> = reported.partitions.values().map(|led| led.leader).collect();
+    assert!(leaders.len() > 1, "{reported:?}");
+    for ((name, partition), led) in &reported.partitions {
         let leader = cluster.connect(usize::try_from(led.leader).unwrap()).await;
         let request = produce_request(name, *partition, batch(Codec::None, b"value"));
         let written = leader.call(&request, 9).await.unwrap();
-        let answer = &written.responses[0].partition_responses[0];
-        assert_eq!(answer.error_code, 0);
+        let response = &written.responses[0].partition_responses[0];
+        assert_eq!(response.error_code, 0);
     }
     let partitions = (0..3).map(|id| ("read".to_owned(), PartitionId::new(id)));
     let start: GroupOffsets = partitions.map(|at| (at, Offset::ZERO)).collect();
@@ -88,16 +88,16 @@ async fn an_unresponsive_leader_hides_only_the_end_offsets_of_its_own_partitions
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["read"], whole)
         .await;
     let partitions = (0..3).map(|id| ("read".to_owned(), PartitionId::new(id)));
     let start: GroupOffsets = partitions.map(|at| (at, Offset::ZERO)).collect();
     client.set_group_offsets("idle", &start).await.unwrap();
     let coordinator = client.describe_group("idle").await.unwrap().coordinator;
-    let mut leaders = told.partitions.values().map(|led| led.leader);
-    let is_other = |id: &i32| told.brokers[id] != coordinator;
+    let mut leaders = reported.partitions.values().map(|led| led.leader);
+    let is_other = |id: &i32| reported.brokers[id] != coordinator;
     let paused = leaders.find(is_other).unwrap();
     let node = cluster.node(usize::try_from(paused).unwrap());
     node.signal(Signal::STOP);
@@ -112,7 +112,7 @@ async fn an_unresponsive_leader_hides_only_the_end_offsets_of_its_own_partitions
     let described: Value = serde_json::from_slice(&output.stdout).unwrap();
     let rows = described["partitions"].as_array().unwrap().iter();
     let ends: Vec<_> = rows.map(|row| row["end"].as_i64()).collect();
-    let led = told.partitions.values();
+    let led = reported.partitions.values();
     let expected: Vec<_> = led.map(|led| (led.leader != paused).then_some(0)).collect();
     assert_eq!(ends, expected, "{described}");
 }
@@ -167,11 +167,12 @@ async fn a_coordinator_with_a_damaged_log_hands_over_and_repairs_the_log() {
     for at in 1..=3 {
         client.set_group_offsets("a", &offsets(at)).await.unwrap();
     }
-    let (nodes, topics) = ([1, 2, 3], [OFFSETS_TOPIC]);
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster.until_metadata_agrees(&nodes, &topics, whole).await;
+    let nodes = [1, 2, 3];
+    let topics = [OFFSETS_TOPIC];
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster.until_metadata_agrees(&nodes, &topics, whole).await;
     let shard = (OFFSETS_TOPIC.to_owned(), OF_A);
-    let preferred = told.partitions[&shard].replicas[0];
+    let preferred = reported.partitions[&shard].replicas[0];
     let damaged = usize::try_from(preferred).unwrap();
 
     // The damage hits the last offset commit; if that were skipped, an older offset would apply.
@@ -197,12 +198,12 @@ async fn a_coordinator_with_a_damaged_log_hands_over_and_repairs_the_log() {
         ]);
         assert!(elected.status.success(), "{elected:?}");
     };
-    let is_led_by_it = |told: &MetadataView| told.partitions[&shard].leader == preferred;
+    let is_led_by_it = |reported: &MetadataView| reported.partitions[&shard].leader == preferred;
     elect(&cluster);
     for event in ["group_shard_unusable", "segment_repaired"] {
         cluster.until_logged(damaged, event).await;
     }
-    let elsewhere = |told: &MetadataView| told.in_sync(3) && !is_led_by_it(told);
+    let elsewhere = |reported: &MetadataView| reported.in_sync(3) && !is_led_by_it(reported);
     cluster
         .until_metadata_agrees(&nodes, &topics, elsewhere)
         .await;
@@ -210,7 +211,7 @@ async fn a_coordinator_with_a_damaged_log_hands_over_and_repairs_the_log() {
 
     // The log is repaired now, so the node can be the coordinator again.
     elect(&cluster);
-    let back = |told: &MetadataView| told.in_sync(3) && is_led_by_it(told);
+    let back = |reported: &MetadataView| reported.in_sync(3) && is_led_by_it(reported);
     cluster.until_metadata_agrees(&nodes, &topics, back).await;
     assert_eq!(client.group_offsets("a").await.unwrap(), offsets(3));
     let described = client.describe_group("a").await.unwrap();
@@ -226,7 +227,7 @@ async fn offsets_of_a_deleted_topic_are_removed_even_if_the_coordinator_misses_t
     for name in topics {
         client.create_topic(&topic(name, 1)).await.unwrap();
     }
-    let whole = |told: &MetadataView| told.partitions.len() == 2 && told.in_sync(3);
+    let whole = |reported: &MetadataView| reported.partitions.len() == 2 && reported.in_sync(3);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &topics, whole)
         .await;
@@ -251,17 +252,17 @@ async fn offsets_of_a_deleted_topic_are_removed_even_if_the_coordinator_misses_t
         timeout_ms: 30_000,
         ..Default::default()
     };
-    let answer = cluster.connect(controller).await.call(&delete, 5).await;
-    assert_eq!(answer.unwrap().responses[0].error_code, 0);
+    let response = cluster.connect(controller).await.call(&delete, 5).await;
+    assert_eq!(response.unwrap().responses[0].error_code, 0);
     cluster.kill(paused);
 
     let client = cluster.client(controller).await;
     client.create_topic(&topic("deleted", 1)).await.unwrap();
     let others = cluster.others(paused);
-    let both_known = |told: &MetadataView| told.partitions.len() == 2;
+    let both_known = |reported: &MetadataView| reported.partitions.len() == 2;
     cluster
         .until_metadata_agrees(&others, &topics, both_known)
         .await;
-    let told = client.group_offsets(&group).await.unwrap();
-    assert_eq!(told, GroupOffsets::from([kept]));
+    let reported = client.group_offsets(&group).await.unwrap();
+    assert_eq!(reported, GroupOffsets::from([kept]));
 }

@@ -28,19 +28,19 @@ async fn partitions_added_under_load_have_three_replicas_and_leaders_on_all_node
     const AFTER: i32 = 9;
     let cluster = Cluster::start_with(SMALL);
     let load = Load::start(&cluster).await;
-    let [asked, _] = cluster.others(cluster.controller(1).await);
-    let client = cluster.client(asked).await;
+    let [requested, _] = cluster.others(cluster.controller(1).await);
+    let client = cluster.client(requested).await;
     client.create_partitions(TOPIC, AFTER).await.unwrap();
-    let has_grown = |told: &MetadataView| {
-        let partitions = told.partitions.keys().map(|(_, partition)| *partition);
-        partitions.eq(0..AFTER) && told.in_sync(3)
+    let has_grown = |reported: &MetadataView| {
+        let partitions = reported.partitions.keys().map(|(_, partition)| *partition);
+        partitions.eq(0..AFTER) && reported.in_sync(3)
     };
-    let told = cluster
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], has_grown)
         .await;
-    let new = told.partitions.range((TOPIC.to_owned(), BEFORE)..);
+    let new = reported.partitions.range((TOPIC.to_owned(), BEFORE)..);
     let leaders: BTreeSet<_> = new.map(|(_, partition)| partition.leader).collect();
-    assert!(leaders.into_iter().eq(1..=3), "{told:#?}");
+    assert!(leaders.into_iter().eq(1..=3), "{reported:#?}");
     load.until_all_partitions_advance().await;
 
     let producer = Producer::new(client, ProducerOptions::default()).await;

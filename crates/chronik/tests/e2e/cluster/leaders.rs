@@ -127,11 +127,11 @@ async fn a_request_to_the_wrong_node_returns_the_current_leader() {
     client.create_topic(&lone).await.unwrap();
     client.create_topic(&topic("copied", 1)).await.unwrap();
     for (name, replicas) in [("lone", 1), ("copied", 3)] {
-        let whole = |told: &MetadataView| told.in_sync(replicas);
-        let told = cluster
+        let whole = |reported: &MetadataView| reported.in_sync(replicas);
+        let reported = cluster
             .until_metadata_agrees(&[1, 2, 3], &[name], whole)
             .await;
-        let right = hint_to(&told.partitions[&(name.to_owned(), 0)], &cluster);
+        let right = hint_to(&reported.partitions[&(name.to_owned(), 0)], &cluster);
         let leader = usize::try_from(right.0).unwrap();
         let id = cluster.metadata(leader, &[name]).await.topics[0].topic_id;
         for wrong in cluster.others(leader) {
@@ -161,22 +161,23 @@ async fn a_produce_that_waits_while_leadership_moves_returns_the_new_leader() {
     let controller = cluster.controller(1).await;
     let client = cluster.client(controller).await;
     client.create_topic(&topic("moved", 3)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["moved"], whole)
         .await;
     let [next, _] = cluster.others(controller);
     let is_next = |partition: &Partition| usize::try_from(partition.leader) == Ok(next);
-    let mut all = told.partitions.iter();
+    let mut all = reported.partitions.iter();
     let (place, _) = all.find(|(_, partition)| is_next(partition)).unwrap();
     // After the restart, the node no longer leads the partition.
     cluster.kill(next);
     cluster.restart(next);
-    let left = |told: &MetadataView| told.in_sync(3) && !is_next(&told.partitions[place]);
-    let told = cluster
+    let left =
+        |reported: &MetadataView| reported.in_sync(3) && !is_next(&reported.partitions[place]);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["moved"], left)
         .await;
-    let before = &told.partitions[place];
+    let before = &reported.partitions[place];
 
     cluster.node(next).pause().unwrap();
     let leader = usize::try_from(before.leader).unwrap();
@@ -192,12 +193,12 @@ async fn a_produce_that_waits_while_leadership_moves_returns_the_new_leader() {
         }
     };
     in_time("a record in its leader's log", written).await;
-    let asked = m::elect_leaders_request::TopicPartitions {
+    let requested = m::elect_leaders_request::TopicPartitions {
         topic: "moved".into(),
         partitions: vec![place.1],
     };
     let election = m::ElectLeadersRequest {
-        topic_partitions: Some(vec![asked]),
+        topic_partitions: Some(vec![requested]),
         ..Default::default()
     };
     let elected = cluster.connect(controller).await;
@@ -206,9 +207,12 @@ async fn a_produce_that_waits_while_leadership_moves_returns_the_new_leader() {
     assert_eq!(result.error_code, 0, "{result:?}");
 
     let response = in_time("a response", answer).await.unwrap();
-    let told = hint_of_produce(&response);
-    assert_eq!(usize::try_from(told.0), Ok(next));
-    assert_eq!((told.1, told.2), (before.epoch + 1, cluster.address(next)));
+    let reported = hint_of_produce(&response);
+    assert_eq!(usize::try_from(reported.0), Ok(next));
+    assert_eq!(
+        (reported.1, reported.2),
+        (before.epoch + 1, cluster.address(next))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -216,13 +220,13 @@ async fn a_killed_leader_stays_in_metadata_briefly_unless_all_topics_are_request
     let mut cluster = Cluster::start();
     let client = cluster.client(1).await;
     client.create_topic(&topic("taken", 1)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["taken"], whole)
         .await;
-    let killed = told.partitions[&("taken".to_owned(), 0)].leader;
+    let killed = reported.partitions[&("taken".to_owned(), 0)].leader;
     let at = usize::try_from(killed).unwrap();
-    let [asked, _] = cluster.others(at);
+    let [requested, _] = cluster.others(at);
     let then = Instant::now();
     cluster.kill(at);
     let is_named = |response: &m::MetadataResponse| {
@@ -231,7 +235,7 @@ async fn a_killed_leader_stays_in_metadata_briefly_unless_all_topics_are_request
     };
     let taken = async {
         loop {
-            let response = cluster.metadata(asked, &["taken"]).await;
+            let response = cluster.metadata(requested, &["taken"]).await;
             if response.topics[0].partitions[0].leader_id != killed {
                 break response;
             }
@@ -246,10 +250,10 @@ async fn a_killed_leader_stays_in_metadata_briefly_unless_all_topics_are_request
         topics: None,
         ..Default::default()
     };
-    let connection = cluster.connect(asked).await;
+    let connection = cluster.connect(requested).await;
     let whole = connection.call(&everything, 12).await.unwrap();
     assert!(!is_named(&whole), "{:?}", whole.brokers);
-    let forgotten = async { while is_named(&cluster.metadata(asked, &["taken"]).await) {} };
+    let forgotten = async { while is_named(&cluster.metadata(requested, &["taken"]).await) {} };
     in_time("the killed node is no longer listed", forgotten).await;
 }
 
@@ -258,17 +262,23 @@ async fn a_node_that_was_restarted_gets_its_leaderships_back_by_itself() {
     let mut cluster = Cluster::start_with("leader.imbalance.check.interval.seconds = 1\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("balanced", 6)).await.unwrap();
-    let is_balanced = |told: &MetadataView| {
-        let mut partitions = told.partitions.values();
-        told.in_sync(3) && partitions.all(|p| p.leader == p.replicas[0])
+    let is_balanced = |reported: &MetadataView| {
+        let mut partitions = reported.partitions.values();
+        reported.in_sync(3) && partitions.all(|p| p.leader == p.replicas[0])
     };
     let topics = ["balanced"];
     let before = cluster.until_metadata_agrees(&[1, 2, 3], &topics, is_balanced);
-    let led = |told: &MetadataView| told.partitions.values().filter(|p| p.leader == 2).count();
+    let led = |reported: &MetadataView| {
+        reported
+            .partitions
+            .values()
+            .filter(|p| p.leader == 2)
+            .count()
+    };
     assert_eq!(led(&before.await), 2);
 
     cluster.kill(2);
-    let taken_over = |told: &MetadataView| told.in_sync(2) && led(told) == 0;
+    let taken_over = |reported: &MetadataView| reported.in_sync(2) && led(reported) == 0;
     cluster
         .until_metadata_agrees(&[1, 3], &topics, taken_over)
         .await;

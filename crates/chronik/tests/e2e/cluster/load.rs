@@ -38,7 +38,7 @@ impl Load {
             .create_topic(&topic(TOPIC, PARTITIONS))
             .await
             .unwrap();
-        let whole = |told: &MetadataView| told.in_sync(3);
+        let whole = |reported: &MetadataView| reported.in_sync(3);
         cluster
             .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
             .await;
@@ -81,11 +81,14 @@ impl Load {
         self.group.check_offsets(&client).await.unwrap();
         workload::read(client, &self.workload, 2).await;
         workload::assert_no_anomalies(&self.workload);
-        let told = cluster
+        let reported = cluster
             .metadata_view(1, &[TOPIC, "__consumer_offsets"])
             .await;
-        assert!(told.partitions.len() > PARTITIONS as usize, "{told:?}");
-        for (topic, partition) in told.partitions.keys() {
+        assert!(
+            reported.partitions.len() > PARTITIONS as usize,
+            "{reported:?}"
+        );
+        for (topic, partition) in reported.partitions.keys() {
             assert_same_everywhere(cluster, topic, *partition).await;
         }
     }

@@ -18,7 +18,9 @@ async fn a_lone_write_costs_two_messages_for_each_follower() {
     let leader = cluster.connect(1).await;
     create(&leader, TOPIC, [[1, 2], [2, 1]]).await;
     cluster
-        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], |told: &MetadataView| told.in_sync(2))
+        .until_metadata_agrees(&[1, 2, 3], &[TOPIC], |reported: &MetadataView| {
+            reported.in_sync(2)
+        })
         .await;
     let write = async || {
         let written = wire::produce(&leader, TOPIC, wire::batch(Codec::None, b"lone")).await;
@@ -29,15 +31,14 @@ async fn a_lone_write_costs_two_messages_for_each_follower() {
         write().await;
     }
     let messages = || cluster.node(1).metric("chronik_replication_messages_total");
-    let (began, before) = (Instant::now(), messages());
+    let began = Instant::now();
+    let before = messages();
     for _ in 0..WRITES {
         write().await;
     }
     let counted = messages() - before;
-    let (writes, pauses) = (
-        f64::from(WRITES),
-        1.0 + began.elapsed().div_duration_f64(PAUSE),
-    );
+    let writes = f64::from(WRITES);
+    let pauses = 1.0 + began.elapsed().div_duration_f64(PAUSE);
     assert!(
         (2.0 * writes..=2.0 * (writes + pauses)).contains(&counted),
         "{counted} messages, and at most {pauses} pauses"

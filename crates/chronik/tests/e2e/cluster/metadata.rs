@@ -10,8 +10,8 @@ use super::{Cluster, MetadataView, in_time, pause, topic};
 
 const SMALL: &str = "offsets.topic.num.partitions = 3\n";
 
-fn knows_all(told: &MetadataView) -> bool {
-    told.brokers.keys().copied().eq([1, 2, 3])
+fn knows_all(reported: &MetadataView) -> bool {
+    reported.brokers.keys().copied().eq([1, 2, 3])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,10 +28,10 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
         cluster.kill(controller);
         cluster.until_ready(comes);
         cluster.restart(controller);
-        let told = cluster
+        let reported = cluster
             .until_metadata_agrees(&[1, 2, 3], &[], knows_all)
             .await;
-        for (id, address) in &told.brokers {
+        for (id, address) in &reported.brokers {
             assert_eq!(*address, cluster.address(usize::try_from(*id).unwrap()));
         }
     }
@@ -92,12 +92,12 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
     let trace = "chronik.log.level = \"info,chronik::metadata=trace\"\n";
     let mut cluster = Cluster::start_with(&(SMALL.to_owned() + trace));
     let controller = cluster.controller(1).await;
-    let [asked, _] = cluster.others(controller);
-    let client = cluster.client(asked).await;
+    let [requested, _] = cluster.others(controller);
+    let client = cluster.client(requested).await;
     client.create_topic(&topic("traced", 1)).await.unwrap();
-    let answered = traced(&cluster, controller).into_iter();
-    let answered = answered.filter(|(_, step)| step == "answer");
-    let index = answered.filter_map(|(index, _)| index).max().unwrap();
+    let responded = traced(&cluster, controller).into_iter();
+    let responded = responded.filter(|(_, step)| step == "answer");
+    let index = responded.filter_map(|(index, _)| index).max().unwrap();
     let steps = ["propose", "persist", "commit", "apply", "answer"];
     until_done(&cluster, controller, index, &steps).await;
     for id in cluster.others(controller) {
@@ -105,8 +105,8 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
     }
 
     // After a restart, the entry is applied again from the log.
-    let told = cluster
-        .until_metadata_agrees(&[1, 2, 3], &["traced"], |told| told.in_sync(3))
+    let reported = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["traced"], |reported| reported.in_sync(3))
         .await;
     for id in 1..=3 {
         cluster.kill(id);
@@ -115,18 +115,18 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
     for id in 1..=3 {
         until_done(&cluster, id, index, &["apply"]).await;
     }
-    let replicas = told.partitions.values().map(|p| p.replicas.clone());
+    let replicas = reported.partitions.values().map(|p| p.replicas.clone());
     let replicas: Vec<_> = replicas.collect();
-    let is_same = |told: &MetadataView| {
-        let now = told.partitions.values().map(|p| p.replicas.clone());
-        told.in_sync(3) && now.eq(replicas.iter().cloned())
+    let is_same = |reported: &MetadataView| {
+        let now = reported.partitions.values().map(|p| p.replicas.clone());
+        reported.in_sync(3) && now.eq(replicas.iter().cloned())
     };
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["traced"], is_same)
         .await;
 
     // After 20 MiB of log a snapshot is made, and a restart loads the topic from it.
-    let client = cluster.client(asked).await;
+    let client = cluster.client(requested).await;
     for round in 'a'..='v' {
         let value = round.to_string().repeat(32_000);
         let set = |number| ConfigChange::Set(format!("plugin.{number}"), value.clone());
@@ -202,8 +202,8 @@ async fn s06_records_reach_their_leader_at_once_whichever_node_is_asked() {
 async fn fetch_in(connection: &Connection, epoch: i32) -> ErrorCode {
     let mut request = crate::wire::fetch_request("led", 0, 1 << 20);
     request.topics[0].partitions[0].current_leader_epoch = epoch;
-    let answer = connection.call(&request, 11).await.unwrap();
-    ErrorCode::from_code(answer.responses[0].partitions[0].error_code).unwrap()
+    let response = connection.call(&request, 11).await.unwrap();
+    ErrorCode::from_code(response.responses[0].partitions[0].error_code).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -212,7 +212,7 @@ async fn s08_assignments_leaders_and_isr_are_everywhere_the_same_and_fenced_by_e
     let client = cluster.client(2).await;
     client.create_topic(&topic("led", 1)).await.unwrap();
     let first = ("led".to_owned(), 0);
-    let whole = |told: &MetadataView| told.in_sync(3);
+    let whole = |reported: &MetadataView| reported.in_sync(3);
     let before = cluster
         .until_metadata_agrees(&[1, 2, 3], &["led"], whole)
         .await;
@@ -220,7 +220,7 @@ async fn s08_assignments_leaders_and_isr_are_everywhere_the_same_and_fenced_by_e
     let gone = usize::try_from(before.leader).unwrap();
     cluster.kill(gone);
     let others = cluster.others(gone);
-    let two = |told: &MetadataView| told.in_sync(2);
+    let two = |reported: &MetadataView| reported.in_sync(2);
     let after = cluster.until_metadata_agrees(&others, &["led"], two).await;
     let after = &after.partitions[&first];
     assert_eq!(after.replicas, before.replicas);
@@ -235,7 +235,7 @@ async fn s08_assignments_leaders_and_isr_are_everywhere_the_same_and_fenced_by_e
     // Every replica rejects a fetch with the old epoch, and one with a future epoch.
     for id in 1..=3 {
         let connection = cluster.connect(id).await;
-        let told = [
+        let reported = [
             fetch_in(&connection, before.epoch).await,
             fetch_in(&connection, after.epoch).await,
             fetch_in(&connection, after.epoch + 1).await,
@@ -245,6 +245,6 @@ async fn s08_assignments_leaders_and_isr_are_everywhere_the_same_and_fenced_by_e
             ErrorCode::None,
             ErrorCode::UnknownLeaderEpoch,
         ];
-        assert_eq!(told, wanted, "node {id}");
+        assert_eq!(reported, wanted, "node {id}");
     }
 }

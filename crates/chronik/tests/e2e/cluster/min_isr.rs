@@ -15,11 +15,11 @@ async fn below_min_isr_acks_all_is_refused_and_acks_one_records_are_not_readable
     let mut cluster = Cluster::start();
     let all_three = [("min.insync.replicas", "3")];
     wire::create_topic(&cluster.connect(1).await, TOPIC, &all_three).await;
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
         .await;
-    let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
+    let leader = usize::try_from(reported.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
     let connection = cluster.connect(leader).await;
     let write = async |acks, value: &[u8]| {
         let mut request = wire::produce_request(TOPIC, 0, wire::batch(Codec::None, value));
@@ -30,7 +30,7 @@ async fn below_min_isr_acks_all_is_refused_and_acks_one_records_are_not_readable
 
     let [killed, _] = cluster.others(leader);
     cluster.kill(killed);
-    let without = |told: &MetadataView| told.in_sync(2);
+    let without = |reported: &MetadataView| reported.in_sync(2);
     cluster
         .until_metadata_agrees(&[leader], &[TOPIC], without)
         .await;

@@ -70,26 +70,27 @@ async fn alter_log_dir(connection: &Connection, path: Option<&str>) -> Option<Er
 async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_record() {
     let mut cluster = Cluster::start();
     create(&cluster.connect(1).await, TOPIC, [[1, 2], [2, 1]]).await;
-    let whole = |told: &MetadataView| told.in_sync(2);
+    let whole = |reported: &MetadataView| reported.in_sync(2);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
         .await;
-    let (load, stop) = (Workload::new(TOPIC, PARTITIONS), watch::Sender::new(false));
+    let load = Workload::new(TOPIC, PARTITIONS);
+    let stop = watch::Sender::new(false);
     let client = cluster.client(1).await;
     let writer = tokio::spawn(workload::write(client, load.clone(), stop.subscribe()));
     workload::new_records(&load).await;
 
-    let asked = cluster.connect(3).await;
-    reassign(&asked, &[Some(vec![2, 3]), Some(vec![3, 2])]).await;
-    let has_moved = |told: &MetadataView| {
-        let partitions = told.partitions.values();
+    let requested = cluster.connect(3).await;
+    reassign(&requested, &[Some(vec![2, 3]), Some(vec![3, 2])]).await;
+    let has_moved = |reported: &MetadataView| {
+        let partitions = reported.partitions.values();
         let replicas: Vec<_> = partitions.map(|p| p.replicas.clone()).collect();
-        replicas == [[2, 3], [3, 2]] && told.in_sync(2)
+        replicas == [[2, 3], [3, 2]] && reported.in_sync(2)
     };
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], has_moved)
         .await;
-    assert_eq!(ongoing(&asked).await, []);
+    assert_eq!(ongoing(&requested).await, []);
     workload::new_records(&load).await;
     stop.send_replace(true);
     in_time("every record's result", writer).await.unwrap();
@@ -100,8 +101,8 @@ async fn a_topic_moves_to_other_nodes_while_it_is_written_to_and_keeps_every_rec
         alter_log_dir(&cluster.connect(1).await, None).await,
         not_there
     );
-    assert_eq!(alter_log_dir(&asked, None).await, Some(ErrorCode::None));
-    let unknown = alter_log_dir(&asked, Some("/of/another/disk")).await;
+    assert_eq!(alter_log_dir(&requested, None).await, Some(ErrorCode::None));
+    let unknown = alter_log_dir(&requested, Some("/of/another/disk")).await;
     assert_eq!(unknown, Some(ErrorCode::LogDirNotFound));
 
     cluster.until_logged(1, "event=\"replica_deleted\"").await;
@@ -120,7 +121,7 @@ async fn a_move_to_a_paused_node_is_listed_and_can_be_cancelled() {
     let connection = cluster.connect(controller).await;
     let replicas = [[controller, other], [other, controller]];
     create(&connection, TOPIC, replicas).await;
-    let whole = |told: &MetadataView| told.in_sync(2);
+    let whole = |reported: &MetadataView| reported.in_sync(2);
     let before = cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
         .await;
@@ -143,12 +144,12 @@ async fn a_move_to_a_paused_node_is_listed_and_can_be_cancelled() {
     reassign(&connection, &[None]).await;
     assert_eq!(ongoing(&connection).await, []);
     cluster.node(paused).signal(Signal::CONT);
-    let is_as_before = |told: &MetadataView| {
-        let replicas = |told: &MetadataView| -> Vec<_> {
-            let partitions = told.partitions.values();
+    let is_as_before = |reported: &MetadataView| {
+        let replicas = |reported: &MetadataView| -> Vec<_> {
+            let partitions = reported.partitions.values();
             partitions.map(|p| p.replicas.clone()).collect()
         };
-        replicas(told) == replicas(&before) && told.in_sync(2)
+        replicas(reported) == replicas(&before) && reported.in_sync(2)
     };
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], is_as_before)

@@ -65,7 +65,8 @@ impl Fleet {
     }
 
     fn launcher(&mut self, id: usize) -> &mut Launcher {
-        let (address, dir) = (self.address(id), self.dir.path());
+        let address = self.address(id);
+        let dir = self.dir.path();
         self.launchers.entry(id).or_insert_with(|| {
             let mut launcher = Launcher::new(BINARY, dir.join(format!("node-{id}")));
             launcher.args(["--config", dir.join("chronik.toml").to_str().unwrap()]);

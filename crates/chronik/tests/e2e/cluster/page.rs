@@ -41,13 +41,13 @@ impl Drop for ProcessGroup {
 
 #[test]
 fn the_commands_about_a_cluster_work_as_written() {
-    let said = run(blocks(&PAGE, "sh"));
-    assert_eq!(said.matches(": healthy").count(), 6, "{said}");
+    let printed = run(blocks(&PAGE, "sh"));
+    assert_eq!(printed.matches(": healthy").count(), 6, "{printed}");
 }
 
 #[test]
 fn the_commands_about_scaling_work_as_written() {
-    let said = run(blocks(&SCALING, "sh"));
+    let printed = run(blocks(&SCALING, "sh"));
     for text in [
         "\nnode 1 can be restarted\n",
         "\nnode 1 is removed\n",
@@ -55,7 +55,7 @@ fn the_commands_about_scaling_work_as_written() {
         "\nwritten on one node\n",
         "\nwritten without node 1\n",
     ] {
-        assert!(said.contains(text), "{text}: {said}");
+        assert!(printed.contains(text), "{text}: {printed}");
     }
 }
 
@@ -68,10 +68,10 @@ fn the_first_steps_of_the_tables_guide_write_a_row() {
     let page = repository_file("docs/tables.md");
     let (first_steps, _) = page.split_once("## Querying").unwrap();
     let script = blocks(first_steps, "sh").replace("--registry ", "--registry 127.0.0.1:8081 ");
-    let said = run(DEFAULT_PORTS.to_owned() + &script);
+    let printed = run(DEFAULT_PORTS.to_owned() + &script);
     assert!(
-        said.contains("\norders  current     1         0 "),
-        "{said}"
+        printed.contains("\norders  current     1         0 "),
+        "{printed}"
     );
 }
 
@@ -79,9 +79,9 @@ fn the_first_steps_of_the_tables_guide_write_a_row() {
 fn the_first_steps_of_the_backup_guide_restore_a_deleted_topic() {
     let page = repository_file("docs/backup.md");
     let (first_steps, _) = page.split_once("## Turning it on").unwrap();
-    let said = run(DEFAULT_PORTS.to_owned() + &blocks(first_steps, "sh"));
+    let printed = run(DEFAULT_PORTS.to_owned() + &blocks(first_steps, "sh"));
     for text in ["would be lost now: no records", "\nfirst order\n"] {
-        assert!(said.contains(text), "{text}: {said}");
+        assert!(printed.contains(text), "{text}: {printed}");
     }
 }
 
@@ -89,13 +89,13 @@ fn the_first_steps_of_the_backup_guide_restore_a_deleted_topic() {
 fn the_commands_about_a_lost_majority_work_as_written() {
     let (start, _) = PAGE.split_once("### Try a rolling restart").unwrap();
     let recovery = repository_file("docs/recovery.md");
-    let said = run(blocks(start, "sh") + &blocks(&recovery, "sh"));
+    let printed = run(blocks(start, "sh") + &blocks(&recovery, "sh"));
     for text in [
         "dry run: nothing",
         "\nfirst order\n",
         "\nafter the recovery\n",
     ] {
-        assert!(said.contains(text), "{text}: {said}");
+        assert!(printed.contains(text), "{text}: {printed}");
     }
 }
 
@@ -104,7 +104,7 @@ fn the_commands_about_the_schema_registry_work_as_written() {
     let script = blocks(&repository_file("docs/schema-registry.md"), "sh");
     let addresses = "--registry 127.0.0.1:8081 --listen 127.0.0.1:9092 --http 127.0.0.1:9080 ";
     let script = script.replace("--registry ", addresses);
-    let said = run(format!("export CHRONIK_BOOTSTRAP=127.0.0.1:9092\n{script}"));
+    let printed = run(format!("export CHRONIK_BOOTSTRAP=127.0.0.1:9092\n{script}"));
     for text in [
         "\n{\"id\":1,\"status\":\"PAID\"}\n",
         "\nrefused, as it should be\n",
@@ -112,7 +112,7 @@ fn the_commands_about_the_schema_registry_work_as_written() {
         "\"name\": \"note\"",
         "\ncompatible with orders-value",
     ] {
-        assert!(said.contains(text), "{text}: {said}");
+        assert!(printed.contains(text), "{text}: {printed}");
     }
 }
 
@@ -131,14 +131,14 @@ fn ten_commands_of_the_security_guide_lead_to_a_secured_cluster() {
     let (new_cluster, _) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
     let (setup, _) = new_cluster.split_once("### Try it").unwrap();
     assert_eq!(count_commands(&blocks(setup, "sh")), 10);
-    let said = run(blocks(new_cluster, "sh"));
+    let printed = run(blocks(new_cluster, "sh"));
     for text in [
         ": healthy\n",
         "\nfirst order\n",
         "chronik: not authorized for create on topic payments",
         "\nallowed: User:alice WRITE on TOPIC orders: ALLOW",
     ] {
-        assert!(said.contains(text), "{text}: {said}");
+        assert!(printed.contains(text), "{text}: {printed}");
     }
 }
 
@@ -150,9 +150,10 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
         chronik topic list --profile admin --security-protocol SSL || true\n";
     let script = script.replace("stop new\n", &format!("{refused}stop new\n"));
     // Until the application has a login, its anonymous requests reach the registry through every node.
-    let anonymous = "&& { [ -e new.pid ] || curl -fsS 127.0.0.1:8081/subjects 127.0.0.1:8082/subjects 127.0.0.1:8083/subjects; }";
+    let anonymous = "&& { [ -e new.pid ] || curl -fsS 127.0.0.1:8081/subjects 127.0.0.1:8082/subjects \
+                     127.0.0.1:8083/subjects; }";
     let restarted = "start \"$@\" &&\n    chronik cluster status --wait-healthy 60s";
-    let said = run(script.replace(restarted, &format!("{restarted} {anonymous}")));
+    let printed = run(script.replace(restarted, &format!("{restarted} {anonymous}")));
     // One client runs on each listener, and neither sees a failed write.
     for (text, count) in [
         (": healthy\n", 16),
@@ -164,7 +165,7 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
         ("chronik: cannot reach a broker", 1),
         ("the listener requires a SASL login", 1),
     ] {
-        assert_eq!(said.matches(text).count(), count, "{text}: {said}");
+        assert_eq!(printed.matches(text).count(), count, "{text}: {printed}");
     }
 }
 
@@ -191,7 +192,7 @@ fn run(mut script: String) -> String {
         dir.path().display(),
         std::env::var("PATH").unwrap()
     );
-    let said = std::fs::File::create(dir.path().join("said")).unwrap();
+    let printed = std::fs::File::create(dir.path().join("said")).unwrap();
     let mut shell = Command::new("sh")
         .args(["-exc", &script])
         .current_dir(dir.path())
@@ -199,16 +200,16 @@ fn run(mut script: String) -> String {
         .env("XDG_CONFIG_HOME", dir.path().join("config"))
         .env_remove("CHRONIK_BOOTSTRAP")
         .stdin(Stdio::null())
-        .stdout(said.try_clone().unwrap())
-        .stderr(said)
+        .stdout(printed.try_clone().unwrap())
+        .stderr(printed)
         .process_group(0)
         .spawn()
         .unwrap();
     let _group = ProcessGroup(Pid::from_child(&shell));
     let ended = shell.wait().unwrap();
-    let said = std::fs::read_to_string(dir.path().join("said")).unwrap();
-    assert!(ended.success(), "{said}");
-    said
+    let printed = std::fs::read_to_string(dir.path().join("said")).unwrap();
+    assert!(ended.success(), "{printed}");
+    printed
 }
 
 #[test]
@@ -223,8 +224,11 @@ fn the_configuration_file_of_the_cluster_guide_is_valid() {
             .args(["config", "check", file.to_str().unwrap(), "--node-id", node])
             .output()
             .unwrap();
-        let said = String::from_utf8([check.stdout, check.stderr].concat()).unwrap();
-        assert!(check.status.success(), "{said}");
-        assert!(said.contains("this node, listening on [::]:9192"), "{said}");
+        let printed = String::from_utf8([check.stdout, check.stderr].concat()).unwrap();
+        assert!(check.status.success(), "{printed}");
+        assert!(
+            printed.contains("this node, listening on [::]:9192"),
+            "{printed}"
+        );
     }
 }

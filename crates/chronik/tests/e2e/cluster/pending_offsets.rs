@@ -53,7 +53,7 @@ async fn call<R: Request + 'static>(
     key: Key<'_>,
     (request, version): (&R, i16),
 ) -> R::Response {
-    let answered = async {
+    let responded = async {
         loop {
             let connection = cluster.connect(coordinator(cluster, live, key).await).await;
             let response = connection.call(request, version).await.unwrap();
@@ -67,7 +67,7 @@ async fn call<R: Request + 'static>(
             }
         }
     };
-    in_time(R::KEY.name(), answered).await
+    in_time(R::KEY.name(), responded).await
 }
 
 fn fetch_request(require_stable: bool) -> m::OffsetFetchRequest {
@@ -99,7 +99,7 @@ async fn prepare(cluster: &Cluster) -> (usize, String, (i64, i16)) {
     let first = coordinator(cluster, all, (GROUP, 0)).await;
     let topics = [TOPIC, CONSUMER_OFFSETS];
     cluster
-        .until_metadata_agrees(all, &topics, |told| told.in_sync(3))
+        .until_metadata_agrees(all, &topics, |reported| reported.in_sync(3))
         .await;
     let mut id = "t".to_owned();
     while coordinator(cluster, all, (&id, 1)).await == first {

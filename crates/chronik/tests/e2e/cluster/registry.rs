@@ -32,9 +32,9 @@ fn register(nodes: &[Registry], first: usize, name: &str) -> i64 {
 /// Registers the first schema, and returns the leader once `_schemas` has this many replicas in sync.
 async fn first_leader(cluster: &Cluster, nodes: &[Registry], replicas: usize) -> usize {
     assert_eq!(register(nodes, 0, "First"), 1);
-    let is_replicated = |told: &MetadataView| told.in_sync(replicas);
-    let told = cluster.until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_replicated);
-    let (_, partition) = told.await.partitions.pop_first().unwrap();
+    let is_replicated = |reported: &MetadataView| reported.in_sync(replicas);
+    let reported = cluster.until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_replicated);
+    let (_, partition) = reported.await.partitions.pop_first().unwrap();
     usize::try_from(partition.leader).unwrap()
 }
 
@@ -45,7 +45,8 @@ fn register_during(nodes: &[Registry], fault: impl FnOnce()) -> BTreeMap<i64, St
     let (progress, registered) = std::sync::mpsc::sync_channel(0);
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
-            let (ids, progress) = (&ids, progress.clone());
+            let ids = &ids;
+            let progress = progress.clone();
             scope.spawn(move || {
                 for number in 0..SCHEMAS_EACH {
                     let name = format!("S{writer}_{number}");
@@ -118,7 +119,7 @@ fn a_leader_that_is_cut_off_gives_out_no_id_and_no_404() {
             }
         });
         assert_eq!(ids.insert(during, "During".to_owned()), None);
-        let is_replicated = |told: &MetadataView| told.in_sync(3);
+        let is_replicated = |reported: &MetadataView| reported.in_sync(3);
         cluster
             .until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_replicated)
             .await;
@@ -140,12 +141,16 @@ async fn every_node_validates_and_only_new_ids_wait_for_an_unreachable_registry(
         .try_call("POST /subjects/t-value/versions", &body)
         .unwrap();
     let new = body["id"].as_i64().unwrap();
-    cluster.node(2).run("topic create t --partitions 3 --replication-factor 1 --config confluent.value.schema.validation=true", "");
-    let told = cluster
-        .until_metadata_agrees(&[1, 2, 3], &["t"], |told| told.in_sync(1))
+    cluster.node(2).run(
+        "topic create t --partitions 3 --replication-factor 1 --config \
+                         confluent.value.schema.validation=true",
+        "",
+    );
+    let reported = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["t"], |reported| reported.in_sync(1))
         .await;
     let mut led = BTreeMap::new();
-    for ((_, index), partition) in told.partitions {
+    for ((_, index), partition) in reported.partitions {
         let id = usize::try_from(partition.leader).unwrap();
         led.insert(id, (cluster.connect(id).await, index));
     }
@@ -188,7 +193,7 @@ async fn every_node_reports_an_unreadable_record_before_the_handover() {
         first.run("produce _schemas --json", &record.to_string());
     };
     write("{");
-    let is_led = |told: &MetadataView| told.in_sync(3);
+    let is_led = |reported: &MetadataView| reported.in_sync(3);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["_schemas"], is_led)
         .await;

@@ -25,12 +25,12 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 async fn one_controller(cluster: &Cluster, nodes: &[usize]) {
     let agreed = async {
         loop {
-            let mut told = BTreeSet::new();
+            let mut reported = BTreeSet::new();
             for id in nodes {
-                told.insert(cluster.metadata(*id, &[]).await.controller_id);
+                reported.insert(cluster.metadata(*id, &[]).await.controller_id);
             }
             let is_one_of = |id: &i32| nodes.contains(&(*id as usize));
-            if told.len() == 1 && told.iter().all(is_one_of) {
+            if reported.len() == 1 && reported.iter().all(is_one_of) {
                 break;
             }
             pause().await;
@@ -39,8 +39,8 @@ async fn one_controller(cluster: &Cluster, nodes: &[usize]) {
     in_time("one controller", agreed).await;
 }
 
-fn ids(told: &MetadataView) -> Vec<i32> {
-    told.brokers.keys().copied().collect()
+fn ids(reported: &MetadataView) -> Vec<i32> {
+    reported.brokers.keys().copied().collect()
 }
 
 /// Writes a record to all in-sync replicas of a new topic.
@@ -77,9 +77,9 @@ async fn s01_clients_write_after_the_last_node_and_later_after_the_second() {
     }
     cluster.launch(2);
     first_record(&cluster, "formed").await;
-    let told = cluster.metadata_view(2, &["formed"]).await;
-    let replicas = &told.partitions[&("formed".to_owned(), 0)].replicas;
-    assert_eq!(replicas.len(), 3, "{told:?}");
+    let reported = cluster.metadata_view(2, &["formed"]).await;
+    let replicas = &reported.partitions[&("formed".to_owned(), 0)].replicas;
+    assert_eq!(replicas.len(), 3, "{reported:?}");
 
     for id in 1..=3 {
         cluster.kill(id);
@@ -126,31 +126,34 @@ async fn s03_all_nodes_tell_the_same_also_when_some_are_gone() {
         let client = cluster.client(at + 1).await;
         client.create_topic(&topic(name, 4)).await.unwrap();
         // The node that handled the request already lists the topic (read-your-writes).
-        let told = cluster.metadata_view(at + 1, &[name]).await;
-        assert_eq!(told.partitions.len(), 4, "{told:?}");
+        let reported = cluster.metadata_view(at + 1, &[name]).await;
+        assert_eq!(reported.partitions.len(), 4, "{reported:?}");
     }
-    let whole = |told: &MetadataView| ids(told) == [1, 2, 3] && told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| ids(reported) == [1, 2, 3] && reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &through, whole)
         .await;
-    assert!(told.cluster_id.is_some());
-    for (id, address) in &told.brokers {
+    assert!(reported.cluster_id.is_some());
+    for (id, address) in &reported.brokers {
         assert_eq!(*address, cluster.address(usize::try_from(*id).unwrap()));
     }
-    let leaders: BTreeSet<_> = told.partitions.values().map(|p| p.leader).collect();
-    assert_eq!(leaders.len(), 3, "leaderships are spread: {told:#?}");
+    let leaders: BTreeSet<_> = reported.partitions.values().map(|p| p.leader).collect();
+    assert_eq!(leaders.len(), 3, "leaderships are spread: {reported:#?}");
     one_controller(&cluster, &[1, 2, 3]).await;
 
     cluster.kill(2);
-    let two = |told: &MetadataView| ids(told) == [1, 3] && told.in_sync(2);
-    let told = cluster.until_metadata_agrees(&[1, 3], &through, two).await;
-    assert!(told.partitions.values().all(|p| p.leader != 2), "{told:#?}");
+    let two = |reported: &MetadataView| ids(reported) == [1, 3] && reported.in_sync(2);
+    let reported = cluster.until_metadata_agrees(&[1, 3], &through, two).await;
+    assert!(
+        reported.partitions.values().all(|p| p.leader != 2),
+        "{reported:#?}"
+    );
     one_controller(&cluster, &[1, 3]).await;
 
     // Without a quorum, the node still serves the committed metadata, and refuses changes.
     cluster.kill(1);
     let alone = cluster.metadata_view(3, &through).await;
-    assert_eq!(alone.partitions, told.partitions);
+    assert_eq!(alone.partitions, reported.partitions);
     let request = m::CreateTopicsRequest {
         topics: vec![m::create_topics_request::CreatableTopic {
             name: "never".into(),
@@ -221,11 +224,11 @@ async fn s06_many_clients_ask_all_nodes_for_a_topic_that_is_not_there_and_write_
     let topics: BTreeSet<_> = topics.into_iter().collect();
     assert_eq!(topics.len(), 1, "one topic");
     let connection = cluster.connect(1).await;
-    let told = cluster
-        .until_metadata_agrees(&[1, 2, 3], &["made"], |told| told.in_sync(3))
+    let reported = cluster
+        .until_metadata_agrees(&[1, 2, 3], &["made"], |reported| reported.in_sync(3))
         .await;
     drop(connection);
-    let leader = told.partitions[&("made".to_owned(), 0)].leader;
+    let leader = reported.partitions[&("made".to_owned(), 0)].leader;
     let leader = cluster.connect(usize::try_from(leader).unwrap()).await;
     let stored = crate::wire::read_all(&leader, "made").await;
     let mut stored: Vec<i32> = stored
@@ -260,7 +263,7 @@ async fn s09_configurations_offsets_and_producer_ids_outlive_the_node_that_was_a
         let identity = cluster.client(id).await.init_producer_id().await.unwrap();
         assert!(producers.insert(identity.id), "producer ids are unique");
     }
-    let replicated = |told: &MetadataView| told.in_sync(3);
+    let replicated = |reported: &MetadataView| reported.in_sync(3);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[OFFSETS_TOPIC, "kept"], replicated)
         .await;
@@ -275,8 +278,12 @@ async fn s09_configurations_offsets_and_producer_ids_outlive_the_node_that_was_a
     for id in [1, 3] {
         let client = cluster.client(id).await;
         for (number, group) in groups.iter().enumerate() {
-            let told = in_time("a group's offsets", client.group_offsets(group)).await;
-            assert_eq!(told.unwrap(), offsets(number), "{group} through node {id}");
+            let reported = in_time("a group's offsets", client.group_offsets(group)).await;
+            assert_eq!(
+                reported.unwrap(),
+                offsets(number),
+                "{group} through node {id}"
+            );
         }
         let configs = client.describe_configs(&target).await.unwrap();
         let retention = configs.iter().find(|config| config.name == "retention.ms");
@@ -303,7 +310,7 @@ async fn s10_every_node_is_killed_in_turn_and_nothing_acknowledged_is_lost() {
         // Waits for more records than were in flight when the node was killed.
         workload::progress(&load, 1000).await;
         cluster.restart(id);
-        let whole = |told: &MetadataView| told.brokers.len() == 3 && told.in_sync(3);
+        let whole = |reported: &MetadataView| reported.brokers.len() == 3 && reported.in_sync(3);
         cluster
             .until_metadata_agrees(&[1, 2, 3], &[TOPIC.0], whole)
             .await;

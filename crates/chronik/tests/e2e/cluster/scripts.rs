@@ -34,8 +34,8 @@ impl Scripts<'_> {
             .env("HTTP_PORTS", http)
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(said).unwrap())
+        let printed = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(printed).unwrap())
     }
 }
 
@@ -55,9 +55,9 @@ async fn s13_the_scripts_start_three_nodes_that_tell_their_milestones_and_stop_t
         dir: dir.path(),
         ports: [kafka_ports, internal_ports, http_ports],
     };
-    let (started, said) = scripts.run("start.sh", &[]);
-    assert!(started, "{said}");
-    assert_eq!(said.matches("serves on").count(), 3, "{said}");
+    let (started, printed) = scripts.run("start.sh", &[]);
+    assert!(started, "{printed}");
+    assert_eq!(printed.matches("serves on").count(), 3, "{printed}");
 
     let addresses: Vec<_> = kafka.iter().map(|k| k.address.to_string()).collect();
     let client = Client::connect(&addresses[2..]).await.unwrap();
@@ -87,15 +87,15 @@ async fn s13_the_scripts_start_three_nodes_that_tell_their_milestones_and_stop_t
     }
 
     // `start.sh` leaves running nodes alone, and restarts the stopped one.
-    let (stopped, said) = scripts.run("stop.sh", &["2"]);
-    assert!(stopped, "{said}");
+    let (stopped, printed) = scripts.run("stop.sh", &["2"]);
+    assert!(stopped, "{printed}");
     let (started, again) = scripts.run("start.sh", &[]);
     assert!(started, "{again}");
     assert_eq!(again.matches("serves on").count(), 3, "{again}");
-    for (script, said) in [("stop.sh", "is stopped"), ("stop.sh", "is stopped")] {
-        let (done, told) = scripts.run(script, &[]);
-        assert!(done, "{told}");
-        assert_eq!(told.matches(said).count(), 3, "{told}");
+    for (script, printed) in [("stop.sh", "is stopped"), ("stop.sh", "is stopped")] {
+        let (done, reported) = scripts.run(script, &[]);
+        assert!(done, "{reported}");
+        assert_eq!(reported.matches(printed).count(), 3, "{reported}");
     }
     assert!(Client::connect(&addresses).await.is_err());
 }

@@ -56,9 +56,9 @@ async fn a_lone_node_is_a_healthy_cluster() {
         !text.contains("problem") && !text.contains("note"),
         "{text}"
     );
-    let told = json(&status(&node.kafka, &["--json"]));
-    assert_eq!(told["nodes"][0]["role"], "controller");
-    assert_eq!(told["nodes"][0]["metadata_behind"], 0);
+    let reported = json(&status(&node.kafka, &["--json"]));
+    assert_eq!(reported["nodes"][0]["role"], "controller");
+    assert_eq!(reported["nodes"][0]["metadata_behind"], 0);
 
     assert!(node.get("/readyz").contains("\r\nready, metadata index "));
     for (name, value) in [
@@ -103,13 +103,13 @@ fn until(what: &str, bootstrap: &str, wanted: impl Fn(&Value) -> bool) -> Value 
     let started = Instant::now();
     loop {
         let output = status(bootstrap, &["--json"]);
-        let told = json(&output);
-        if wanted(&told) {
-            let code = if told["healthy"] == true { 0 } else { 1 };
-            assert_eq!(output.status.code(), Some(code), "{told}");
-            return told;
+        let reported = json(&output);
+        if wanted(&reported) {
+            let code = if reported["healthy"] == true { 0 } else { 1 };
+            assert_eq!(output.status.code(), Some(code), "{reported}");
+            return reported;
         }
-        assert!(started.elapsed() < DEADLINE, "{what}: {told:#}");
+        assert!(started.elapsed() < DEADLINE, "{what}: {reported:#}");
     }
 }
 
@@ -123,14 +123,14 @@ async fn a_leader_whose_disk_is_full_makes_the_cluster_unhealthy() {
     std::fs::write(&file, SMALL_FILES.to_owned() + &reserve).unwrap();
     let node = Node::start_with(&disk.data(), &["--config", file.to_str().unwrap()]);
     create(&node.kafka, "t", 1).await;
-    let healthy = |wanted: bool| move |told: &Value| told["healthy"] == wanted;
+    let healthy = |wanted: bool| move |reported: &Value| reported["healthy"] == wanted;
     until("the disk has free space", &node.kafka, healthy(true));
     disk.fill_but(12 * MIB);
-    let told = until("the disk is full", &node.kafka, healthy(false));
-    assert_eq!(told["nodes"][0]["disk_usable_bytes"], 0, "{told:#}");
-    let partitions = told["unhealthy_partitions"].as_array().unwrap();
-    assert_eq!(partitions.len(), 3, "{told:#}");
-    assert_eq!(partitions[0]["state"], "read-only", "{told:#}");
+    let reported = until("the disk is full", &node.kafka, healthy(false));
+    assert_eq!(reported["nodes"][0]["disk_usable_bytes"], 0, "{reported:#}");
+    let partitions = reported["unhealthy_partitions"].as_array().unwrap();
+    assert_eq!(partitions.len(), 3, "{reported:#}");
+    assert_eq!(partitions[0]["state"], "read-only", "{reported:#}");
     disk.free();
     until("the disk has free space again", &node.kafka, healthy(true));
 }
@@ -150,16 +150,16 @@ async fn a_damaged_log_without_another_replica_is_logged_and_shown_in_the_status
     let node = Node::start(dir.path());
     let log = node.log.lock().unwrap().clone();
     let is_unclean_leader = |line: &&String| line.contains("event=\"unclean_leader\"");
-    let told: Vec<_> = log.iter().filter(is_unclean_leader).collect();
-    let is_first = told.len() == 1 && told[0].contains("partition=t-0 ");
+    let reported: Vec<_> = log.iter().filter(is_unclean_leader).collect();
+    let is_first = reported.len() == 1 && reported[0].contains("partition=t-0 ");
     assert!(is_first, "{log:#?}");
-    let told = json(&status(&node.kafka, &["--json"]));
-    assert_eq!(told["healthy"], false, "{told:#}");
-    let partitions = told["unhealthy_partitions"].as_array().unwrap();
-    assert_eq!(partitions.len(), 1, "{told:#}");
-    assert_eq!(partitions[0]["state"], "offline", "{told:#}");
+    let reported = json(&status(&node.kafka, &["--json"]));
+    assert_eq!(reported["healthy"], false, "{reported:#}");
+    let partitions = reported["unhealthy_partitions"].as_array().unwrap();
+    assert_eq!(partitions.len(), 1, "{reported:#}");
+    assert_eq!(partitions[0]["state"], "offline", "{reported:#}");
     let missing = &partitions[0]["missing"][0];
-    assert_eq!(missing["why"], "cannot use its log", "{told:#}");
+    assert_eq!(missing["why"], "cannot use its log", "{reported:#}");
 }
 
 #[tokio::test]
@@ -170,23 +170,23 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     create(&cluster.address(1), "single", 1).await;
 
     let output = status(&all, &["--json", "--wait-healthy", "60s"]);
-    let told = json(&output);
-    assert!(output.status.success(), "{told:#}");
-    let roles = (0..3).map(|at| told["nodes"][at]["role"].as_str().unwrap());
+    let reported = json(&output);
+    assert!(output.status.success(), "{reported:#}");
+    let roles = (0..3).map(|at| reported["nodes"][at]["role"].as_str().unwrap());
     let mut roles: Vec<_> = roles.collect();
     roles.sort_unstable();
-    assert_eq!(roles, ["controller", "voter", "voter"], "{told:#}");
-    let notes = told["notes"].to_string();
+    assert_eq!(roles, ["controller", "voter", "voter"], "{reported:#}");
+    let notes = reported["notes"].to_string();
     let is_named = notes.contains("replication factor 1") && notes.contains(": single");
-    assert!(is_named, "{told:#}");
+    assert!(is_named, "{reported:#}");
     let leader = cluster.client(1).await.describe_quorum().await;
     let leader = leader.unwrap().leader;
     for id in 1..=3 {
-        let told = cluster.client(id).await.describe_quorum().await.unwrap();
-        assert_eq!(told.leader, leader, "{told:?}");
-        let voters = told.replicas.iter().filter(|replica| replica.voter);
+        let reported = cluster.client(id).await.describe_quorum().await.unwrap();
+        assert_eq!(reported.leader, leader, "{reported:?}");
+        let voters = reported.replicas.iter().filter(|replica| replica.voter);
         let directories: BTreeSet<_> = voters.map(|voter| voter.directory.unwrap()).collect();
-        assert_eq!(directories.len(), 3, "{told:?}");
+        assert_eq!(directories.len(), 3, "{reported:?}");
         let page = cluster.node(id).get("/readyz");
         assert!(
             page.contains(", last contact with the controller "),
@@ -199,12 +199,12 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
     let gone = others[0];
     cluster.kill(gone);
-    let named = |told: &Value| {
-        let partitions = told["unhealthy_partitions"].as_array().unwrap();
+    let named = |reported: &Value| {
+        let partitions = reported["unhealthy_partitions"].as_array().unwrap();
         let is_missed = |partition: &Value| {
             partition["topic"] == "copied" && partition["missing"][0]["node"] == gone
         };
-        let problems = told["problems"].to_string();
+        let problems = reported["problems"].to_string();
         problems.contains(&format!("node {gone} is fenced"))
             && partitions.iter().filter(|p| is_missed(p)).count() == 3
     };
@@ -216,8 +216,8 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
 
     // The node rejoins, but leads again only after an election is requested.
     cluster.restart(gone);
-    until("all are in sync again", &all, |told| {
-        told["healthy"] == true
+    until("all are in sync again", &all, |reported| {
+        reported["healthy"] == true
     });
     let elected = chronik(&["elect-leaders", "--topic", "copied", "--bootstrap", &all]);
     let text = said(&elected.stdout);
@@ -235,15 +235,19 @@ async fn s03_any_node_tells_of_the_quorum_and_a_status_says_what_is_wrong() {
     // One voter of three cannot elect a quorum leader, and the status says so.
     cluster.kill(gone);
     cluster.kill(leader);
-    let leaderless = |told: &Value| {
-        let problems = told["problems"].to_string();
+    let leaderless = |reported: &Value| {
+        let problems = reported["problems"].to_string();
         problems.contains("the metadata quorum has no reachable leader")
     };
     let last = cluster.address(others[1]);
-    let told = until("the last node reports no quorum leader", &last, leaderless);
-    assert_eq!(told["metadata"], Value::Null);
+    let reported = until("the last node reports no quorum leader", &last, leaderless);
+    assert_eq!(reported["metadata"], Value::Null);
     // The killed controller is not fenced, because no controller remains to fence it.
-    assert_eq!(told["nodes"][leader - 1]["state"], "no answer", "{told:#}");
+    assert_eq!(
+        reported["nodes"][leader - 1]["state"],
+        "no answer",
+        "{reported:#}"
+    );
 }
 
 #[tokio::test]
@@ -251,7 +255,8 @@ async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
     let mut cluster = Cluster::start();
     cluster.kill(3);
     std::fs::remove_dir_all(cluster.data_dir(3)).unwrap();
-    let (address, data) = (cluster.address(3), cluster.data_dir(3));
+    let address = cluster.address(3);
+    let data = cluster.data_dir(3);
     let internal = cluster.internal[2].clone();
     let itself = format!("3@{internal}");
     // Without `--internal-listen`, a single node would not listen for other nodes.
@@ -259,17 +264,17 @@ async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
     let mut apart = cluster.process(3, &address, &data, &alone);
     cluster.nodes.logs.push((3, Log::clone(&apart.log)));
     apart.until_ready();
-    let told = "node 3 is in another cluster";
+    let reported = "node 3 is in another cluster";
 
     // The problem is reported whichever of the two clusters is the first bootstrap address.
     for [first, second] in [[1, 3], [3, 1]] {
         let both = [first, second].map(|id| cluster.address(id)).join(",");
         let other = match first {
-            1 => told.to_owned(),
+            1 => reported.to_owned(),
             _ => format!("{} is in another cluster", cluster.address(second)),
         };
-        until("both clusters are reported", &both, |told| {
-            told["healthy"] == false && told["problems"].to_string().contains(&other)
+        until("both clusters are reported", &both, |reported| {
+            reported["healthy"] == false && reported["problems"].to_string().contains(&other)
         });
     }
     // The status reports that fewer nodes have registered than `--nodes` expects.

@@ -25,14 +25,12 @@ async fn add_a_replica(side: &str, throttled_node: usize) {
     let cluster = Cluster::start();
     let leader = cluster.connect(1).await;
     create(&leader, TOPIC, [[1, 2], [2, 1]]).await;
-    let whole = |told: &MetadataView| told.in_sync(2);
+    let whole = |reported: &MetadataView| reported.in_sync(2);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
         .await;
-    let (rate, list) = (
-        format!("{side}.replication.throttled.rate"),
-        format!("{side}.replication.throttled.replicas=*"),
-    );
+    let rate = format!("{side}.replication.throttled.rate");
+    let list = format!("{side}.replication.throttled.replicas=*");
     set(&cluster, "--cluster", &format!("{rate}=0"));
     set(&cluster, &format!("--topic {TOPIC}"), &list);
     let write = async |bytes: u32| {
@@ -55,7 +53,8 @@ async fn add_a_replica(side: &str, throttled_node: usize) {
     assert_eq!(throttled(), 0.0);
     let expands = of_leader("chronik_isr_expands_total");
 
-    let (started, scope) = (Instant::now(), format!("--broker {throttled_node}"));
+    let started = Instant::now();
+    let scope = format!("--broker {throttled_node}");
     set(&cluster, &scope, &format!("{rate}=200KB/s"));
     let moved = async {
         while of_leader("chronik_partitions_reassigning") > 0.0 {

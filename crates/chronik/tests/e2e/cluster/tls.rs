@@ -27,21 +27,21 @@ async fn a_running_cluster_switches_to_tls_and_then_refuses_plaintext_and_foreig
     let pki = init(cluster.dir.path(), "pki", &[]);
     let all_three = [("min.insync.replicas", "3")];
     wire::create_topic(&cluster.connect(1).await, TOPIC, &all_three).await;
-    let (value, mut offset) = (vec![7; 400_000], 0);
+    let value = vec![7; 400_000];
+    let mut offset = 0;
     for mode in ["accept", "connect", "require"] {
         for id in 1..=3 {
             assert_eq!(cluster.take(id).terminate(), Some(0));
             configure(&mut cluster, id, mode, &pki.join(NODE), &pki);
             cluster.restart(id);
-            let whole = |told: &MetadataView| told.in_sync(3);
-            let told = cluster
+            let whole = |reported: &MetadataView| reported.in_sync(3);
+            let reported = cluster
                 .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
                 .await;
-            let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
-            let (connection, records) = (
-                cluster.connect(leader).await,
-                wire::batch(Codec::None, &value),
-            );
+            let leader =
+                usize::try_from(reported.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
+            let connection = cluster.connect(leader).await;
+            let records = wire::batch(Codec::None, &value);
             let written = wire::produce(&connection, TOPIC, records).await;
             assert_eq!(written, Some((0, offset)), "{mode} on node {id}");
             offset += 1;
@@ -85,15 +85,13 @@ async fn restart_and_write(cluster: &mut Cluster, id: usize) {
     until_output(cluster, &["can-restart", &id.to_string()], allowed).await;
     assert_eq!(cluster.take(id).terminate(), Some(0));
     cluster.restart(id);
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
         .await;
-    let leader = usize::try_from(told.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
-    let (connection, records) = (
-        cluster.connect(leader).await,
-        wire::batch(Codec::None, b"v"),
-    );
+    let leader = usize::try_from(reported.partitions[&(TOPIC.to_owned(), 0)].leader).unwrap();
+    let connection = cluster.connect(leader).await;
+    let records = wire::batch(Codec::None, b"v");
     let written = wire::produce(&connection, TOPIC, records).await;
     assert_eq!(written.map(|(error, _)| error), Some(0));
 }

@@ -25,7 +25,7 @@ async fn transactions_span_three_nodes_and_survive_their_coordinator() {
         topic.write(&mut writer, "before").await;
         writers.push((topic, writer));
     }
-    let is_whole = |told: &MetadataView| told.in_sync(3);
+    let is_whole = |reported: &MetadataView| reported.in_sync(3);
     let shards = cluster.until_metadata_agrees(&[1, 2, 3], &[TRANSACTION_STATE], is_whole);
     let coordinator = shards.await.partitions.values().next().unwrap().leader;
     cluster.kill(usize::try_from(coordinator).unwrap());

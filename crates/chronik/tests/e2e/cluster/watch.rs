@@ -69,9 +69,9 @@ impl Drop for Watch {
 
 /// Parses a line, which is a complete status with its time.
 fn read(line: &str) -> Value {
-    let told: Value = serde_json::from_str(line).unwrap();
-    assert!(told["time"].is_string(), "{told:#}");
-    told
+    let reported: Value = serde_json::from_str(line).unwrap();
+    assert!(reported["time"].is_string(), "{reported:#}");
+    reported
 }
 
 #[test]
@@ -79,7 +79,8 @@ fn a_status_that_is_watched_shows_a_node_go_and_come_back_until_it_is_interrupte
     const GONE: &str = "node 2 is fenced";
     let mut cluster = Cluster::start();
     let all = cluster.kafka.join(",");
-    let (text, json) = (Watch::start(&all, &[]), Watch::start(&all, &["--json"]));
+    let text = Watch::start(&all, &[]);
+    let json = Watch::start(&all, &["--json"]);
     let until_healthy = |what| {
         text.until(what, |line| line.ends_with(": healthy"));
         json.until(what, |line| read(line)["healthy"] == true);
@@ -90,8 +91,8 @@ fn a_status_that_is_watched_shows_a_node_go_and_come_back_until_it_is_interrupte
         line.starts_with("problem: ") && line.contains(GONE)
     });
     json.until("one is gone", |line| {
-        let told = read(line);
-        told["healthy"] == false && told["problems"].to_string().contains(GONE)
+        let reported = read(line);
+        reported["healthy"] == false && reported["problems"].to_string().contains(GONE)
     });
     cluster.restart(2);
     until_healthy("it is back");

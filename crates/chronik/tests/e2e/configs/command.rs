@@ -34,10 +34,11 @@ fn settings_are_set_described_and_unset_from_the_command_line() {
             "share.isolation.level=read_committed",
         ],
     );
-    let said = "updated the settings of group g\n";
-    assert_eq!((code, text.as_str()), (Some(0), said));
+    let printed = "updated the settings of group g\n";
+    assert_eq!((code, text.as_str()), (Some(0), printed));
     let (_, text) = config(&node, &["describe", "--group", "g", "--json"]);
-    let expected = "[{\"name\":\"share.isolation.level\",\"no_effect\":null,\"read_only\":false,\"sensitive\":false,\"source\":\"group\",\"value\":\"read_committed\"}]\n";
+    let expected = "[{\"name\":\"share.isolation.level\",\"no_effect\":null,\"read_only\":false,\
+                    \"sensitive\":false,\"source\":\"group\",\"value\":\"read_committed\"}]\n";
     assert_eq!(text, expected);
     let (_, text) = config(&node, &["describe", "--broker", "1", "--all"]);
     assert!(text.lines().count() > 300, "{text}");

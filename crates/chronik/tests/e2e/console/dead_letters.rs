@@ -62,17 +62,19 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
         let setting = format!("errors.deadletterqueue.topic.name={name}");
         node.run(&format!("config set --group workers {setting}"), "")
     };
-    let settings = "share.auto.offset.reset=earliest share.delivery.count.limit=2 errors.deadletterqueue.copy.record.enable=true";
+    let settings = "share.auto.offset.reset=earliest share.delivery.count.limit=2 \
+                    errors.deadletterqueue.copy.record.enable=true";
     node.run(&format!("config set --group workers {settings}"), "");
     let enabled = "--config errors.deadletterqueue.group.enable=true";
     node.run(&format!("topic create jobs.dlq {enabled}"), "");
-    let no_prefix = "its dead letters: the topic jobs.dlq does not begin with dlq. (errors.deadletterqueue.topic.name.prefix)";
-    let said = set_topic("jobs.dlq");
+    let no_prefix = "its dead letters: the topic jobs.dlq does not begin with dlq. \
+                     (errors.deadletterqueue.topic.name.prefix)";
+    let printed = set_topic("jobs.dlq");
     assert!(
-        said.contains(&format!(
+        printed.contains(&format!(
             "warning: share group workers will drop {no_prefix}"
         )),
-        "{said}"
+        "{printed}"
     );
     assert_eq!(node.command(&["cluster", "status"]).0, Some(0));
 
@@ -83,10 +85,10 @@ async fn a_group_that_drops_dead_letters_is_a_problem_until_the_cause_is_removed
         (&["cluster", "status"][..], 1),
         (&["group", "describe", GROUP], 0),
     ] {
-        let (exit, said) = node.command(words);
+        let (exit, printed) = node.command(words);
         assert!(
-            exit == Some(code) && said.contains(&format!("problem: {problem}")),
-            "{said}"
+            exit == Some(code) && printed.contains(&format!("problem: {problem}")),
+            "{printed}"
         );
     }
 

@@ -79,7 +79,8 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
         let record = json!({ "partition": partition, "value": { "text": "v" } });
         console.ok("POST /topics/triple/records", record);
     }
-    let (mut records, mut seconds) = (0, 0.0);
+    let mut records = 0;
+    let mut seconds = 0.0;
     for (_, node) in cluster.running() {
         let metrics = node.metrics().unwrap();
         assert_eq!(metrics.select("chronik_follower_lag_records").len(), 3);

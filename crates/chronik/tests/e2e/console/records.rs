@@ -73,7 +73,8 @@ fn the_console_and_consume_find_and_export_the_same_records() {
             page["text"].as_str().unwrap()
         )
     };
-    let (lines, csv) = (export("json"), export("csv"));
+    let lines = export("json");
+    let csv = export("csv");
     assert_eq!(csv, consume(&["-o0", "--csv", "--columns=name"]));
     assert!(
         csv.contains(r#","'=1+1","#) && csv.contains(r#",42,"Müller","#),
@@ -178,7 +179,8 @@ async fn aborted_and_open_records_are_marked_and_not_copied() {
         .await
         .unwrap();
     let init = |id| TransactionalProducer::init(client.clone(), id, TransactionOptions::default());
-    let (mut quick, mut slow) = (init("quick").await.unwrap(), init("slow").await.unwrap());
+    let mut quick = init("quick").await.unwrap();
+    let mut slow = init("slow").await.unwrap();
     let write = async |producer: &mut TransactionalProducer, value: &'static str| {
         let record = ProducerRecord {
             timestamp: chronik_io::Clock::real().wall(),

@@ -57,7 +57,8 @@ fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_
     remote.ok("DELETE /session", Value::Null);
     assert_eq!(statuses(&admin), [401; 3]);
 
-    let (ended, first) = (shared(), cluster.node(1).unwrap());
+    let ended = shared();
+    let first = cluster.node(1).unwrap();
     let kept = shared();
     let mut alone = at(&cluster, 1, &kept);
     alone.headers = alone.headers.replace("Session 1-2-3.", "Session 1.");

@@ -66,7 +66,8 @@ fn a_preview_counts_what_a_setting_deletes_and_changes_nothing() {
             deletions.map(|found| json!([found["topic"], found["cause"], found["records"]]));
         deletions.collect::<Value>()
     };
-    let (clicks, orders) = ("/topics/clicks/configs", "/topics/orders/configs");
+    let clicks = "/topics/clicks/configs";
+    let orders = "/topics/orders/configs";
     assert_eq!(
         preview(clicks, json!({ "remote.storage.enable": null })),
         json!([["clicks", "untiered", 3]])

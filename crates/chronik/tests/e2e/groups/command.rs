@@ -128,8 +128,8 @@ async fn a_group_without_members_is_listed_described_reset_and_deleted() {
     assert_eq!(done, json!({"executed": true, "offsets": [row]}));
     // Offsets are clamped to the start and the end of the log.
     let (_, text) = reset(&["--topic", "read", "--shift-by", "-99999"]);
-    let said = "read-0: offset -99995 is out of range; using the earliest offset, 0\n";
-    assert!(text.contains(said), "{text}");
+    let printed = "read-0: offset -99995 is out of range; using the earliest offset, 0\n";
+    assert!(text.contains(printed), "{text}");
     let done = group_json(&node, &[&all[..], &["--shift-by", "7"]].concat());
     assert_eq!(done["offsets"][0]["asked"], 11);
     assert_eq!(done["offsets"][0]["after"], 5);
@@ -224,14 +224,14 @@ async fn a_commit_beyond_the_end_of_a_recreated_topic_shows_as_negative_lag_with
         commit(&connection, "late", membership, "anew", 5).await,
         "NONE"
     );
-    for (part, said) in [
+    for (part, printed) in [
         ("--state", "group late: Stable"),
         ("--members", member),
         ("--events", " joined"),
     ] {
         let (code, text) = group(&node, &["describe", "late", part]);
         assert_eq!(code, Some(0), "{text}");
-        assert!(text.contains(said), "{part}: {text}");
+        assert!(text.contains(printed), "{part}: {text}");
     }
     assert_eq!(node.metrics().value(asked_for_ends), asked_before);
 

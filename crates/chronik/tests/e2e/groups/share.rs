@@ -281,7 +281,8 @@ async fn a_closed_connection_releases_its_records_and_a_reset_reaches_a_loaded_p
 #[tokio::test]
 async fn rejected_and_exhausted_records_go_to_the_dead_letter_topic() {
     let dir = data_dir();
-    let settings = " share.delivery.count.limit=2 errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
+    let settings = " share.delivery.count.limit=2 errors.deadletterqueue.topic.name=dlq.jobs \
+                    errors.deadletterqueue.copy.record.enable=true";
     let (node, connection) = with_jobs(&dir, settings).await;
     let mut a = Member::join(&connection, &node.kafka, "a").await;
     assert_eq!(a.acquire(3).await, [(0, 2, 1)]);
@@ -332,7 +333,8 @@ async fn records_of(connection: &Connection, topic: &str) -> Vec<chronik_protoco
     let request = crate::wire::fetch_request(topic, 0, 1 << 20);
     let response = connection.call(&request, 12).await.unwrap();
     let batches = response.responses[0].partitions[0].records.clone().unwrap();
-    let (mut records, mut position) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut position = 0;
     for (_, header) in BatchIter::new(&batches).map(Result::unwrap) {
         let batch = batches.slice(position..position + header.size());
         records.extend(
@@ -365,10 +367,8 @@ async fn a_leader_keeps_its_acquisitions_through_the_kill_of_the_coordinator() {
         ..Default::default()
     };
     let found = first.call(&request, 6).await.unwrap().coordinators[0].node_id;
-    let (coordinator, leader) = (
-        usize::try_from(found).unwrap(),
-        usize::try_from(found % 3 + 1).unwrap(),
-    );
+    let coordinator = usize::try_from(found).unwrap();
+    let leader = usize::try_from(found % 3 + 1).unwrap();
     let assignment = m::create_topics_request::CreatableReplicaAssignment {
         partition_index: 0,
         broker_ids: vec![found % 3 + 1],

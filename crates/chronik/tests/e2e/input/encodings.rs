@@ -28,7 +28,8 @@ fn run(dir: &Path, line: &str, input: &[u8]) -> (i32, Vec<u8>, String) {
 #[test]
 fn every_text_file_of_a_node_and_a_command_may_be_utf_16() {
     let dir = data_dir();
-    let (dir, init) = (dir.path(), "tls init --dir pki --host 127.0.0.1");
+    let dir = dir.path();
+    let init = "tls init --dir pki --host 127.0.0.1";
     let write = |name: &str, text: &str| std::fs::write(dir.join(name), utf16(text)).unwrap();
     let ok = |line: &str| {
         let (code, _, errors) = run(dir, line, b"");
@@ -63,7 +64,8 @@ fn every_text_file_of_a_node_and_a_command_may_be_utf_16() {
     ok("topic list --command-config client.properties");
     std::fs::create_dir(dir.join("chronik")).unwrap();
     let profile = format!(
-        "[profiles.p]\nbootstrap = \"{}\"\ntls-ca = \"pki/ca.pem\"\nsasl-username = \"admin\"\nsasl-password-file = \"password\"\n",
+        "[profiles.p]\nbootstrap = \"{}\"\ntls-ca = \"pki/ca.pem\"\nsasl-username = \"admin\"\nsasl-password-file = \
+         \"password\"\n",
         node.kafka
     );
     write("chronik/profiles.toml", &profile);

@@ -36,10 +36,10 @@ fn exclusions_take_lists_and_patterns_and_a_vendors_topic_needs_its_name() {
         "back --idle 0",
     ] {
         let ended = pair.succeeds(&format!("{command} {selection}"));
-        let said = ended.stdout + &ended.stderr;
+        let printed = ended.stdout + &ended.stderr;
         assert!(
-            said.contains("match no topic") && said.contains("typo"),
-            "{command}: {said}"
+            printed.contains("match no topic") && printed.contains("typo"),
+            "{command}: {printed}"
         );
     }
     let listed = pair.target.run("topic list --json", "");
@@ -56,8 +56,10 @@ fn exclusions_take_lists_and_patterns_and_a_vendors_topic_needs_its_name() {
 
 #[tokio::test]
 async fn changes_between_two_runs_and_during_the_wait_are_promoted_and_the_rest_is_named() {
-    let (pair, dir) = (Pair::new(), data_dir());
-    let (source, target) = (&pair.source, &pair.target);
+    let pair = Pair::new();
+    let dir = data_dir();
+    let source = &pair.source;
+    let target = &pair.target;
     pair.fill("orders", "a\n");
     pair.succeeds("copy --all --once");
     source.run("topic alter orders --config max.message.bytes=5000000", "");
@@ -71,10 +73,8 @@ async fn changes_between_two_runs_and_during_the_wait_are_promoted_and_the_rest_
     );
 
     let client = connect(source).await;
-    let (topic, mut open) = (
-        Topic::create(&client, "busy", 1).await,
-        producer(&client, "app", TransactionVersion::V1).await,
-    );
+    let topic = Topic::create(&client, "busy", 1).await;
+    let mut open = producer(&client, "app", TransactionVersion::V1).await;
     topic.write(&mut open, "a").await;
     let promote = pair.start(dir.path(), "promote --all --idle 0 --json");
     until("the promotion has begun", || {
@@ -126,10 +126,8 @@ async fn changes_between_two_runs_and_during_the_wait_are_promoted_and_the_rest_
 fn a_partition_whose_source_has_lost_records_is_stopped_and_the_stalest() {
     let mut pair = Pair::new();
     pair.source.run("topic create orders --partitions 2", "");
-    let (data, copy) = (
-        pair.dirs[0].path().to_owned(),
-        pair.dirs[2].path().join("copy"),
-    );
+    let data = pair.dirs[0].path().to_owned();
+    let copy = pair.dirs[2].path().join("copy");
     pair.source.terminate();
     crate::filesystem::run(
         std::process::Command::new("cp")
@@ -181,9 +179,12 @@ fn a_forced_promotion_without_its_rights_changes_nothing() {
 
 #[tokio::test]
 async fn a_copy_outlasts_a_missing_right_and_deletes_the_groups_that_the_source_has_deleted() {
-    let (pair, dir) = (Pair::with(AUTHORIZER, ""), data_dir());
-    let (source, target) = (&pair.source, &pair.target);
-    let (theirs, ours) = (connect(source).await, connect(target).await);
+    let pair = Pair::with(AUTHORIZER, "");
+    let dir = data_dir();
+    let source = &pair.source;
+    let target = &pair.target;
+    let theirs = connect(source).await;
+    let ours = connect(target).await;
     pair.fill("orders", "a\nb\n");
     for group in ["deleted", "moved"] {
         commit(&theirs, group, 1).await;
@@ -223,8 +224,10 @@ async fn a_copy_outlasts_a_missing_right_and_deletes_the_groups_that_the_source_
 #[tokio::test]
 async fn a_repeated_commit_has_the_outcome_that_it_has_at_the_source() {
     let pair = Pair::new();
-    let (source, target) = (connect(&pair.source).await, connect(&pair.target).await);
-    let (topic, mut repeated) = (Topic::create(&source, "orders", 1).await, Vec::new());
+    let source = connect(&pair.source).await;
+    let target = connect(&pair.target).await;
+    let topic = Topic::create(&source, "orders", 1).await;
+    let mut repeated = Vec::new();
     for (id, version) in [
         ("one", TransactionVersion::V1),
         ("two", TransactionVersion::V2),
@@ -249,12 +252,10 @@ async fn a_repeated_commit_has_the_outcome_that_it_has_at_the_source() {
         3
     );
     let outcomes = async |node: &Node| {
-        let (connection, mut codes) = (
-            chronik_client::Connection::connect(&node.kafka)
-                .await
-                .unwrap(),
-            Vec::new(),
-        );
+        let connection = chronik_client::Connection::connect(&node.kafka)
+            .await
+            .unwrap();
+        let mut codes = Vec::new();
         for (request, version) in repeated.iter().zip([4, 5, 4]) {
             codes.push(connection.send(request, version).await.unwrap().error_code);
         }
@@ -267,10 +268,8 @@ async fn a_repeated_commit_has_the_outcome_that_it_has_at_the_source() {
     );
 
     // Both clusters assign their first producer id to this transactional id.
-    let (topic, mut next) = (
-        topic.at(&target),
-        producer(&target, "one", TransactionVersion::V1).await,
-    );
+    let topic = topic.at(&target);
+    let mut next = producer(&target, "one", TransactionVersion::V1).await;
     assert_eq!(next.identity().id.get(), repeated[0].producer_id);
     topic.write(&mut next, "open").await;
     assert_eq!(
@@ -314,8 +313,10 @@ fn a_plan_is_blocked_by_a_limit_that_the_source_has_raised() {
 #[tokio::test]
 async fn a_group_deleted_between_runs_is_removed_but_the_targets_own_groups_and_retention_stay() {
     let pair = Pair::new();
-    let (source, target) = (&pair.source, &pair.target);
-    let (theirs, ours) = (connect(source).await, connect(target).await);
+    let source = &pair.source;
+    let target = &pair.target;
+    let theirs = connect(source).await;
+    let ours = connect(target).await;
     pair.fill("orders", "a\nb\n");
     for group in ["first", "second", "kept"] {
         commit(&theirs, group, 1).await;
@@ -350,10 +351,8 @@ async fn a_group_deleted_between_runs_is_removed_but_the_targets_own_groups_and_
 async fn a_forced_promotion_discards_a_transaction_outcome_copied_by_an_earlier_promotion() {
     let pair = Pair::new();
     let source = connect(&pair.source).await;
-    let (topic, mut job) = (
-        Topic::create(&source, "orders", 1).await,
-        producer(&source, "job", TransactionVersion::V1).await,
-    );
+    let topic = Topic::create(&source, "orders", 1).await;
+    let mut job = producer(&source, "job", TransactionVersion::V1).await;
     pair.fill("other", "a\n");
     topic.write(&mut job, "committed").await;
     job.commit().await.unwrap();

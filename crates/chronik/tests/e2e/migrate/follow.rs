@@ -19,8 +19,8 @@ pub(super) fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 pub(super) fn says(node: &Node, line: &str, text: &str) -> bool {
-    let (code, said) = node.command(&line.split(' ').collect::<Vec<_>>());
-    code == Some(0) && said.contains(text)
+    let (code, printed) = node.command(&line.split(' ').collect::<Vec<_>>());
+    code == Some(0) && printed.contains(text)
 }
 
 fn has_record(node: &Node, topic: &str, value: &str) -> bool {
@@ -28,15 +28,19 @@ fn has_record(node: &Node, topic: &str, value: &str) -> bool {
 }
 
 fn position(node: &Node, group: &str) -> Value {
-    let (_, said) = node.command(&["group", "describe", group, "--json"]);
-    let described: Value = serde_json::from_str(&said).unwrap_or_default();
+    let (_, printed) = node.command(&["group", "describe", group, "--json"]);
+    let described: Value = serde_json::from_str(&printed).unwrap_or_default();
     described["partitions"][0]["offset"].clone()
 }
 
 #[test]
 fn new_topics_partitions_and_settings_follow_and_a_conflict_stops_only_its_topic() {
-    let (pair, dir, port) = (Pair::new(), data_dir(), Reserved::new().unwrap());
-    let (source, target, address) = (&pair.source, &pair.target, port.address.to_string());
+    let pair = Pair::new();
+    let dir = data_dir();
+    let port = Reserved::new().unwrap();
+    let source = &pair.source;
+    let target = &pair.target;
+    let address = port.address.to_string();
     pair.fill("app-1", "first\n");
     target.run("topic create app-own", "");
     let copy = pair.start(
@@ -89,8 +93,10 @@ fn new_topics_partitions_and_settings_follow_and_a_conflict_stops_only_its_topic
 
 #[tokio::test]
 async fn offsets_follow_until_the_promotion() {
-    let (pair, dir) = (Pair::new(), data_dir());
-    let (source, target) = (connect(&pair.source).await, connect(&pair.target).await);
+    let pair = Pair::new();
+    let dir = data_dir();
+    let source = connect(&pair.source).await;
+    let target = connect(&pair.target).await;
     pair.fill("orders", "a\nb\nc\n");
     pair.fill("jobs", "a\nb\nc\n");
     commit(&source, "billing", 3).await;
@@ -132,8 +138,10 @@ async fn offsets_follow_until_the_promotion() {
 
 #[test]
 fn acls_and_quotas_follow_and_a_revocation_at_the_source_deletes_nothing() {
-    let (pair, dir) = (Pair::with(AUTHORIZER, AUTHORIZER), data_dir());
-    let (source, target) = (&pair.source, &pair.target);
+    let pair = Pair::with(AUTHORIZER, AUTHORIZER);
+    let dir = data_dir();
+    let source = &pair.source;
+    let target = &pair.target;
     pair.fill("orders", "a\n");
     let acl = |user: &str| format!("--principal User:{user} --operation write --topic payments");
     source.run(&format!("acl add {}", acl("alice")), "");
@@ -165,8 +173,10 @@ fn acls_and_quotas_follow_and_a_revocation_at_the_source_deletes_nothing() {
 
 #[test]
 fn a_restarted_service_skips_a_conflict_catches_up_on_retention_and_rests_after_the_promotion() {
-    let (pair, dir) = (Pair::with(AUTHORIZER, AUTHORIZER), data_dir());
-    let (source, target) = (&pair.source, &pair.target);
+    let pair = Pair::with(AUTHORIZER, AUTHORIZER);
+    let dir = data_dir();
+    let source = &pair.source;
+    let target = &pair.target;
     pair.fill("orders", "a\n");
     pair.succeeds("copy --all --once");
     pair.fill("own", "a\n");
@@ -212,7 +222,8 @@ fn a_copy_keeps_to_its_rate() {
     }
     assert_eq!(pair.run("copy orders --once --rate 50").code, Some(2));
     let copied = pair.run("copy orders --once --rate 100kB --json").json(0);
-    let (bytes, millis) = (&copied["bytes"], &copied["elapsed_ms"]);
+    let bytes = &copied["bytes"];
+    let millis = &copied["elapsed_ms"];
     // The time is below 2 s, because the rate limit does not delay the initial credit or the last response.
     assert!(
         bytes.as_u64() > Some(200_000) && millis.as_u64() > Some(1_400),

@@ -63,7 +63,8 @@ fn record(offset: i64, key: &str, value: Option<&str>) -> Bytes {
 }
 
 fn build(mut builder: BatchBuilder, key: &str, value: Option<&str>) -> Bytes {
-    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+    let key = Some(key.as_bytes());
+    let value = value.map(str::as_bytes);
     builder.push(wire::recent(), key, value, &[]).unwrap();
     builder.build().unwrap()
 }
@@ -82,7 +83,8 @@ async fn malformed_batches_are_refused_and_nothing_of_their_request_is_stored() 
     let dir = data_dir();
     let node = Node::start(dir.path());
     let topic = Importing::create(&node, "t", "delete").await;
-    let (good, next) = (record(0, "k", Some("v")), record(1, "k", Some("v")));
+    let good = record(0, "k", Some("v"));
+    let next = record(1, "k", Some("v"));
     let mut flipped = next.to_vec();
     *flipped.last_mut().unwrap() ^= 1;
     let builder = |codec| BatchBuilder::new(codec).base_offset(1);

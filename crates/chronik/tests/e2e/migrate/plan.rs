@@ -21,7 +21,8 @@ fn names(plan: &Value, is_blocker: bool, part: &str) -> Value {
 #[test]
 fn a_plan_names_what_stops_a_move_and_changes_nothing() {
     let pair = Pair::with(AUTHORIZER, AUTHORIZER);
-    let (source, target) = (&pair.source, &pair.target);
+    let source = &pair.source;
+    let target = &pair.target;
     for topic in ["orders", "secret", "taken", "locked"] {
         pair.fill(topic, "a\n");
     }

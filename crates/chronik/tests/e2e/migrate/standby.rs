@@ -11,7 +11,8 @@ use crate::transactions::{Topic, producer};
 #[tokio::test]
 async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_back() {
     let pair = Pair::new();
-    let (source, target) = (connect(&pair.source).await, &pair.target);
+    let source = connect(&pair.source).await;
+    let target = &pair.target;
     let topic = Topic::create(&source, "orders", 1).await;
     let mut open = producer(&source, "app", TransactionVersion::V2).await;
     topic.write(&mut open, "open").await;
@@ -23,10 +24,13 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
     assert_eq!(read(target, "orders"), "");
 
     pair.source.signal(rustix::process::Signal::STOP);
-    let (code, said) = target.command(&["migrate", "promote", "--force", "--all"]);
-    assert!(code == Some(2) && said.contains("may be lost"), "{said}");
-    let (code, said) = target.command(&["migrate", "promote", "--force", "--yes", "own"]);
-    assert!(code == Some(1) && said.contains("no copy"), "{said}");
+    let (code, printed) = target.command(&["migrate", "promote", "--force", "--all"]);
+    assert!(
+        code == Some(2) && printed.contains("may be lost"),
+        "{printed}"
+    );
+    let (code, printed) = target.command(&["migrate", "promote", "--force", "--yes", "own"]);
+    assert!(code == Some(1) && printed.contains("no copy"), "{printed}");
     assert!(target.run("migrate status", "").contains("importing"));
     let forced = target.run("migrate promote --force --yes --all --json", "");
     let forced: Value = serde_json::from_str(&forced).unwrap();
@@ -50,7 +54,8 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
 #[tokio::test]
 async fn the_way_back_leaves_out_aborted_records_translates_offsets_and_resumes() {
     let pair = Pair::new();
-    let (source, target) = (connect(&pair.source).await, connect(&pair.target).await);
+    let source = connect(&pair.source).await;
+    let target = connect(&pair.target).await;
     let topic = Topic::create(&source, "orders", 1).await;
     pair.source.run("produce orders", "a\nb\n");
     pair.fails("back --all", "none of these topics was promoted");
@@ -143,7 +148,8 @@ fn the_way_back_writes_nothing_if_one_partition_has_had_other_writes() {
 #[test]
 fn the_way_back_deletes_a_key_whose_tombstone_is_gone() {
     let pair = Pair::with("", "log.cleaner.backoff.ms=20");
-    let (source, target) = (&pair.source, &pair.target);
+    let source = &pair.source;
+    let target = &pair.target;
     let write = |node: &crate::node::Node, key: &str, value: Value| {
         node.run(
             "produce state --json",

@@ -24,7 +24,8 @@ pub(crate) fn framed(id: i64, payload: &[u8]) -> Option<Vec<u8>> {
 pub(crate) fn batch(codec: Codec, values: &[Option<Vec<u8>>]) -> Bytes {
     let mut builder = BatchBuilder::new(codec);
     for value in values {
-        let (key, value) = (Some(&b"plain"[..]), value.as_deref());
+        let key = Some(&b"plain"[..]);
+        let value = value.as_deref();
         builder.push(wire::recent(), key, value, &[]).unwrap();
     }
     builder.build().unwrap()
@@ -67,7 +68,8 @@ pub(crate) fn assert_invalid((code, errors): &Outcome, expected: &[(i32, &str)])
 async fn start(dir: &tempfile::TempDir) -> (Node, Registry, Connection) {
     let few = ["--set", "transaction.state.log.num.partitions=1"];
     let node = Node::start_with(dir.path(), &[&FLAGS[..], &few].concat());
-    let (registry, connection) = (Registry::of(&node), Connection::connect(&node.kafka).await);
+    let registry = Registry::of(&node);
+    let connection = Connection::connect(&node.kafka).await;
     (node, registry, connection.unwrap())
 }
 
@@ -79,7 +81,8 @@ async fn each_invalid_record_is_reported_with_every_codec_and_an_id_is_looked_up
     let early = produce(&connection, "t", batch(Codec::None, &[framed(1, b"")])).await;
     assert_invalid(&early, &[(0, "registry is not in use")]);
 
-    let (own, other) = (registry.id_of("t-value", "A"), registry.id_of("u", "B"));
+    let own = registry.id_of("t-value", "A");
+    let other = registry.id_of("u", "B");
     let good = [
         framed(own, b"not decoded"),
         None,
@@ -149,7 +152,8 @@ async fn keys_have_their_own_strategy_and_an_id_may_be_a_guid_in_a_header() {
         ("confluent.key.subject.name.strategy", class),
     ];
     wire::create_topic(&connection, "t", &configs).await;
-    let (own, other) = (registry.id_of("t-A", "A"), registry.id_of("t-key", "B"));
+    let own = registry.id_of("t-A", "A");
+    let other = registry.id_of("t-key", "B");
     let (_, version) = registry.call("GET /subjects/t-A/versions/1");
     let guid = version["guid"].as_str().unwrap().replace('-', "");
     let guid = u128::from_str_radix(&guid, 16).unwrap().to_be_bytes();
@@ -164,7 +168,8 @@ async fn keys_have_their_own_strategy_and_an_id_may_be_a_guid_in_a_header() {
             key: "__key_schema_id".into(),
             value: Some(value.into()),
         });
-        let (key, value) = (key.as_deref(), Some(&b"plain"[..]));
+        let key = key.as_deref();
+        let value = Some(&b"plain"[..]);
         builder
             .push(wire::recent(), key, value, header.as_slice())
             .unwrap();
@@ -233,9 +238,10 @@ async fn a_transaction_with_a_bad_record_fails_and_the_next_one_commits() {
             let delivery = producer.send("t", PartitionId::new(0), record).await;
             let delivered = delivery.unwrap().await;
             assert_eq!(delivered.is_ok(), is_valid, "{delivered:?}");
-            match is_valid {
-                true => producer.commit().await.unwrap(),
-                false => producer.abort().await.unwrap(),
+            if is_valid {
+                producer.commit().await.unwrap()
+            } else {
+                producer.abort().await.unwrap()
             }
         }
     }
@@ -245,7 +251,8 @@ async fn a_transaction_with_a_bad_record_fails_and_the_next_one_commits() {
 fn validation_cannot_be_turned_on_without_the_registry() {
     let dir = data_dir();
     let node = Node::start(dir.path());
-    let (on, reason) = ("confluent.value.schema.validation=true", "--registry");
+    let on = "confluent.value.schema.validation=true";
+    let reason = "--registry";
     assert_refused(&node, &format!("topic create t --config {on}"), reason);
     node.run(
         "topic create t --config confluent.value.schema.validation=false",
@@ -295,10 +302,8 @@ async fn payload_validation_with_an_unsupported_schema_is_refused_whichever_is_s
     for subject in ["first-key", "second-value"] {
         assert_eq!(register_json(&registry, subject, &repeats).0, 200);
     }
-    let (ids, payloads) = (
-        format!("--config {}=true", VALUES.0),
-        format!("--config {}=true", PAYLOADS.0),
-    );
+    let ids = format!("--config {}=true", VALUES.0);
+    let payloads = format!("--config {}=true", PAYLOADS.0);
     assert_refused(
         &node,
         &format!("topic create second {ids} {payloads}"),

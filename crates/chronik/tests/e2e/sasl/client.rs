@@ -152,10 +152,8 @@ impl Client {
         let bare = format!("n={name},r=client{extensions}");
         let challenge = self.step(&format!("n,,{bare}"))?;
         let fields: Vec<&str> = challenge.split(',').map(|field| &field[2..]).collect();
-        let (salt, iterations) = (
-            STANDARD.decode(fields[1]).unwrap(),
-            fields[2].parse().unwrap(),
-        );
+        let salt = STANDARD.decode(fields[1]).unwrap();
+        let iterations = fields[2].parse().unwrap();
         let salted = salted(mechanism, password, &salt, iterations);
         let algorithm = algorithms(mechanism).0;
         let sign =
@@ -191,7 +189,8 @@ impl Client {
     ) {
         use m::alter_user_scram_credentials_request as alter;
         let mut request = m::AlterUserScramCredentialsRequest::default();
-        let (name, mechanism) = (user.into(), if mechanism_name == SHA256 { 1 } else { 2 });
+        let name = user.into();
+        let mechanism = if mechanism_name == SHA256 { 1 } else { 2 };
         match password {
             None => (request.deletions).push(alter::ScramCredentialDeletion { name, mechanism }),
             Some(password) => request.upsertions.push(alter::ScramCredentialUpsertion {
@@ -218,7 +217,8 @@ fn algorithms(mechanism: &str) -> (hmac::Algorithm, pbkdf2::Algorithm) {
 }
 
 fn salted(mechanism: &str, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
-    let ((hmac, pbkdf2), count) = (algorithms(mechanism), NonZeroU32::new(iterations).unwrap());
+    let (hmac, pbkdf2) = algorithms(mechanism);
+    let count = NonZeroU32::new(iterations).unwrap();
     let mut salted = vec![0; hmac.digest_algorithm().output_len()];
     pbkdf2::derive(pbkdf2, count, salt, password.as_bytes(), &mut salted);
     salted

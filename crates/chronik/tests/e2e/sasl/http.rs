@@ -31,10 +31,8 @@ pub(super) fn add_acl(
 }
 
 fn get(node: &Node, path: &str, authorization: &str) -> String {
-    let (line, headers) = (
-        format!("GET {path}"),
-        format!("Authorization: {authorization}\r\n"),
-    );
+    let line = format!("GET {path}");
+    let headers = format!("Authorization: {authorization}\r\n");
     chronik_testkit::http::send(&node.http, &line, &headers, "")
         .unwrap()
         .text
@@ -150,7 +148,9 @@ fn pages_need_a_login_and_show_only_what_the_acls_allow() {
     let statuses = || ["/metrics", "/groups/mine"].map(|path| status(&node, path, &user));
     assert_eq!((visible(), statuses()), ([false; 3], [403; 2]));
     const DESCRIBE: i8 = 8;
-    let (topic, group, cluster) = ((2, "orders"), (3, "mine"), (4, "kafka-cluster"));
+    let topic = (2, "orders");
+    let group = (3, "mine");
+    let cluster = (4, "kafka-cluster");
     allow(&mut admin, "jaas", DESCRIBE, group);
     assert_eq!((visible(), statuses()), ([true, false, false], [403, 200]));
     join_with_orders(&mut admin, "mine");

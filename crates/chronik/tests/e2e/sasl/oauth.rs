@@ -66,7 +66,8 @@ fn a_token_logs_in_over_sasl_and_http_and_a_bad_one_gets_the_error_of_the_rfc() 
 
     std::fs::write(&file, jwks(1)).unwrap();
     let node = launcher.start().unwrap();
-    let (good, foreign) = (token(1, "kafka"), token(1, "other"));
+    let good = token(1, "kafka");
+    let foreign = token(1, "other");
     let mut client = connect(&node);
     client.bearer(&good).unwrap();
     assert!(client.is_served() && (1..=3_600_000).contains(&client.lifetime_ms));
@@ -144,7 +145,8 @@ fn keys_rotate_with_bounded_fetches_and_an_outage_is_not_a_failed_login() {
 
     serve(Some(2));
     assert_eq!(login(2), Ok(()));
-    let (before, began) = (fetches.load(Ordering::Relaxed), Instant::now());
+    let before = fetches.load(Ordering::Relaxed);
+    let began = Instant::now();
     let address = node.kafka.as_str();
     std::thread::scope(|scope| {
         for id in [1].into_iter().chain(3..30) {

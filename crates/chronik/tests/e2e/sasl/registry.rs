@@ -27,7 +27,8 @@ fn the_registry_needs_a_login_and_the_permissions_of_the_subjects_topic() {
         let (status, body) = refused.call("GET /subjects");
         assert_eq!((status, &body["error_code"]), (401, &json!(40101)));
     }
-    let (admin, user) = (of("admin", ADMIN_PASSWORD), of("jaas", "jaas-hunter2"));
+    let admin = of("admin", ADMIN_PASSWORD);
+    let user = of("jaas", "jaas-hunter2");
     assert_eq!(admin.id_of("payroll-value", "Salary"), 1);
     assert_eq!(user.register("orders-value", "Order").unwrap().0, 403);
 

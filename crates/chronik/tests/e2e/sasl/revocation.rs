@@ -50,7 +50,8 @@ fn connect_as(node: &Node, mechanism: &str, user: &str, password: &str) -> Clien
 /// Gives alice both SCRAM credentials, then changes and deletes only the one for `in_use`. Checks each time that the
 /// previous password is rejected everywhere.
 fn check(enabled: &[&str], in_use: &str) {
-    let (dir, mechanisms) = (data_dir(), enabled.join(","));
+    let dir = data_dir();
+    let mechanisms = enabled.join(",");
     let settings = [("sasl.enabled.mechanisms", &*mechanisms), (KEY, "key")];
     let node = launcher(dir.path(), &settings).start().unwrap();
     let all_methods = [enabled, &["page", "console"]].concat();

@@ -10,7 +10,8 @@ use crate::registry::{Registry, schema};
 
 #[test]
 fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
-    let (source, target) = (RegistryNode::start(), RegistryNode::start());
+    let source = RegistryNode::start();
+    let target = RegistryNode::start();
     for (subject, text) in [
         ("gone", schema("Gone")),
         ("o", order(&[ID])),
@@ -81,7 +82,8 @@ fn an_import_keeps_ids_versions_references_contexts_deletions_and_settings() {
 #[test]
 fn an_interrupted_import_resets_import_mode_and_a_second_run_completes_it() {
     const COUNT: usize = 30;
-    let (source, target) = (RegistryNode::start(), RegistryNode::start());
+    let source = RegistryNode::start();
+    let target = RegistryNode::start();
     let registry = Registry::of(&source.node);
     for index in 0..COUNT {
         registry.id_of(&format!("s{index}"), &format!("R{index}"));

@@ -146,7 +146,8 @@ fn protobuf_with_a_reference_and_json_schema_are_encoded_and_decoded() {
     site.ok("schema register :.eu:id id.proto");
     site.ok("schema register :.eu:p-value b.proto --reference id.proto=id");
     site.ok("schema register j-value c.json");
-    let (protobuf, json) = ("{\"id\":{\"n\":-9007199254740993}}\n", "{\"n\":1.10}\n");
+    let protobuf = "{\"id\":{\"n\":-9007199254740993}}\n";
+    let json = "{\"n\":1.10}\n";
     site.feed("produce p --encode --value-message B", protobuf);
     site.feed("produce j --encode --value-version 1", json);
     assert_eq!(site.ok("consume p --last 1 --decode"), protobuf);

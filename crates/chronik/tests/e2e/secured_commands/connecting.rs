@@ -33,15 +33,14 @@ fn every_source_of_settings_connects_with_its_own_principal() {
     let token = node.ok(&format!(
         "user token create --hmac-file hmac --json {ALICE}"
     ));
-    let (hmac, listed) = (
-        node.read("hmac"),
-        node.ok(&format!("user token list {ALICE}")),
-    );
+    let hmac = node.read("hmac");
+    let listed = node.ok(&format!("user token list {ALICE}"));
     assert!(!token.contains(hmac.trim()) && !listed.contains(hmac.trim()));
     let token: serde_json::Value = serde_json::from_str(&token).unwrap();
     let id = token["id"].as_str().unwrap();
     let with_token = format!(
-        "CHRONIK_BOOTSTRAP=@SASL CHRONIK_TLS_CA=pki/ca.pem CHRONIK_SASL_USERNAME={id} CHRONIK_SASL_PASSWORD={} topic list --sasl-delegation-token",
+        "CHRONIK_BOOTSTRAP=@SASL CHRONIK_TLS_CA=pki/ca.pem CHRONIK_SASL_USERNAME={id} CHRONIK_SASL_PASSWORD={} topic \
+         list --sasl-delegation-token",
         hmac.trim()
     );
     assert!(!sees_all(&with_token));
@@ -52,13 +51,15 @@ fn every_source_of_settings_connects_with_its_own_principal() {
     node.write(
         "java.properties",
         "\u{feff}bootstrap.servers=@SASL\r\nsecurity.protocol=SASL_SSL\r\nssl.truststore.location=pki/ca.pem\r\n\
-         sasl.mechanism=SCRAM-SHA-256\r\nsasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \\\r\n\
+         sasl.mechanism=SCRAM-SHA-256\r\n\
+         sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule \\\r\n\
          required username=\"alice\" password=\"s3cret, with=signs \\u00e9\";\r\n",
     );
     assert!(!sees_all("topic list --command-config java.properties"));
     node.write(
         "rd.conf",
-        "security.protocol=ssl\nssl.ca.location=pki/ca.pem\nssl.certificate.location=pki/client-root.pem\nssl.key.location=pki/client-root.pem",
+        "security.protocol=ssl\nssl.ca.location=pki/ca.pem\nssl.certificate.location=pki/client-root.pem\n\
+         ssl.key.location=pki/client-root.pem",
     );
     assert!(sees_all(
         "topic list --command-config rd.conf --bootstrap SSL://@MTLS"

@@ -5,7 +5,8 @@ use super::Secured;
 #[test]
 fn the_kafka_login_goes_to_the_clusters_registry_and_to_a_named_one_only_on_request() {
     let secured = Secured::start(
-        "chronik.registry.listener=@DOWN\nchronik.http.tls=true\nlistener.name.chronik.http.ssl.client.auth=requested\nallow.everyone.if.no.acl.found=true\n",
+        "chronik.registry.listener=@DOWN\nchronik.http.tls=true\n\
+         listener.name.chronik.http.ssl.client.auth=requested\nallow.everyone.if.no.acl.found=true\n",
     );
     secured.write("a.avsc", "\"string\"");
     let kafka =

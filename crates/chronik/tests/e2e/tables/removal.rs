@@ -107,7 +107,8 @@ fn a_folder_without_metadata_is_refused_and_records_compacted_after_the_wait_are
         "an earlier compaction is no gap"
     );
     assert_eq!(node.terminate(), Some(0));
-    let (metadata, aside) = (dir.path().join("lake/t/metadata"), dir.path().join("aside"));
+    let metadata = dir.path().join("lake/t/metadata");
+    let aside = dir.path().join("aside");
     std::fs::rename(&metadata, &aside).unwrap();
 
     let node = start(dir.path(), "1s");

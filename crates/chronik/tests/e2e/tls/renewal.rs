@@ -101,7 +101,8 @@ fn a_node_that_starts_with_a_certificate_for_another_host_logs_that() {
 #[test]
 fn the_check_of_a_configuration_warns_of_a_certificate_that_would_be_refused() {
     let dir = data_dir();
-    let (pki, other) = (init(dir.path(), "pki", &[]), init(dir.path(), "other", &[]));
+    let pki = init(dir.path(), "pki", &[]);
+    let other = init(dir.path(), "other", &[]);
     let file = dir.path().join("server.properties");
     let warnings = |host: &str, trusted: &Path| {
         let settings = format!(

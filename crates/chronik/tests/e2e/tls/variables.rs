@@ -28,7 +28,8 @@ fn variables_that_were_written_for_kafkas_image_log_in_and_map_principals() {
         ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", r"RULE:^CN=(\\w+)$/$1/,DEFAULT"),
     ]);
     let node = Node(launcher.start().unwrap());
-    let (app, v1) = (pki.join("client-app.pem"), sample("chains/v1-by-lower.pem"));
+    let app = pki.join("client-app.pem");
+    let v1 = sample("chains/v1-by-lower.pem");
     let key = sample("chains/key.pem");
     let [app, v1, key] = [&app, &v1, &key].map(|path| path.to_str().unwrap());
     for (listener, options, principal) in [

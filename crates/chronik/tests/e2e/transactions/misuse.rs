@@ -91,7 +91,8 @@ impl Wire {
         let ids = response.transaction_states.iter();
         let mut ids: Vec<_> = ids.map(|state| state.transactional_id.as_str()).collect();
         ids.sort_unstable();
-        let (error, unknown) = (code(response.error_code), &response.unknown_state_filters);
+        let error = code(response.error_code);
+        let unknown = &response.unknown_state_filters;
         format!("{} {unknown:?} {ids:?}", error.name())
     }
 }
@@ -127,7 +128,8 @@ async fn misuse_gets_kafkas_errors_and_a_timeout_aborts_and_fences() {
         ("none", 0),
         ("__transaction_state", 0),
     ];
-    let (unknown, denied) = (UnknownTopicOrPartition, TopicAuthorizationFailed);
+    let unknown = UnknownTopicOrPartition;
+    let denied = TopicAuthorizationFailed;
     assert_eq!(
         wire.add(old, &mixed).await,
         [OperationNotAttempted, unknown, unknown, denied]

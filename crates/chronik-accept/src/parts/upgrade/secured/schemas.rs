@@ -64,9 +64,10 @@ impl Schemas {
         outcome.check_target(
             format!("schemas with {phase}"),
             "every node serves each under its id",
-            match faults.is_empty() {
-                true => format!("{} schemas", self.registered.len()),
-                false => faults.join("; "),
+            if faults.is_empty() {
+                format!("{} schemas", self.registered.len())
+            } else {
+                faults.join("; ")
             },
             faults.is_empty(),
         );

@@ -63,7 +63,8 @@ impl<'a> Security<'a> {
         )?;
         let listeners = Reserved::consecutive(NODES.len())?;
         for (id, secured) in NODES.into_iter().zip(&listeners) {
-            let (open, secured) = (cluster.address(id), secured.address);
+            let open = cluster.address(id);
+            let secured = secured.address;
             let both = format!("PLAINTEXT://{open},SASL_SSL://{secured}");
             let launcher = cluster.nodes.launcher_mut(index(id)).listen(both);
             for (name, value) in SETTINGS {
@@ -140,9 +141,12 @@ impl<'a> Security<'a> {
                 Err(refusal) if refusal.to_string().contains("was rejected") => {}
                 other => faults.push(format!("an unknown user on node {id}: {other:?}")),
             }
-            eventually(|| match node.metrics()?.has(QUOTA_USAGE) {
-                true => Ok(()),
-                false => Err(Failure::new(format!("node {id} has no {QUOTA_USAGE}"))),
+            eventually(|| {
+                if node.metrics()?.has(QUOTA_USAGE) {
+                    Ok(())
+                } else {
+                    Err(Failure::new(format!("node {id} has no {QUOTA_USAGE}")))
+                }
             })
             .await?;
         }
@@ -150,9 +154,10 @@ impl<'a> Security<'a> {
         outcome.check_target(
             format!("users, ACLs and quotas with {phase}"),
             "preserved, and in effect on every node",
-            match faults.is_empty() {
-                true => format!("{} entries", self.entries.len()),
-                false => faults.join("; "),
+            if faults.is_empty() {
+                format!("{} entries", self.entries.len())
+            } else {
+                faults.join("; ")
             },
             faults.is_empty(),
         );
@@ -187,9 +192,10 @@ impl<'a> Security<'a> {
             let listed = self.json(ADMIN, &self.listeners[listener], words)?;
             entries.extend(listed.as_array().into_iter().flatten().cloned());
         }
-        match entries.iter().any(|entry| entry["entity"]["user"] == user) {
-            true => Ok(entries),
-            false => Err(Failure::new(format!("{user} has no quota: {entries:?}"))),
+        if entries.iter().any(|entry| entry["entity"]["user"] == user) {
+            Ok(entries)
+        } else {
+            Err(Failure::new(format!("{user} has no quota: {entries:?}")))
         }
     }
 

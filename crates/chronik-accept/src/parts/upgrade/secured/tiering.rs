@@ -58,7 +58,8 @@ impl<'a> Tiering<'a> {
             launcher.setting("chronik.remote.upload.interval.ms", "1000");
             launcher.setting("chronik.remote.restore.window.ms", "20000");
         }
-        let (binary, bootstrap) = (old, cluster.bootstrap());
+        let binary = old;
+        let bootstrap = cluster.bootstrap();
         Ok(Self {
             old: Cli { binary, bootstrap },
             _store: store,
@@ -103,10 +104,8 @@ impl<'a> Tiering<'a> {
         eventually(|| self.check_evicted()).await?;
         if self.table_store.is_some() {
             let status = self.old.json(&format!("table status {TOPIC} --wait 60s"))?;
-            let (rows, records) = (
-                &status["tables"][0]["rows"],
-                self.written.len() * PARTITIONS as usize,
-            );
+            let rows = &status["tables"][0]["rows"];
+            let records = self.written.len() * PARTITIONS as usize;
             outcome.check_target(
                 format!("the table with {phase}"),
                 "one row for each record",
@@ -114,7 +113,7 @@ impl<'a> Tiering<'a> {
                 *rows == records,
             );
         }
-        self.judge(TOPIC, &format!("evicted records with {phase}"), outcome)
+        self.evaluate(TOPIC, &format!("evicted records with {phase}"), outcome)
             .await
     }
 
@@ -133,12 +132,18 @@ impl<'a> Tiering<'a> {
         (self.old).run(&format!(
             "remote restore {TOPIC} --as {RESTORED} --no-groups"
         ))?;
-        self.judge(RESTORED, "a restore of the tiered topic", outcome)
+        self.evaluate(RESTORED, "a restore of the tiered topic", outcome)
             .await
     }
 
-    async fn judge(&self, topic: &str, what: &str, outcome: &mut Outcome) -> Result<(), Failure> {
-        let (client, mut faults) = (connect(&self.old.bootstrap).await?, Vec::new());
+    async fn evaluate(
+        &self,
+        topic: &str,
+        what: &str,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        let client = connect(&self.old.bootstrap).await?;
+        let mut faults = Vec::new();
         for partition in (0..PARTITIONS).map(PartitionId::new) {
             let range = [PartitionRange {
                 topic: topic.to_owned(),
@@ -162,9 +167,10 @@ impl<'a> Tiering<'a> {
                 (values != self.written).then(|| format!("{topic}-{partition} has {values:?}")),
             );
         }
-        let measured = match faults.is_empty() {
-            true => format!("{} records in each partition", self.written.len()),
-            false => faults.join("; "),
+        let measured = if faults.is_empty() {
+            format!("{} records in each partition", self.written.len())
+        } else {
+            faults.join("; ")
         };
         outcome.check_target(what, "all are read back", measured, faults.is_empty());
         Ok(())

@@ -53,7 +53,8 @@ impl<'a> OpenTransactions<'a> {
             let client = connect(&cli.bootstrap).await?;
             let producer = TransactionalProducer::init(client, id, options);
             let mut producer = producer.await.map_err(failed(id))?;
-            let (group, offsets) = (GroupMetadata::standalone(id), offsets());
+            let group = GroupMetadata::standalone(id);
+            let offsets = offsets();
             let sent = producer.send_offsets(&group, &offsets);
             sent.await.map_err(failed(id))?;
             producers.push(producer);
@@ -111,9 +112,10 @@ impl<'a> OpenTransactions<'a> {
         eventually(|| {
             let complete = "txn list --state CompleteCommit --state CompleteAbort";
             let listed = self.cli.run(complete)?;
-            match TRANSACTIONS.iter().all(|(id, ..)| listed.contains(id)) {
-                true => Ok(()),
-                false => Err(Failure::new(format!("only these are complete: {listed}"))),
+            if TRANSACTIONS.iter().all(|(id, ..)| listed.contains(id)) {
+                Ok(())
+            } else {
+                Err(Failure::new(format!("only these are complete: {listed}")))
             }
         })
         .await?;

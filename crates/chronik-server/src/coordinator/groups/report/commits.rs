@@ -13,7 +13,8 @@ impl GroupCoordinator {
     /// Reads at most [`SERIES_MAX`] offsets, starting with the groups that have members. A group is left out unless all
     /// its offsets are read.
     pub(crate) async fn commits(&self, image: &MetadataImage) -> Vec<(String, Commits)> {
-        let (mut groups, mut left) = (Vec::<(String, Commits)>::new(), SERIES_MAX);
+        let mut groups = Vec::<(String, Commits)>::new();
+        let mut left = SERIES_MAX;
         let of_existing_topic = |committed: &GroupOffset| {
             let topic = image.topic(&committed.topic)?;
             Some(((topic.id, committed.partition), committed.offset))

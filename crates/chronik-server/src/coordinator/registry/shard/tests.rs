@@ -93,7 +93,8 @@ fn a_new_leader_appends_its_id_records_in_order_before_any_change_also_after_a_f
 
 #[test]
 fn only_a_record_that_adds_no_version_invalidates_cached_ids() {
-    let (mut shard, bytes) = (shard(), Bytes::new());
+    let mut shard = shard();
+    let bytes = Bytes::new();
     let changed = [Some(&bytes), None, Some(&bytes)].map(|value| {
         shard.replay(Some(&bytes), value).unwrap();
         shard.changed.get()

@@ -59,7 +59,8 @@ fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchEr
         records: Arc::default(),
         offset_updates: Arc::default(),
     };
-    let ((topic, partition), one) = (led.key(), Offset::new(1));
+    let (topic, partition) = led.key();
+    let one = Offset::new(1);
     let begin = Begin {
         index: 1,
         number: 1,
@@ -106,7 +107,7 @@ async fn an_empty_log_from_before_an_unclean_election_restarts_at_the_leaders_lo
     let out_of_range = ReplicaFetchError::OutOfRange {
         log_start: Offset::ZERO,
     };
-    for (unclean_epoch, isr, answer) in [
+    for (unclean_epoch, isr, response) in [
         (Some(epoch), vec![NODE], Err(out_of_range)),
         (Some(epoch), vec![NODE, OTHER], Ok(())),
         (None, vec![NODE], Ok(())),
@@ -126,7 +127,7 @@ async fn an_empty_log_from_before_an_unclean_election_restarts_at_the_leaders_lo
             let written = led.append(Acks::Leader, |log, _| log.append(batch()));
             assert!(written.is_ok());
         }
-        assert_eq!(begin_at_one(&led, Offset::new(1)), answer);
+        assert_eq!(begin_at_one(&led, Offset::new(1)), response);
     }
 }
 
@@ -134,10 +135,8 @@ async fn an_empty_log_from_before_an_unclean_election_restarts_at_the_leaders_lo
 async fn a_new_leader_epoch_waits_for_a_truncation_from_the_previous_epoch() {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;
-    let (name, id) = (
-        TopicName::new("cut").unwrap(),
-        TopicId::new(Uuid::from_bytes([1; 16])),
-    );
+    let name = TopicName::new("cut").unwrap();
+    let id = TopicId::new(Uuid::from_bytes([1; 16]));
     let led_in = |epoch| PartitionRegistration {
         replicas: vec![NODE, OTHER],
         isr: vec![OTHER],
@@ -225,13 +224,13 @@ async fn a_follower_gets_the_high_watermark_and_log_start_without_new_records() 
     led.log.durable(Offset::new(2)).await;
 
     let (requests, inbox) = tokio::sync::mpsc::channel(2);
-    let (answers, mut outbox) = tokio::sync::mpsc::channel(1);
+    let (responses, mut outbox) = tokio::sync::mpsc::channel(1);
     tokio::spawn(follower_session::serve(
         Arc::clone(&manager),
         OTHER,
         0,
         inbox,
-        answers,
+        responses,
     ));
     let mut request = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     request.begin.push(Begin {
@@ -259,8 +258,8 @@ async fn a_follower_gets_the_high_watermark_and_log_start_without_new_records() 
         unmoved,
     ] {
         requests.send((1, request.encode())).await.unwrap();
-        let answer = outbox.recv().await.unwrap().result.unwrap();
-        let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
+        let response = outbox.recv().await.unwrap().result.unwrap();
+        let parts = decode_parts(&Bytes::from(response.concat())).unwrap();
         let positions =
             |part: &ReplicaFetchPartition| (part.answer.log_start, part.answer.high_watermark);
         received.push(parts.iter().map(positions).collect::<Vec<_>>());
@@ -276,7 +275,8 @@ async fn a_follower_gets_the_high_watermark_and_log_start_without_new_records() 
 #[tokio::test]
 async fn a_follower_with_a_full_disk_still_advances_its_log_start() {
     let dir = tempfile::tempdir().unwrap();
-    let (env, all) = (testing::env(), Some(u64::MAX));
+    let env = testing::env();
+    let all = Some(u64::MAX);
     let manager = testing::replica_manager_with(NODE, &env, dir.path(), all).await;
     let follower_replica = shared_with_other(&manager, &mut MetadataImage::default(), OTHER).await;
     for _ in 0..2 {

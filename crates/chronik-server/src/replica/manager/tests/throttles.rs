@@ -50,7 +50,8 @@ fn led_here(replicas: Vec<NodeId>) -> PartitionRegistration {
 impl Link {
     async fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (manager, mut image) = (manager(dir.path()).await, MetadataImage::default());
+        let manager = manager(dir.path()).await;
+        let mut image = MetadataImage::default();
 
         let topic = MetadataRecord::TopicCreated {
             id: TOPIC,
@@ -164,8 +165,8 @@ impl Link {
     }
 
     async fn response(&mut self) -> Vec<(u32, usize)> {
-        let answer = self.answers.recv().await.unwrap().result.unwrap();
-        let parts = decode_parts(&Bytes::from(answer.concat())).unwrap();
+        let response = self.answers.recv().await.unwrap().result.unwrap();
+        let parts = decode_parts(&Bytes::from(response.concat())).unwrap();
         let batch_bytes = batch().batch.len();
         let batches = parts
             .iter()
@@ -189,10 +190,8 @@ impl Link {
 async fn a_paused_leader_throttle_stops_neither_in_sync_nor_unlisted_partitions() {
     const LIST: &str = "leader.replication.throttled.replicas";
     let mut link = Link::new().await;
-    let (topic, rate) = (
-        ConfigResource::Topic(name()),
-        "leader.replication.throttled.rate",
-    );
+    let topic = ConfigResource::Topic(name());
+    let rate = "leader.replication.throttled.rate";
     link.set(ConfigResource::ClusterDefault, rate, Some("0"))
         .await;
     // The leader throttle list names the sending broker, so the entry 3:2 throttles nothing on this node.

@@ -116,7 +116,8 @@ impl Flow {
         bytes_max: usize,
     ) -> usize {
         let received = window.map_or(self.sent, |window| window.received);
-        let (unconfirmed, mut round_trip) = (self.unconfirmed(), Duration::ZERO);
+        let unconfirmed = self.unconfirmed();
+        let mut round_trip = Duration::ZERO;
         while let Some(&sent) = self.in_flight.front().filter(|sent| sent.end <= received) {
             self.in_flight.pop_front();
             *self.bytes_of(sent.backlog) -= sent.bytes;
@@ -125,7 +126,8 @@ impl Flow {
                 self.idle_round_trip = round_trip;
             }
         }
-        let (confirmed, mut bytes) = (unconfirmed - self.unconfirmed(), self.window.unwrap_or(0));
+        let confirmed = unconfirmed - self.unconfirmed();
+        let mut bytes = self.window.unwrap_or(0);
         if round_trip > self.idle_round_trip + QUEUE_TIME.max(self.idle_round_trip / 4) {
             bytes = bytes.saturating_sub(confirmed / 4);
         } else if 2 * unconfirmed >= bytes {
@@ -168,9 +170,11 @@ mod tests {
         (mb_per_s, round_trip_ms): (u64, u64),
         (follower_limit, leader_limit): (u32, usize),
     ) -> (u64, Duration, usize) {
-        let (mut flow, mut confirmations) =
-            (Flow::default(), VecDeque::from([(Instant::default(), 0)]));
-        let (mut free_at, mut queue, mut in_flight) = (Instant::default(), Duration::ZERO, 0);
+        let mut flow = Flow::default();
+        let mut confirmations = VecDeque::from([(Instant::default(), 0)]);
+        let mut free_at = Instant::default();
+        let mut queue = Duration::ZERO;
+        let mut in_flight = 0;
         while let Some((now, received)) = confirmations
             .pop_front()
             .filter(|(at, _)| at.as_nanos() < 10_000_000_000)
@@ -226,7 +230,8 @@ mod tests {
 
     #[test]
     fn bytes_use_up_the_grants_of_their_throttles_until_they_are_confirmed() {
-        let (mut flow, now) = (Flow::default(), Instant::default());
+        let mut flow = Flow::default();
+        let now = Instant::default();
         let grant = Grant {
             follower_bytes: 100,
             move_bytes: 20,

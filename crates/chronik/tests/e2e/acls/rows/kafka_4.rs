@@ -3,7 +3,8 @@
 use super::*;
 
 pub(super) fn add(t: &mut Table, fixture: &Fixture) {
-    let (id, member) = (|| "app-queue".into(), || "unknown".into());
+    let id = || "app-queue".into();
+    let member = || "unknown".into();
     let reads = [group(Read), topic(Read)];
     let describes = [group(Read), topic(Describe)];
     t.add(

@@ -40,11 +40,11 @@ async fn follow_the_status(cluster: &Cluster) -> Vec<String> {
     let mut transcript = Vec::new();
     let healthy = async {
         loop {
-            let told = json(&status(&cluster.address(1), &["--json"]));
-            if told["healthy"] == true {
+            let reported = json(&status(&cluster.address(1), &["--json"]));
+            if reported["healthy"] == true {
                 break;
             }
-            let notes = told["notes"].as_array().unwrap().iter();
+            let notes = reported["notes"].as_array().unwrap().iter();
             let mut notes = notes.filter_map(|note| note.as_str()?.strip_prefix("next step: "));
             match notes.next().and_then(command_in) {
                 Some(command) => follow_advice(cluster, command, &mut transcript),
@@ -122,13 +122,13 @@ async fn the_printed_advice_removes_two_lost_nodes_of_three() {
 async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() {
     let mut cluster = Cluster::start_with(&short_sessions());
     create(&cluster, "stale", "2,1").await;
-    let whole = |told: &MetadataView| told.in_sync(2);
+    let whole = |reported: &MetadataView| reported.in_sync(2);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["stale"], whole)
         .await;
     // Node 1 leaves the ISR, and its leader then loses its disk.
     cluster.kill(1);
-    let alone = |told: &MetadataView| told.in_sync(1);
+    let alone = |reported: &MetadataView| reported.in_sync(1);
     cluster
         .until_metadata_agrees(&[2, 3], &["stale"], alone)
         .await;

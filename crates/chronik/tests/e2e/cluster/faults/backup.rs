@@ -70,17 +70,17 @@ async fn a_recreated_partition_keeps_its_records_in_the_backup() {
         let line = format!(
             "remote restore --from {store} lost --as {name} --replication-factor 1 --json{more}"
         );
-        let said = cluster.node(1).run(&line, "");
-        (read(&cluster.node(1), name), said)
+        let printed = cluster.node(1).run(&line, "");
+        (read(&cluster.node(1), name), printed)
     };
     assert_eq!(restore("first", "").0, "0=before 1=more");
 
     cluster.node(1).run("produce lost", "after\n");
     backed_up(&cluster).await;
-    let (records, said) = restore("second", "");
+    let (records, printed) = restore("second", "");
     assert!(
-        records == "0=after" && said.contains("--generation 1"),
-        "{records} {said}"
+        records == "0=after" && printed.contains("--generation 1"),
+        "{records} {printed}"
     );
     assert_eq!(restore("third", " --generation 1").0, "0=before 1=more");
 }
@@ -101,18 +101,18 @@ async fn nodes_with_different_stores_or_none_are_a_problem() {
     }
     let reported = async {
         loop {
-            let (code, said) = cluster.node(3).command(&["cluster", "status"]);
-            if code == Some(1) && said.contains("different stores (node 1; node 2)") {
-                break said;
+            let (code, printed) = cluster.node(3).command(&["cluster", "status"]);
+            if code == Some(1) && printed.contains("different stores (node 1; node 2)") {
+                break printed;
             }
             pause().await;
         }
     };
-    let said = in_time("the problem", reported).await;
-    assert!(said.contains("node 3 backs nothing up"), "{said}");
+    let printed = in_time("the problem", reported).await;
+    assert!(printed.contains("node 3 backs nothing up"), "{printed}");
     assert!(
-        said.contains("node 1 deletes from the backup after 20 min, sooner"),
-        "{said}"
+        printed.contains("node 1 deletes from the backup after 20 min, sooner"),
+        "{printed}"
     );
 }
 
@@ -125,9 +125,9 @@ async fn a_backup_configured_on_only_one_node_is_a_warning_and_does_not_cover_th
     let url = format!("chronik.remote.url=file://{}", dir.path().display());
     cluster.nodes.launcher_mut(1).args(["--set", &url]);
     cluster.restart(1);
-    let said = cluster.node(2).run("cluster status --wait-healthy 60s", "");
-    assert!(said.contains("node 3 backs nothing up"), "{said}");
-    let (code, said) = cluster.node(2).command(&["remote", "status"]);
+    let printed = cluster.node(2).run("cluster status --wait-healthy 60s", "");
+    assert!(printed.contains("node 3 backs nothing up"), "{printed}");
+    let (code, printed) = cluster.node(2).command(&["remote", "status"]);
     let lost = "would be lost now: up to all records of 1 partition that no node backs up";
-    assert!(code == Some(1) && said.contains(lost), "{said}");
+    assert!(code == Some(1) && printed.contains(lost), "{printed}");
 }

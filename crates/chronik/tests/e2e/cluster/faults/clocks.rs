@@ -20,15 +20,19 @@ async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
     cluster.start_all();
     let load = Load::start(&cluster).await;
 
-    let told = json(&status(&cluster.kafka.join(","), &["--json"]));
-    let ahead = |at: usize| told["nodes"][at]["clock_ahead_ms"].as_i64().unwrap();
+    let reported = json(&status(&cluster.kafka.join(","), &["--json"]));
+    let ahead = |at: usize| reported["nodes"][at]["clock_ahead_ms"].as_i64().unwrap();
     for (one, next) in [(0, 1), (1, 2)] {
         let apart = ahead(next) - ahead(one);
-        assert!((50_000..70_000).contains(&apart), "{told:#}");
+        assert!((50_000..70_000).contains(&apart), "{reported:#}");
     }
     // The clocks are compared with the controller's, so two nodes are reported.
-    let notes = told["notes"].to_string();
-    assert_eq!(notes.matches("the clock of node").count(), 2, "{told:#}");
+    let notes = reported["notes"].to_string();
+    assert_eq!(
+        notes.matches("the clock of node").count(),
+        2,
+        "{reported:#}"
+    );
 
     let killed = cluster.controller(1).await;
     cluster.kill(killed);
@@ -53,16 +57,23 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
     faketime.shift(cluster.nodes.launcher_mut(1), 30 * 86_400);
     cluster.start_all();
     let client = cluster.client(1).await;
-    let (by_time, mut by_size) = (topic("by-time", 3), topic("by-size", 3));
+    let by_time = topic("by-time", 3);
+    let mut by_size = topic("by-size", 3);
     by_size.configs = vec![("retention.bytes".to_owned(), "0".to_owned())];
-    let (connection, mut partitions) = (cluster.connect(1).await, Vec::new());
+    let connection = cluster.connect(1).await;
+    let mut partitions = Vec::new();
     for topic in [by_time, by_size] {
         client.create_topic(&topic).await.unwrap();
-        let (name, whole) = (topic.name.as_str(), |told: &MetadataView| told.in_sync(3));
-        let told = cluster
+        let name = topic.name.as_str();
+        let whole = |reported: &MetadataView| reported.in_sync(3);
+        let reported = cluster
             .until_metadata_agrees(&[1, 2, 3], &[name], whole)
             .await;
-        let ((_, led), _) = told.partitions.iter().find(|(_, p)| p.leader == 1).unwrap();
+        let ((_, led), _) = reported
+            .partitions
+            .iter()
+            .find(|(_, p)| p.leader == 1)
+            .unwrap();
         let request = produce_request(name, *led, batch(Codec::None, b"value"));
         let response = connection.call(&request, 9).await.unwrap();
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
@@ -78,8 +89,8 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
 
     let only_the_first_is_suspended = async {
         loop {
-            let told = json(&status(&cluster.address(2), &["--json"]));
-            if let [warning] = &told["warnings"].as_array().unwrap()[..] {
+            let reported = json(&status(&cluster.address(2), &["--json"]));
+            if let [warning] = &reported["warnings"].as_array().unwrap()[..] {
                 break warning.to_string();
             }
             pause().await;

@@ -22,11 +22,11 @@ fn segment(cluster: &Cluster, id: usize) -> PathBuf {
 }
 
 async fn leader(cluster: &Cluster) -> usize {
-    let is_whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let is_whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&NODES, &["t"], is_whole)
         .await;
-    usize::try_from(told.partitions[&("t".to_owned(), 0)].leader).unwrap()
+    usize::try_from(reported.partitions[&("t".to_owned(), 0)].leader).unwrap()
 }
 
 /// Returns a cluster with ten batches on every replica, and the bytes of their segment.
@@ -76,9 +76,9 @@ async fn a_flipped_byte_on_the_leader_does_not_block_a_new_follower() {
     for event in ["segment_corrupt", "segment_repaired"] {
         cluster.until_logged(damaged, event).await;
     }
-    let is_handed_over = |told: &MetadataView| {
-        let leader = told.partitions[&("t".to_owned(), 0)].leader;
-        told.in_sync(3) && usize::try_from(leader) != Ok(damaged)
+    let is_handed_over = |reported: &MetadataView| {
+        let leader = reported.partitions[&("t".to_owned(), 0)].leader;
+        reported.in_sync(3) && usize::try_from(leader) != Ok(damaged)
     };
     cluster
         .until_metadata_agrees(&NODES, &["t"], is_handed_over)

@@ -59,9 +59,9 @@ async fn start(test: &str) -> Option<(Cluster, usize)> {
 
 async fn until_out_of_isr(cluster: &Cluster, faulty: usize, cause: &str) {
     let others = cluster.others(faulty);
-    let is_aside = |told: &MetadataView| {
-        told.in_sync(2)
-            && told
+    let is_aside = |reported: &MetadataView| {
+        reported.in_sync(2)
+            && reported
                 .partitions
                 .values()
                 .all(|partition| !partition.isr.contains(&i32::try_from(faulty).unwrap()))

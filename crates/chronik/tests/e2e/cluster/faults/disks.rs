@@ -86,11 +86,11 @@ async fn the_disk_of_one_node_is_full() {
     let load = Load::start(&cluster).await;
     let client = cluster.client(1).await;
     client.create_topic(&topic("large", 3)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["large"], whole)
         .await;
-    let mut led = told.partitions.iter();
+    let mut led = reported.partitions.iter();
     let ((_, partition), _) = led.find(|(_, partition)| partition.leader == 3).unwrap();
     let partition = PartitionId::new(*partition);
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await;
@@ -111,8 +111,11 @@ async fn the_disk_of_one_node_is_full() {
 
     disk.fill_but(12 * MIB);
     cluster.until_logged(3, "event=\"disk_full\"").await;
-    let elsewhere = |told: &MetadataView| {
-        let mut leaders = told.partitions.values().map(|partition| partition.leader);
+    let elsewhere = |reported: &MetadataView| {
+        let mut leaders = reported
+            .partitions
+            .values()
+            .map(|partition| partition.leader);
         leaders.all(|leader| leader > 0 && leader != 3)
     };
     let topics = [TOPIC, "large"];
@@ -170,7 +173,8 @@ async fn the_journal_of_one_node_hangs() {
     };
     let mut cluster = Cluster::start_with(&short_sessions());
     cluster.kill(3);
-    let (journal, moved) = (cluster.data_dir(3).join("journal"), disk.data());
+    let journal = cluster.data_dir(3).join("journal");
+    let moved = disk.data();
     run(Command::new("mv").args([&journal, &moved]));
     std::os::unix::fs::symlink(moved, journal).unwrap();
     cluster.restart(3);
@@ -178,7 +182,7 @@ async fn the_journal_of_one_node_hangs() {
     let frozen = disk.freeze();
     until_failed_over(&cluster, &load, 3).await;
     // Node 3 still runs, and like the other nodes it leaves itself out of its Metadata responses.
-    let without = |told: &MetadataView| !told.brokers.contains_key(&3);
+    let without = |reported: &MetadataView| !reported.brokers.contains_key(&3);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], without)
         .await;
@@ -202,13 +206,14 @@ async fn the_data_disk_hangs_while_the_journal_is_on_another_device() {
     cluster.start_all();
     let client = cluster.client(2).await;
     client.create_topic(&topic("t", 3)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(3);
+    let whole = |reported: &MetadataView| reported.in_sync(3);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
         .await;
 
     let frozen = disk.freeze();
-    let without = |told: &MetadataView| told.in_sync(2) && !told.brokers.contains_key(&1);
+    let without =
+        |reported: &MetadataView| reported.in_sync(2) && !reported.brokers.contains_key(&1);
     cluster
         .until_metadata_agrees(&[2, 3], &["t"], without)
         .await;

@@ -14,7 +14,8 @@ impl Cluster {
     /// settings; here it needs its own internal listen address, which is reserved and returned.
     pub(super) fn start_duplicate(&self, id: usize, data: &Path) -> (Node, Reserved) {
         let elsewhere = Reserved::new().unwrap();
-        let (listen, advertised) = (elsewhere.address.to_string(), &self.internal[id - 1]);
+        let listen = elsewhere.address.to_string();
+        let advertised = &self.internal[id - 1];
         let words = [
             "--internal-listen",
             &listen,
@@ -43,8 +44,8 @@ async fn a_second_process_with_the_id_of_a_running_node_is_refused() {
 /// If the second process retried its registration forever, it would replace the node when the node is restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_exits_after_the_registration_timeout_and_does_not_replace_the_node() {
-    let patience = "initial.broker.registration.timeout.ms = 1000\n";
-    let mut cluster = Cluster::start_with(&format!("{SMALL}{patience}"));
+    let wait_limit = "initial.broker.registration.timeout.ms = 1000\n";
+    let mut cluster = Cluster::start_with(&format!("{SMALL}{wait_limit}"));
     let load = Load::start(&cluster).await;
     let id = cluster.controller(1).await;
     let dir = data_dir();
@@ -76,10 +77,11 @@ impl Replacement {
     async fn of(cluster: &mut Cluster, paused: usize) -> Self {
         let others = cluster.others(paused);
         cluster.node(paused).pause().unwrap();
-        let is_fenced = |told: &MetadataView| told.brokers.len() == others.len();
+        let is_fenced = |reported: &MetadataView| reported.brokers.len() == others.len();
         cluster.until_metadata_agrees(&others, &[], is_fenced).await;
 
-        let (dir, address) = (data_dir(), Reserved::new().unwrap());
+        let dir = data_dir();
+        let address = Reserved::new().unwrap();
         let mut internal = cluster.internal.clone();
         internal[paused - 1] = address.address.to_string();
         let listed = voters(&internal).join(",");
@@ -158,7 +160,8 @@ async fn a_process_that_was_replaced_ends_also_if_its_settings_name_no_other_nod
     let [paused, _] = cluster.others(controller);
     let listed = cluster.take(paused);
     assert_eq!(listed.terminate(), Some(0));
-    let (address, data) = (cluster.address(paused), cluster.data_dir(paused));
+    let address = cluster.address(paused);
+    let data = cluster.data_dir(paused);
     let listen = &cluster.internal[paused - 1];
     let unlisted = ["--voters", "", "--internal-listen", listen];
     let mut node = cluster.process(paused, &address, &data, &unlisted);

@@ -40,11 +40,11 @@ async fn an_emptied_disk_replicates_a_large_record() {
     let mut cluster = Cluster::start();
     let limit = [("max.message.bytes", "50000000")];
     create_topic(&cluster.connect(1).await, "large", &limit).await;
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["large"], whole)
         .await;
-    let leader = told.partitions.values().next().unwrap().leader;
+    let leader = reported.partitions.values().next().unwrap().leader;
     let leader = usize::try_from(leader).unwrap();
     let large = batch(Codec::None, &vec![b'.'; 20_000_000]);
     let written = produce(&cluster.connect(leader).await, "large", large).await;
@@ -52,7 +52,7 @@ async fn an_emptied_disk_replicates_a_large_record() {
     let [emptied, other] = cluster.others(leader);
     cluster.kill(emptied);
     cluster.empty(emptied);
-    let without = |told: &MetadataView| !told.in_sync(3);
+    let without = |reported: &MetadataView| !reported.in_sync(3);
     cluster
         .until_metadata_agrees(&[leader, other], &["large"], without)
         .await;

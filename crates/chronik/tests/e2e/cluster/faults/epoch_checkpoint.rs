@@ -7,9 +7,9 @@ use super::short_sessions;
 use crate::wire::{batch, create_topic, produce, produce_request, read_all};
 
 async fn leader(cluster: &Cluster, nodes: &[usize]) -> usize {
-    let is_led = |told: &MetadataView| told.in_sync(nodes.len());
-    let told = cluster.until_metadata_agrees(nodes, &["t"], is_led).await;
-    usize::try_from(told.partitions[&("t".to_owned(), 0)].leader).unwrap()
+    let is_led = |reported: &MetadataView| reported.in_sync(nodes.len());
+    let reported = cluster.until_metadata_agrees(nodes, &["t"], is_led).await;
+    usize::try_from(reported.partitions[&("t".to_owned(), 0)].leader).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

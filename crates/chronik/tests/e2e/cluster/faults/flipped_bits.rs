@@ -27,8 +27,8 @@ impl Middlebox {
             for stream in [&dialer, &node] {
                 stream.set_nodelay(true).unwrap();
             }
-            let ((from_dialer, to_dialer), (from_node, to_node)) =
-                (dialer.into_split(), node.into_split());
+            let (from_dialer, to_dialer) = dialer.into_split();
+            let (from_node, to_node) = node.into_split();
             tokio::spawn(Arc::clone(&self).forward(from_dialer, to_node));
             tokio::spawn(Arc::clone(&self).forward(from_node, to_dialer));
         }
@@ -63,9 +63,11 @@ async fn flipped_bits_between_nodes_cost_no_record_and_the_status_names_the_link
     if !kcat::is_installed("flipped bits") {
         return;
     }
-    let (mut cluster, middlebox) = (Cluster::new(), Arc::new(Middlebox::default()));
+    let mut cluster = Cluster::new();
+    let middlebox = Arc::new(Middlebox::default());
     for id in 1..=3 {
-        let (advertised, behind) = (cluster.internal[id - 1].clone(), Reserved::new().unwrap());
+        let advertised = cluster.internal[id - 1].clone();
+        let behind = Reserved::new().unwrap();
         let listen = behind.address.to_string();
         let listener = TcpListener::bind(&advertised).await.unwrap();
         cluster.nodes.launcher_mut(id).args([
@@ -90,7 +92,7 @@ async fn flipped_bits_between_nodes_cost_no_record_and_the_status_names_the_link
     middlebox.is_faulty.store(false, Ordering::Relaxed);
 
     cluster
-        .until_metadata_agrees(&[1, 2, 3], &["t"], |told| told.in_sync(3))
+        .until_metadata_agrees(&[1, 2, 3], &["t"], |reported| reported.in_sync(3))
         .await;
     kcat::assert_holds(&all, "t", 0..end);
     for partition in 0..3 {

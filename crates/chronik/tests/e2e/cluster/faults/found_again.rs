@@ -98,13 +98,13 @@ async fn a_disk_that_is_found_again_does_not_lead_with_its_stale_log() {
     let client = cluster.client(1).await;
     client.create_topic(&on_two_nodes(KEPT)).await.unwrap();
     let place = (KEPT.to_owned(), 0);
-    let leader = |told: &MetadataView| usize::try_from(told.partitions[&place].leader).ok();
-    let whole = |told: &MetadataView| told.in_sync(2);
-    let told = cluster
+    let leader = |reported: &MetadataView| usize::try_from(reported.partitions[&place].leader).ok();
+    let whole = |reported: &MetadataView| reported.in_sync(2);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &[KEPT], whole)
         .await;
-    let id = leader(&told).unwrap();
-    let mut replicas = told.partitions[&place].replicas.iter();
+    let id = leader(&reported).unwrap();
+    let mut replicas = reported.partitions[&place].replicas.iter();
     let other = replicas.find_map(|node| usize::try_from(*node).ok().filter(|node| *node != id));
     let other = other.unwrap();
     write(&cluster, id, KEPT, b"on both").await;
@@ -117,7 +117,7 @@ async fn a_disk_that_is_found_again_does_not_lead_with_its_stale_log() {
         .until_metadata_agrees(&[1, 2, 3], &[KEPT], whole)
         .await;
     cluster.kill(other);
-    let leads_alone = |told: &MetadataView| told.in_sync(1) && leader(told) == Some(id);
+    let leads_alone = |reported: &MetadataView| reported.in_sync(1) && leader(reported) == Some(id);
     let others = cluster.others(other);
     cluster
         .until_metadata_agrees(&others, &[KEPT], leads_alone)
@@ -126,7 +126,7 @@ async fn a_disk_that_is_found_again_does_not_lead_with_its_stale_log() {
 
     cluster.kill(id);
     cluster.restart(other);
-    let is_offline = |told: &MetadataView| leader(told).is_none();
+    let is_offline = |reported: &MetadataView| leader(reported).is_none();
     let left = cluster.others(id);
     cluster
         .until_metadata_agrees(&left, &[KEPT], is_offline)
@@ -135,6 +135,6 @@ async fn a_disk_that_is_found_again_does_not_lead_with_its_stale_log() {
     cluster.put_back(id, "lost");
     // A complete replica would lead as soon as its node rejoins, so there is no need to wait.
     cluster.restart(id);
-    let told = cluster.metadata_view(id, &[KEPT]).await;
-    assert!(is_offline(&told), "{told:?}");
+    let reported = cluster.metadata_view(id, &[KEPT]).await;
+    assert!(is_offline(&reported), "{reported:?}");
 }

@@ -56,11 +56,11 @@ async fn transactions_end_on_three_full_volumes_also_after_a_node_is_lost() {
     producer(&client, "first", TransactionVersion::V2).await;
 
     // The replica that left the ISR when its disk filled has to replace the killed follower.
-    let is_minimal = |told: &MetadataView| told.in_sync(2);
-    let told = cluster
+    let is_minimal = |reported: &MetadataView| reported.in_sync(2);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["second"], is_minimal)
         .await;
-    let partition = told.partitions.values().next().unwrap();
+    let partition = reported.partitions.values().next().unwrap();
     let follower = partition.isr.iter().find(|id| **id != partition.leader);
     cluster.kill(usize::try_from(*follower.unwrap()).unwrap());
     let (topic, writer) = &mut open[1];
@@ -75,11 +75,11 @@ async fn full_followers_commit_accepted_records_and_the_leader_then_refuses_more
         return;
     };
     create_topic(&cluster.connect(1).await, "t", &[]).await;
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
         .await;
-    let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
+    let leader = usize::try_from(reported.partitions.values().next().unwrap().leader).unwrap();
     // The followers notice that their disks are full only when the next batch arrives.
     for id in cluster.others(leader) {
         disks[id - 1].fill_but(12 * MIB);
@@ -120,12 +120,13 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
         ("min.compaction.lag.ms", "1000000000"),
     ];
     create_topic(&cluster.connect(1).await, "t", &configs).await;
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["t"], whole)
         .await;
-    let leader = usize::try_from(told.partitions.values().next().unwrap().leader).unwrap();
-    let (connection, value) = (cluster.connect(leader).await, vec![b'.'; 1_000_000]);
+    let leader = usize::try_from(reported.partitions.values().next().unwrap().leader).unwrap();
+    let connection = cluster.connect(leader).await;
+    let value = vec![b'.'; 1_000_000];
     let write = async |key, value| {
         let written = produce(&connection, "t", keyed_batch(key, value)).await;
         written.unwrap().0
@@ -142,7 +143,7 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
         }
     };
     in_time("a refusal", until_refused).await;
-    let is_minimal = |told: &MetadataView| told.in_sync(2);
+    let is_minimal = |reported: &MetadataView| reported.in_sync(2);
     cluster
         .until_metadata_agrees(&[leader], &["t"], is_minimal)
         .await;
@@ -176,7 +177,8 @@ async fn rebuilds_run_in_turn_and_one_that_does_not_fit_is_reported_with_advice(
         ("segment.bytes", "2097152"),
         ("min.compaction.lag.ms", "1000000000"),
     ];
-    let (whole, value) = (|told: &MetadataView| told.in_sync(3), vec![b'.'; 1_000_000]);
+    let whole = |told: &MetadataView| told.in_sync(3);
+    let value = vec![b'.'; 1_000_000];
     for topic in TOPICS {
         create_topic(&cluster.connect(1).await, topic, &configs).await;
         let told = cluster

@@ -32,22 +32,22 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     }
 
     // Node 1 still serves the committed metadata and records, and the emptied nodes do not report an empty cluster.
-    let told = cluster.metadata_view(1, &[TOPIC]).await;
-    let replicas = |told: &MetadataView| -> Vec<_> {
-        let partitions = told.partitions.iter();
+    let reported = cluster.metadata_view(1, &[TOPIC]).await;
+    let replicas = |reported: &MetadataView| -> Vec<_> {
+        let partitions = reported.partitions.iter();
         partitions
             .map(|(at, p)| (at.clone(), p.replicas.clone()))
             .collect()
     };
-    assert_eq!(replicas(&told), replicas(&before));
+    assert_eq!(replicas(&reported), replicas(&before));
     for partition in 0..3 {
         let connection = cluster.connect(1).await;
         let stored = crate::wire::read_partition(&connection, TOPIC, partition).await;
         assert!(!stored.is_empty());
     }
     for id in [2, 3] {
-        let asked = Client::connect(&[cluster.address(id)]).await;
-        assert!(asked.is_err(), "node {id} claims to know what there is");
+        let requested = Client::connect(&[cluster.address(id)]).await;
+        assert!(requested.is_err(), "node {id} claims to know what there is");
     }
     // franz-go gives up after an orderly close, and retries after a reset.
     let mut socket = wire::connect(&cluster.address(2));

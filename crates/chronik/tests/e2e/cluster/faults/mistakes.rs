@@ -48,7 +48,8 @@ async fn old_files_of_a_compacted_partition_that_were_deleted_by_hand_come_back(
 async fn with_older_copy() -> Cluster {
     let mut cluster = Cluster::start();
     cluster.node(1).run("topic create t --partitions 1", "");
-    let (data, copy) = (cluster.data_dir(2), cluster.data_dir(9));
+    let data = cluster.data_dir(2);
+    let copy = cluster.data_dir(9);
     cluster.stop(2);
     run(Command::new("cp").arg("-a").args([&data, &copy]));
     cluster.restart(2);
@@ -150,8 +151,9 @@ async fn two_of_three_return(settings: &str) {
     cluster.restart(2);
     cluster.until_ready(1);
     cluster
-        .until_metadata_agrees(&[1, 2], &topics, |told| {
-            told.partitions
+        .until_metadata_agrees(&[1, 2], &topics, |reported| {
+            reported
+                .partitions
                 .values()
                 .all(|partition| [1, 2].contains(&partition.leader))
         })

@@ -56,8 +56,8 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_to_the_clients_it_still_has() {
         cluster.start_all();
         let load = Load::start(&cluster).await;
         let stale = cluster.controller(1).await;
-        let told = cluster.metadata_view(stale, &[TOPIC]).await;
-        let led = told.partitions.into_iter();
+        let reported = cluster.metadata_view(stale, &[TOPIC]).await;
+        let led = reported.partitions.into_iter();
         let mut led = led.filter(|(_, p)| usize::try_from(p.leader) == Ok(stale));
         let ((_, partition), _) = led.next().unwrap();
         let client = cluster.connect(stale).await;
@@ -93,8 +93,8 @@ const NEVER: &[u8] = b"18446744073709551615";
 async fn assert_refused(client: &Connection, partition: i32) {
     let mut request = produce_request(TOPIC, partition, batch(Codec::None, NEVER));
     request.timeout_ms = 500;
-    let answer = in_time("the leader's response", client.call(&request, 9)).await;
-    let code = answer.unwrap().responses[0].partition_responses[0].error_code;
+    let response = in_time("the leader's response", client.call(&request, 9)).await;
+    let code = response.unwrap().responses[0].partition_responses[0].error_code;
     let code = ErrorCode::from_code(code).unwrap();
     assert!(code.is_retriable(), "{code:?}");
 }
@@ -106,7 +106,7 @@ fn a_follower_that_is_megabytes_behind_catches_up_over_a_slow_link() {
         cluster.start_all();
         let client = cluster.client(1).await;
         client.create_topic(&topic("slow", 5)).await.unwrap();
-        let whole = |told: &MetadataView| told.in_sync(3);
+        let whole = |reported: &MetadataView| reported.in_sync(3);
         cluster
             .until_metadata_agrees(&[1, 2, 3], &["slow"], whole)
             .await;
@@ -115,9 +115,9 @@ fn a_follower_that_is_megabytes_behind_catches_up_over_a_slow_link() {
             assert_eq!(cluster.take(id).terminate(), Some(0));
         }
         cluster.restart(2);
-        let two = |told: &MetadataView| told.in_sync(2);
-        let told = cluster.until_metadata_agrees(&[1, 2], &["slow"], two).await;
-        for ((_, partition), state) in &told.partitions {
+        let two = |reported: &MetadataView| reported.in_sync(2);
+        let reported = cluster.until_metadata_agrees(&[1, 2], &["slow"], two).await;
+        for ((_, partition), state) in &reported.partitions {
             let leader = cluster.connect(state.leader as usize).await;
             let request =
                 produce_request("slow", *partition, batch(Codec::None, &vec![7; 900_000]));

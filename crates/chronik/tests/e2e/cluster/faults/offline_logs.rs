@@ -28,11 +28,11 @@ async fn with_offline_logs(count: usize) -> Cluster {
 async fn follow_the_status(cluster: &mut Cluster) {
     let healthy = async {
         loop {
-            let told = json(&status(&cluster.nodes.bootstrap(), &["--json"]));
-            if told["healthy"] == true {
+            let reported = json(&status(&cluster.nodes.bootstrap(), &["--json"]));
+            if reported["healthy"] == true {
                 break;
             }
-            let notes = told["notes"].to_string();
+            let notes = reported["notes"].to_string();
             if let Some((_, rest)) = notes.split_once("are offline on ") {
                 let named = rest.split(';').next().unwrap();
                 for id in (1..=3).filter(|id| named.contains(&format!("node {id}"))) {
@@ -40,7 +40,7 @@ async fn follow_the_status(cluster: &mut Cluster) {
                     assert_eq!(log_command("salvage", &cluster.data_dir(id)).0, 0);
                     cluster.restart(id);
                 }
-            } else if told.to_string().contains("elect-leaders --unclean") {
+            } else if reported.to_string().contains("elect-leaders --unclean") {
                 cluster
                     .node(1)
                     .command(&["cluster", "elect-leaders", "--unclean"]);
@@ -68,20 +68,21 @@ async fn without_an_intact_replica_no_election_succeeds_and_the_advice_leads_to_
         return;
     }
     let mut cluster = with_offline_logs(3).await;
-    let is_leaderless = |told: &MetadataView| {
-        told.partitions
+    let is_leaderless = |reported: &MetadataView| {
+        reported
+            .partitions
             .values()
             .all(|partition| partition.leader < 0)
     };
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["t"], is_leaderless)
         .await;
-    let (code, said) = cluster
+    let (code, printed) = cluster
         .node(1)
         .command(&["cluster", "elect-leaders", "--unclean"]);
     assert!(
-        code == Some(1) && said.contains("chronik log salvage"),
-        "{said}"
+        code == Some(1) && printed.contains("chronik log salvage"),
+        "{printed}"
     );
     follow_the_status(&mut cluster).await;
     kcat::produce(&cluster.nodes.bootstrap(), "t", 55..65, 1);

@@ -57,7 +57,7 @@ async fn a_quorum_memory_partition_survives_a_power_cut_right_after_its_move() {
     cluster.start_all();
     let old_leader = cluster.connect(1).await;
     create(&old_leader, TOPIC, [[1, 2], [2, 1]]).await;
-    let whole = |told: &MetadataView| told.in_sync(2);
+    let whole = |reported: &MetadataView| reported.in_sync(2);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
         .await;
@@ -74,7 +74,7 @@ async fn a_quorum_memory_partition_survives_a_power_cut_right_after_its_move() {
     cluster.kill(3);
     disk.restore_copy();
     cluster.restart(3);
-    let is_led = |told: &MetadataView| told.partitions[&(TOPIC.to_owned(), 0)].leader == 3;
+    let is_led = |reported: &MetadataView| reported.partitions[&(TOPIC.to_owned(), 0)].leader == 3;
     cluster.until_metadata_agrees(&[3], &[TOPIC], is_led).await;
     let kept = wire::read_all(&cluster.connect(3).await, TOPIC).await;
     assert_eq!(kept.len(), RECORDS);

@@ -35,13 +35,13 @@ async fn a_non_controller_is_killed_as_a_leader_and_again_as_a_follower() {
     let [killed, _] = cluster.others(controller);
     // After the first kill, other nodes lead its partitions until the leader rebalance, which comes minutes later.
     for leads in [true, false] {
-        let whole = |told: &MetadataView| told.in_sync(3);
-        let told = cluster
+        let whole = |reported: &MetadataView| reported.in_sync(3);
+        let reported = cluster
             .until_metadata_agrees(&[1, 2, 3], &[TOPIC], whole)
             .await;
-        let mut leaders = told.partitions.values().map(|p| p.leader);
+        let mut leaders = reported.partitions.values().map(|p| p.leader);
         let is_leader = leaders.any(|leader| usize::try_from(leader) == Ok(killed));
-        assert_eq!(is_leader, leads, "{told:?}");
+        assert_eq!(is_leader, leads, "{reported:?}");
         cluster.kill(killed);
         until_failed_over(&cluster, &load, killed).await;
         cluster.restart(killed);
@@ -128,7 +128,7 @@ async fn a_request_waits_while_a_majority_of_the_voters_is_paused() {
             cluster.node(id).signal(Signal::CONT);
         }
     });
-    let whole = |told: &MetadataView| told.partitions.len() == 1;
+    let whole = |reported: &MetadataView| reported.partitions.len() == 1;
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["orders"], whole)
         .await;

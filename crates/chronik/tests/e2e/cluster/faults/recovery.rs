@@ -33,11 +33,11 @@ async fn a_restarted_survivor_recovers_and_the_old_voters_stay_out_until_they_ar
     single.replication_factor = Some(1);
     client.create_topic(&single).await.unwrap();
     let topics = ["kept", "single"];
-    let led = |told: &MetadataView| told.partitions.len() == 4;
-    let told = cluster
+    let led = |reported: &MetadataView| reported.partitions.len() == 4;
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &topics, led)
         .await;
-    let before = &told.partitions[&("kept".to_owned(), 0)];
+    let before = &reported.partitions[&("kept".to_owned(), 0)];
     let leader = usize::try_from(before.leader).unwrap();
     write(&cluster, leader, b"before").await;
     let [survivor, other] = cluster.others(leader);
@@ -88,11 +88,11 @@ async fn a_restarted_survivor_recovers_and_the_old_voters_stay_out_until_they_ar
         cluster.empty(id);
         cluster.restart(id);
     }
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["kept"], whole)
         .await;
-    let after = &told.partitions[&("kept".to_owned(), 0)];
+    let after = &reported.partitions[&("kept".to_owned(), 0)];
     assert!(after.epoch > before.epoch + 1000, "{after:?}");
     let stored = read_all(&cluster.connect(survivor).await, "kept").await;
     let values: Vec<_> = stored.iter().map(|(_, value)| &value[..]).collect();

@@ -14,21 +14,22 @@ impl Cluster {
     /// Waits until all replicas of the topic's only partition are in sync, elects the preferred replica, and returns
     /// its id.
     pub(super) async fn preferred_leader(&self, topic: &str) -> usize {
-        self.until_metadata_agrees(&[1, 2, 3], &[topic], |told| told.in_sync(3))
+        self.until_metadata_agrees(&[1, 2, 3], &[topic], |reported| reported.in_sync(3))
             .await;
         self.node(1).run(
             &format!("cluster elect-leaders --topic {topic} --partition 0"),
             "",
         );
-        let is_led = |told: &MetadataView| {
-            told.partitions
+        let is_led = |reported: &MetadataView| {
+            reported
+                .partitions
                 .values()
                 .all(|partition| partition.leader == partition.replicas[0])
         };
-        let told = self
+        let reported = self
             .until_metadata_agrees(&[1, 2, 3], &[topic], is_led)
             .await;
-        usize::try_from(told.partitions[&(topic.to_owned(), 0)].leader).unwrap()
+        usize::try_from(reported.partitions[&(topic.to_owned(), 0)].leader).unwrap()
     }
 
     pub(super) fn stop(&mut self, id: usize) {
@@ -48,7 +49,8 @@ fn open(path: &Path) -> std::fs::File {
 }
 
 fn flip(path: &Path, at: u64) {
-    let (file, mut byte) = (open(path), [0]);
+    let file = open(path);
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 1], at).unwrap();
 }
@@ -78,7 +80,8 @@ async fn survives(damage: fn(&Path), words: &str) {
     }
     kcat::produce(&all, "t", 7100..8000, 50);
     let leader = cluster.preferred_leader("t").await;
-    let ([first, second], data) = (cluster.others(leader), cluster.data_dir(leader));
+    let [first, second] = cluster.others(leader);
+    let data = cluster.data_dir(leader);
     cluster.stop(first);
     cluster.stop(second);
     cluster.stop(leader);

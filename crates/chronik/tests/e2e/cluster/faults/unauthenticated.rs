@@ -21,14 +21,15 @@ async fn the_internal_listener_refuses_unauthenticated_connections() {
     for words in [&b"GET / HTTP/1.1\r\n\r\n"[..], &api_versions, &[0xff; 4096]] {
         let mut socket = crate::wire::connect(address);
         socket.write_all(words).unwrap();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // The read may fail, because closing a socket with unread bytes resets the connection.
-        let _ = socket.read_to_end(&mut answer);
-        assert_eq!(answer, b"", "an unauthenticated peer gets no response");
+        let _ = socket.read_to_end(&mut response);
+        assert_eq!(response, b"", "an unauthenticated peer gets no response");
     }
     // A node with a different cluster secret tries to join.
     let dir = data_dir();
-    let (secret, file) = (dir.path().join("secret"), dir.path().join("chronik.toml"));
+    let secret = dir.path().join("secret");
+    let file = dir.path().join("chronik.toml");
     write_secret(&secret, "of somebody else, as long");
     std::fs::write(&file, format!("chronik.cluster.secret.file = {secret:?}\n")).unwrap();
     let words = [
@@ -54,7 +55,8 @@ async fn the_internal_listener_refuses_unauthenticated_connections() {
 
 #[test]
 fn a_dual_stack_listener_logs_a_refused_peer_by_its_ipv4_address() {
-    let (dir, reserved) = (data_dir(), Reserved::new().unwrap());
+    let dir = data_dir();
+    let reserved = Reserved::new().unwrap();
     let secret = dir.path().join("secret");
     write_secret(&secret, "of a test, and long enough");
     let listen = format!(":{}", reserved.address.port());
@@ -78,11 +80,11 @@ async fn a_client_that_fetches_as_a_replica_is_refused() {
     let cluster = Cluster::start_with(&format!("{SMALL}broker.session.timeout.ms = 60000\n"));
     let client = cluster.client(1).await;
     client.create_topic(&topic("kept", 1)).await.unwrap();
-    let whole = |told: &MetadataView| told.in_sync(3);
-    let told = cluster
+    let whole = |reported: &MetadataView| reported.in_sync(3);
+    let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["kept"], whole)
         .await;
-    let leader = told.partitions[&("kept".to_owned(), 0)].leader;
+    let leader = reported.partitions[&("kept".to_owned(), 0)].leader;
     let leader = usize::try_from(leader).unwrap();
     let [silent, _] = cluster.others(leader);
     cluster.node(silent).pause().unwrap();
@@ -99,9 +101,9 @@ async fn a_client_that_fetches_as_a_replica_is_refused() {
     let mut new = fetch_request("kept", 1, 1 << 20);
     new.replica_state.replica_id = id;
     for (request, version) in [(old, 11), (new, 15)] {
-        let answer = connection.call(&request, version).await.unwrap();
+        let response = connection.call(&request, version).await.unwrap();
         let refused = ErrorCode::ClusterAuthorizationFailed.code();
-        assert_eq!(answer.error_code, refused, "{answer:?}");
+        assert_eq!(response.error_code, refused, "{response:?}");
     }
     assert_eq!(read_all(&connection, "kept").await, []);
 

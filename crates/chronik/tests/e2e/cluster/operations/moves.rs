@@ -72,7 +72,8 @@ fn create_big(fleet: &Fleet, id: usize) {
 async fn a_move_outlives_its_command_and_the_controller_and_can_be_cancelled() {
     let mut fleet = Fleet::start(3);
     let controller = fleet.controller();
-    let (from, to) = (controller % 3 + 1, (controller + 1) % 3 + 1);
+    let from = controller % 3 + 1;
+    let to = (controller + 1) % 3 + 1;
     create_big(&fleet, from);
     fleet.ok(THROTTLE);
     let reassign = format!("cluster reassign big --partition 0 --replicas {to}");

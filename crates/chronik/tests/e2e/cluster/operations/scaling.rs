@@ -38,7 +38,8 @@ impl Clients {
         let workload = Workload::new(TOPIC, PARTITIONS.into());
         let stop = watch::Sender::new(false);
         let producer = Producer::new(client(fleet).await, ProducerOptions::default()).await;
-        let (written, stopped) = (workload.clone(), stop.subscribe());
+        let written = workload.clone();
+        let stopped = stop.subscribe();
         let writer = async move {
             let errors = written.write(producer.unwrap(), WRITER, stopped).await;
             assert!(errors.is_empty(), "{errors:#?}");

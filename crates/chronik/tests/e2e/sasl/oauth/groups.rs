@@ -102,7 +102,8 @@ fn a_reauthentication_applies_the_new_groups_even_to_an_open_fetch_session() {
 fn group_deny_acls_apply_to_a_delegation_token_but_group_allow_acls_do_not() {
     let dir = data_dir();
     let node = start(dir.path());
-    let (mut admin, mut owner) = (log_in(&node, "admin", ADMIN_PASSWORD), connect(&node));
+    let mut admin = log_in(&node, "admin", ADMIN_PASSWORD);
+    let mut owner = connect(&node);
     owner.bearer(&member_of(&["staff"])).unwrap();
     let mut delegate = with_token(&node, SHA256, &create(&mut owner, None, -1)).unwrap();
     for (principal, permission, expected) in [

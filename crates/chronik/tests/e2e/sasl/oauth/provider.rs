@@ -33,7 +33,8 @@ impl Provider {
             .server_config(ClientAuth::None)
             .unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, issued) = (listener.local_addr().unwrap(), Arc::default());
+        let address = listener.local_addr().unwrap();
+        let issued = Arc::default();
         let counter = Arc::clone(&issued);
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
@@ -68,7 +69,8 @@ impl Provider {
 }
 
 fn read_request(stream: impl Read) -> std::io::Result<String> {
-    let (mut reader, mut request) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut request = String::new();
     while reader.read_line(&mut request)? > "\r\n".len() {}
     let length = request
         .lines()
@@ -132,7 +134,8 @@ fn a_command_fetches_its_token_and_refreshes_it_before_it_expires() {
     let dir = data_dir();
     let provider = Provider::start(dir.path());
     let node = provider.node(dir.path(), "/keys", "");
-    let (url, ca) = (format!("{}/token", provider.url), provider.ca.display());
+    let url = format!("{}/token", provider.url);
+    let ca = provider.ca.display();
     let command = |line: &str, secret: &str| {
         let mut command = Command::new(BINARY);
         command

@@ -38,7 +38,7 @@ impl Clients {
         let rng = self.rng(51);
         while !self.is_stopping() {
             let name = format!("more-{}", rng.below(NAMES));
-            let exists = self.upkeep.lock().get(&name).copied().flatten();
+            let exists = self.short_lived_topics.lock().get(&name).copied().flatten();
             match (exists, rng.below(4)) {
                 (Some(true), 0) => self.delete(&name).await,
                 (Some(true), _) => {
@@ -58,9 +58,10 @@ impl Clients {
     }
 
     async fn create(&self, name: &str, is_synced: bool) {
-        let durability = match is_synced {
-            true => "quorum-fsync",
-            false => "quorum-memory",
+        let durability = if is_synced {
+            "quorum-fsync"
+        } else {
+            "quorum-memory"
         };
         let settings = [
             ("segment.bytes", "1048576"),
@@ -104,7 +105,9 @@ impl Clients {
         if known.is_some() {
             self.recorder.note(format_args!("{name} is {what}"));
         }
-        self.upkeep.lock().insert(name.to_owned(), known);
+        self.short_lived_topics
+            .lock()
+            .insert(name.to_owned(), known);
     }
 
     async fn write_and_trim(&self, name: &str, rng: &Rng) -> Result<(), ClientError> {
@@ -153,7 +156,7 @@ impl Clients {
                 return self.recorder.violation(text);
             }
         };
-        for (name, known) in &*self.upkeep.lock() {
+        for (name, known) in &*self.short_lived_topics.lock() {
             if known.is_some_and(|exists| exists != there.contains_key(name)) {
                 let text = format!(
                     "I4: the nodes disagree with the client on whether {name} exists (expected {known:?})"
