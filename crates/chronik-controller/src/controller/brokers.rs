@@ -372,15 +372,17 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // A broker that has to stay in the ISR remains the leader while its commits do not wait. It might be unable
-            // to follow another leader, which would then be left with the only copy.
+            // A broker that has to stay in the ISR, or is one of its two members, remains the leader while its commits
+            // do not wait. It might be unable to follow another leader, which would then be left with the only copy.
             let leads_well = broker.has_fault()
                 && controller.holdups.get(&node).is_some_and(|holdups| {
                     !isr.iter().any(|other| holdups.followers.contains(other))
                 });
+            // A coordinator needs its links to all nodes, so the partitions of internal topics move if they can.
+            let is_pair = state.isr.len() == 2 && !topic.name.is_internal();
             if leads_well
                 && state.leader == Some(node)
-                && least.is_some()
+                && (least.is_some() || is_pair)
                 && !may_leave
                 && !yields_to_elr
                 && !broker.disk_full

@@ -99,7 +99,9 @@ impl Supervisor {
     fn busy(&self, now: Instant, cluster: &ClusterView) -> BTreeSet<NodeId> {
         let busy = self.brokers.iter().filter(|(node, history)| {
             !history.state.aside.is_some()
-                && (is_recent(history.overloaded_at, now, UNDO_SPAN) || cluster.is_busiest(**node))
+                && (history.is_held(now)
+                    || is_recent(history.overloaded_at, now, UNDO_SPAN)
+                    || cluster.is_busiest(**node))
         });
         busy.map(|(node, _)| *node).collect_btree()
     }

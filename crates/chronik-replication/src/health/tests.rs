@@ -141,8 +141,8 @@ fn the_nodes_common_to_the_failed_links_step_aside_until_their_probation_ends() 
 
 #[test]
 fn one_end_of_a_failed_link_steps_aside_until_the_other_end_turns_out_to_be_faulty() {
-    let script = |from, to, at| when(to == 2 && (from == 1 || at >= 30_000), Failure);
-    assert_eq!(changes(3, script), [(0, vec![1]), (30, vec![2])]);
+    let script = |from, to, at| when(from == 1 && (to == 2 || at >= 30_000), Failure);
+    assert_eq!(changes(3, script), [(0, vec![2]), (30, vec![1])]);
 }
 
 #[test]

@@ -205,6 +205,7 @@ fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_sto
     world.manual("led", &[4, 1, 2]);
     world.manual("held_up", &[3, 4, 1]);
     world.manual("pair", &[3, 4]);
+    world.manual("led_pair", &[4, 1]);
     let mut step_aside = |holdup| {
         let holdups = Holdups {
             leaders: [(node(3), holdup)].into(),
@@ -212,13 +213,14 @@ fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_sto
         };
         world.controller.set_holdups([(node(4), holdups)].into());
         world.status(4, ASIDE);
-        ["other", "led", "held_up", "pair"].map(|topic| world.leader_and_isr(topic))
+        ["other", "led", "held_up", "pair", "led_pair"].map(|topic| world.leader_and_isr(topic))
     };
     let mut expected = [
         (Some(1), vec![1, 2, 4]),
         (Some(1), vec![4, 1, 2]),
         (Some(3), vec![3, 1]),
         (Some(3), vec![3, 4]),
+        (Some(4), vec![4, 1]),
     ];
     assert_eq!(step_aside(Holdup::Slow), expected);
     expected[3].1 = vec![3];
