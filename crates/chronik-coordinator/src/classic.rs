@@ -13,6 +13,10 @@
 //! includes all members that have joined, and a request from outside the generation changes nothing. Only
 //! [`ClassicGroup::apply`] applies stored metadata, on load and after an append. Absent: the set of groups, and
 //! appending.
+//!
+//! In a rebalance, `join` parks each JoinGroup request, and `rebalance` starts the next generation. `sync` stores the
+//! leader's assignment, and returns it to each member after the commit. It also handles Heartbeat, and `leave` removes
+//! members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

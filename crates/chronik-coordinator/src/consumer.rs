@@ -3,6 +3,10 @@
 //! Keeps I10: a member gets a partition only when no other member has it or is still revoking it. Share groups use the
 //! same code, with their own assignor and records. Their members share partitions, so they adopt their target
 //! assignment immediately. Absent: matching regular expressions, which the server does with the member's ACLs.
+//!
+//! For each heartbeat, `heartbeat` updates the member on a draft, and `draft` finds the reasons for a new group epoch.
+//! `target` runs the assignor, and `reconcile` moves this member one step towards its target. The members of share
+//! groups take the same path (decision 0035).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

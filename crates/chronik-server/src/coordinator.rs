@@ -8,6 +8,15 @@
 //!
 //! The runtime is generic over the state machine (`served_shard`); `groups` adapts the group coordinator. A state
 //! machine may write transactional batches and markers, and replays them in the order of the log.
+//!
+//! A request finds its shard here. The shard's task (`shard`) has `chronik-coordinator` decide, appends the records as
+//! one batch and replays them, so that state and log never differ. It responds once the high watermark has passed them.
+//!
+//! A new kind of coordinator needs:
+//! - its state machine (`CoordinatorShard`), and its topic and log messages (`ServedShard`);
+//! - a `CoordinatorRuntime`, which `tasks/metadata_publisher.rs` notifies of changes;
+//! - its topic's configuration (`internal_topics.rs` of `chronik-settings`), its missing replicas
+//!   (`tasks/partition_maintenance.rs`) and its lookup (`api/find_coordinator.rs`).
 
 pub(crate) mod client_reason;
 mod groups;

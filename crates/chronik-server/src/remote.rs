@@ -11,6 +11,12 @@
 //! Keeps: no partition waits for another partition's request, except to get a free slot (`lane`). Only three other
 //! things wait for the store: reads of evicted records, the removal of tombstones (for a limited time), and any
 //! deletion from tiered topics. Absent: the decision logic (`chronik-remote`).
+//!
+//! Backup: `supervisor` begins a round, `chronik-remote` decides on each step, and `upload/chunks.rs` reads the log
+//! below the last stable offset. After the restore window, `sweep` deletes the chunk.
+//!
+//! Tiering: `eviction` checks the store and the leadership, and `replica/partition/tiering.rs` moves the log start
+//! offset, which followers adopt. A fetch below that offset waits while `reader` loads the blocks from the store.
 
 mod catalog;
 mod context;

@@ -6,6 +6,10 @@
 //! - `dead_letters`: writes the records that a group gives up on to its dead-letter topic.
 //! - `dead_letter_topic`: whether a topic may receive dead letters.
 //! - `activity`: each group's counts of delivered and dropped records on this node, for the status and the console.
+//!
+//! A ShareFetch finds its session in `sessions`. `partition` reads the log, and `chronik-coordinator` applies the
+//! acknowledgements and acquires records. `store` sends a snapshot to the group's shard, and the response waits for its
+//! commit. `tasks/share.rs` times out locks and writes dead letters (decision 0038).
 
 mod activity;
 mod config;

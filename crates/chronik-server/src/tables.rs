@@ -2,6 +2,10 @@
 //!
 //! Keeps: assignments only spread the work, so it is safe if two nodes write the same table for a while. Absent: the
 //! writer and the catalog, which the binary supplies; the simulation runs without them.
+//!
+//! The path of a row: `chronik-tables` fetches records through `listener/internal_client.rs`, which admits the request
+//! with the writer's principal. It converts them to rows, has `chronik-iceberg` write the data files, and commits the
+//! table's next version.
 
 mod positions;
 

@@ -44,7 +44,7 @@ fn long_lines(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut is_in_raw_string = false;
     for (number, line) in (1..).zip(text.lines()) {
-        let start = line.rfind("r#\"");
+        let start = line.rfind("r#\"").or_else(|| line.rfind("r##\""));
         if line.chars().count() > COLUMNS_MAX && !is_in_raw_string && start.is_none() {
             found.push((number, format!("longer than {COLUMNS_MAX} columns")));
         }

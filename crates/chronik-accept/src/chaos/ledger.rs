@@ -364,7 +364,8 @@ impl Ledger {
         self.deleted.extend(old.map(|old| old.workload));
     }
 
-    /// Fails if any anomaly has occurred. A record that is outstanding for longer than `wait_limit` counts as an anomaly.
+    /// Fails if any anomaly has occurred. A record that is outstanding for longer than `wait_limit` counts as an
+    /// anomaly.
     pub(super) fn check_progress(&mut self, wait_limit: Duration) -> Result<(), Failure> {
         let all = self.outstanding.iter();
         if let Some((id, sent)) = all.min_by_key(|(_, sent)| sent.invoked_ns)

@@ -209,8 +209,9 @@ impl Client {
         }
     }
 
-    /// Returns the start and end offsets that the partitions' leaders report within `wait_limit`. All leaders are queried
-    /// concurrently, so a leader that is down does not affect the others. Partitions that do not exist are left out.
+    /// Returns the start and end offsets that the partitions' leaders report within `wait_limit`. All leaders are
+    /// queried concurrently, so a leader that is down does not affect the others. Partitions that do not exist are left
+    /// out.
     pub fn log_bounds(
         &self,
         partitions: BTreeSet<NamedPartition>,

@@ -4,6 +4,10 @@
 //! offsets from which an import resumes. OFFSET_OUT_OF_RANGE means that the log does not end where the request expects.
 //! POLICY_VIOLATION means that the topic is not being imported. The log start offset is advanced last. It is advanced
 //! even while the disk is too full for batches, because that frees space.
+//!
+//! `chronik-import` sends the batches that the target lacks. `replica/validator/imported.rs` validates them and
+//! rewrites their producers, and the log appends them at their own offsets. From there they travel as produced batches
+//! do (decision 0041).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! OperateCluster: v0, Chronik's own. Changes voters, drains and removes nodes, and moves replicas.
 //!
 //! Behaviour: a refusal still carries the plan, so that the client can show what cannot be placed.
+//!
+//! `broker/operations.rs` adds the nodes' disk usage, and the controller plans the operation and commits its intent.
+//! `tasks/moves.rs` then turns queued moves into reassignments, and `metadata/membership.rs` changes the voters
+//! (decision 0017).
 
 use std::ops::RangeInclusive;
 

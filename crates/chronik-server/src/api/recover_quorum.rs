@@ -3,6 +3,9 @@
 //!
 //! Behaviour: the node that receives the request serves it, even before it is ready. Unless the request only validates,
 //! the response waits until the new quorum has a controller.
+//!
+//! `metadata/recovery.rs` surveys the members, the controller plans the changes, and `chronik-raft` installs them with
+//! the new voters as one snapshot. `metadata/lost_voters.rs` then keeps the old voters out.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

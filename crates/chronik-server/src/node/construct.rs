@@ -1,4 +1,7 @@
 //! The stages of a node's startup, each built from the earlier ones: setup, storage, cluster, broker.
+//!
+//! After construction, `metadata/formation.rs` forms the cluster in the background, and `tasks/lifecycle.rs` registers
+//! and unfences the broker. No stage waits for consensus, and `/readyz` names the current stage.
 
 use crate::diagnostics::{Diagnostics, EventLog, Receivers};
 use std::net::SocketAddr;

@@ -8,6 +8,9 @@
 //! 1                                    the format's version
 //! <node> <broker epoch> <time in ms>   one line for each broker that is fenced
 //! ```
+//!
+//! The leader finds how far all replicas have compacted, and tombstones are removed only below that offset.
+//! `tasks/rebuilds.rs` rebuilds a follower that has missed a removal (decision 0032).
 
 use std::collections::BTreeMap;
 use std::path::Path;

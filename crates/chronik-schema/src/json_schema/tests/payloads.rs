@@ -28,7 +28,7 @@ fn a_payload_is_decoded_exactly_and_encoded_only_if_it_conforms() {
 
 #[test]
 fn each_keyword_accepts_and_refuses_as_its_draft_says() {
-    let table = r"
+    let table = r#"
         {'properties':{'a':{'items':{'type':'integer'}}}} | {'a':[1,2.0]} | {'a':[1,'x']} | at /a/1: the value is not of type
         {'type':['string','null'],'maxLength':1} | null | 'ab' | longer than 1
         {'type':'string','enum':['a','b'],'format':'date'} | 'a' | 'c' | is not one of
@@ -59,7 +59,7 @@ fn each_keyword_accepts_and_refuses_as_its_draft_says() {
         {'pattern':'^(?!\\.)(?=.*@)[a-z.@]+$'} | 1 | 'ab' | does not match
         {'properties':{'a':{'not':{'pattern':'(a)\\1'}}}} | {} | {'a':'x'} | linear-time engine
         {'patternProperties':{'a(?!b)':{}}} | {} | {'a':1} | linear-time engine
-        {'type':'integer'} | 1 | {'$serde_json::private::RawValue':'1'} | not of type";
+        {'type':'integer'} | 1 | {'$serde_json::private::RawValue':'1'} | not of type"#;
     for [text, good, bad, cause] in rows(table) {
         assert_eq!(
             schema(text).validate(json(good).as_bytes()),
@@ -189,7 +189,7 @@ fn unevaluated_keywords_at_every_level_are_compiled_within_the_stack() {
 
 #[test]
 fn patterns_are_read_as_javascript_or_java_reads_them() {
-    let table = r"
+    let table = r#"
         ^[\w-\.]+@([\w-]+\.)+[\w-]{2,4}$ | a-b.c@x-y.org | é@x.org
         ^\p{L}[\p{L} .-]{0,999}$ | Zoë 山田 | Zoë 2
         ^\p{IsLatin}\p{Script=Greek}\p{Alpha}$ | éλa | éλé
@@ -206,7 +206,7 @@ fn patterns_are_read_as_javascript_or_java_reads_them() {
         ^\[[^]*\][\101-\132]\s\S$ | [x]A b | [x]a b
         \bcat\b | écat | bobcat
         ^\Q1+1\E\h\d\Z | 1+1 2 | 11 2
-        ^(?<year>\d{4})[\s-_]$ | 2026- | 2026a";
+        ^(?<year>\d{4})[\s-_]$ | 2026- | 2026a"#;
     let string = |text: &str| serde_json::to_string(&text.replace('~', "")).unwrap();
     for [pattern, good, bad] in rows(table) {
         let pattern = string(pattern);

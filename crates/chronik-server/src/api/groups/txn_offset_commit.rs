@@ -4,6 +4,9 @@
 //! coordinator like any other transactional batch (I8). The response waits until the offsets are replicated (I9).
 //! Version notes: v2 leader epochs; v3 the consumer's generation and member (KIP-447); v4 TRANSACTION_ABORTABLE; v5
 //! adds the partition to the transaction (KIP-890); v6 topic ids, and the error codes of member epochs.
+//!
+//! The offsets stay pending until `broker/transactions/markers.rs` passes the transaction's marker to the group's shard
+//! (decision 0027).
 
 use std::ops::RangeInclusive;
 

@@ -7,6 +7,9 @@
 //! any failure ─(connection.failed.authentication.delay.ms)─► error response, if any ─► closed
 //! ```
 //! Until the first login succeeds, no request but ApiVersions reaches `api::admit`.
+//!
+//! `broker/authentication.rs` reads the credentials, `chronik-security` has the mechanisms, and `tasks/credentials.rs`
+//! closes the connections of deleted users (decision 0022).
 
 use std::sync::Arc;
 use std::time::Duration;
