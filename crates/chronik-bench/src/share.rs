@@ -107,7 +107,9 @@ async fn consume(
             let partition = records[0].partition.get().unsigned_abs();
             stamps.extend(records.iter().map(|record| {
                 let value = record.value.as_deref().unwrap_or_default();
-                (context.payloads).read(partition, record.key.as_deref(), value)
+                context
+                    .payloads
+                    .read(partition, record.key.as_deref(), value)
             }));
             let due = DueTimes::of(sent_ns, records.len() as u64);
             meter.record(received_ns, partition as usize, &due);

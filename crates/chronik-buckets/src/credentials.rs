@@ -110,11 +110,14 @@ impl Options {
 
     /// Whether at least one of the `sets` has all its options set.
     fn has_any(&self, sets: &[&[&str]]) -> bool {
-        (sets.iter()).any(|names| names.iter().all(|name| self.0.contains_key(*name)))
+        sets.iter()
+            .any(|names| names.iter().all(|name| self.0.contains_key(*name)))
     }
 
     fn known<K: std::str::FromStr>(self) -> impl Iterator<Item = (K, String)> {
-        (self.0.into_iter()).filter_map(|(name, value)| Some((name.parse().ok()?, value)))
+        self.0
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.parse().ok()?, value)))
     }
 }
 
@@ -149,7 +152,7 @@ pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String
         builder = builder.with_credentials(Arc::new(Process::new(&command)?));
     }
     let region = options.get("aws_region").cloned();
-    let builder = (options.known()).fold(builder, |builder, (key, value)| {
+    let builder = options.known().fold(builder, |builder, (key, value)| {
         builder.with_config(key, value)
     });
     let built = builder.with_bucket_name(name).with_retry(retry()).build();
@@ -164,7 +167,7 @@ pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, SetupEr
             let options = google(access)?;
             let builder =
                 GoogleCloudStorageBuilder::new().with_http_connector(connector(&options, access)?);
-            let builder = (options.known()).fold(builder, |builder, (key, value)| {
+            let builder = options.known().fold(builder, |builder, (key, value)| {
                 builder.with_config(key, value)
             });
             let built = builder
@@ -177,7 +180,7 @@ pub(crate) fn client(bucket: &Bucket, access: &Access) -> Result<Client, SetupEr
             let options = azure(access)?;
             let builder =
                 MicrosoftAzureBuilder::new().with_http_connector(connector(&options, access)?);
-            let builder = (options.known()).fold(builder, |builder, (key, value)| {
+            let builder = options.known().fold(builder, |builder, (key, value)| {
                 builder.with_config(key, value)
             });
             let built = builder
@@ -275,7 +278,9 @@ fn complete_azure(options: &mut Options) -> Result<String, String> {
         let mut pairs = connection
             .split(';')
             .filter_map(|pair| pair.split_once('='));
-        (pairs.find(|pair| pair.0.trim().eq_ignore_ascii_case(name))).map(|pair| pair.1.to_owned())
+        pairs
+            .find(|pair| pair.0.trim().eq_ignore_ascii_case(name))
+            .map(|pair| pair.1.to_owned())
     };
     // Each entry has an option, its variable name in the `az` command, and its field in a connection string.
     for (name, variable, field) in [
@@ -329,8 +334,9 @@ fn complete_azure(options: &mut Options) -> Result<String, String> {
 pub(crate) fn azure_dfs_host(access: &Access) -> Option<String> {
     let mut options = Options::named(access, "AZURE_");
     let account = complete_azure(&mut options).ok()?;
-    let endpoint =
-        (options.get("azure_storage_endpoint")).and_then(|url| chronik_http::Url::parse(url));
+    let endpoint = options
+        .get("azure_storage_endpoint")
+        .and_then(|url| chronik_http::Url::parse(url));
     let cloud = endpoint
         .as_ref()
         .and_then(|url| url.host().split_once(".blob.core."));

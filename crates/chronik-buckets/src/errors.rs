@@ -57,12 +57,12 @@ pub(crate) fn summary(body: &[u8]) -> String {
             .1
             .trim_start_matches([' ', ':', '"']);
         let text = text.split([end, '\n']).next()?;
-        let text: String = (text
+        let text: String = text
             .chars()
             .filter(|c| !c.is_control())
-            .take(FIELD_CHARS_MAX))
-        .collect();
-        (text.starts_with(char::is_alphanumeric)).then_some(text)
+            .take(FIELD_CHARS_MAX)
+            .collect();
+        text.starts_with(char::is_alphanumeric).then_some(text)
     };
     let fields = [("<Code>", '<'), ("<Message>", '<'), ("\"error\"", '"')];
     fields
@@ -104,7 +104,8 @@ pub(crate) fn to_io_error(error: &object_store::Error, access: &Access) -> io::E
         .split_once("Error performing ")
         .and_then(|(_, rest)| rest.split_once(" - "));
     let cause = request.map_or(&*whole, |(_, cause)| cause);
-    let cause = (cause.trim_start_matches("HTTP error: "))
+    let cause = cause
+        .trim_start_matches("HTTP error: ")
         .trim_start_matches("Server returned non-2xx status code: ");
     let lacks_bucket = ["NoSuchBucket", "ContainerNotFound"]
         .iter()

@@ -145,7 +145,10 @@ impl BucketStore {
                 .await
                 .unwrap_or_else(failed);
             let expected_errors = [io::ErrorKind::NotFound, io::ErrorKind::AlreadyExists];
-            if (result.as_ref()).is_err_and(|error| !expected_errors.contains(&error.kind())) {
+            if result
+                .as_ref()
+                .is_err_and(|error| !expected_errors.contains(&error.kind()))
+            {
                 // Discards the client only if it is still the current one. Otherwise every failed request would cause
                 // another run of `credential_process`.
                 shared
@@ -155,10 +158,13 @@ impl BucketStore {
             }
             result
         };
-        let thread =
-            (self.thread).get_or_init(|| start_thread().map_err(|error| error.to_string()));
-        let spawned =
-            (thread.as_ref().map(|(handle, _)| handle.spawn(work))).map_err(String::clone);
+        let thread = self
+            .thread
+            .get_or_init(|| start_thread().map_err(|error| error.to_string()));
+        let spawned = thread
+            .as_ref()
+            .map(|(handle, _)| handle.spawn(work))
+            .map_err(String::clone);
         Box::pin(async move { spawned.map_err(io::Error::other)?.await? })
     }
 }

@@ -142,7 +142,9 @@ fn layered_on(
     let profile = profile.filter(|name| !name.is_empty());
     let has_address = args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
     if args.value_source(COMMAND_CONFIG) == Some(ValueSource::CommandLine)
-        && (args.get_one::<String>(COMMAND_CONFIG)).is_some_and(String::is_empty)
+        && args
+            .get_one::<String>(COMMAND_CONFIG)
+            .is_some_and(String::is_empty)
     {
         note("chronik: warning: --command-config is empty, so no file is read");
     }

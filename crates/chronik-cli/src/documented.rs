@@ -179,7 +179,8 @@ fn files_below(folder: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
         let path = entry.unwrap().path();
         if path.is_dir() && !path.ends_with("node_modules") {
             files_below(&path, extensions, found);
-        } else if (path.extension())
+        } else if path
+            .extension()
             .is_some_and(|own| extensions.iter().any(|extension| own == *extension))
         {
             found.push(path);

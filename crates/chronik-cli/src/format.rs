@@ -67,7 +67,9 @@ impl Format {
                     continue;
                 }
                 Some('{') => {
-                    let (name, rest) = (chars.as_str().split_once('}'))
+                    let (name, rest) = chars
+                        .as_str()
+                        .split_once('}')
                         .ok_or("%{ needs a closing }, as in %{trace-id}")?;
                     chars = rest.chars();
                     Part::Header(name.to_owned())

@@ -80,7 +80,9 @@ pub(crate) fn exclude_option() -> Arg {
     let help =
         "Leave out these topics: names or regular expressions, separated by commas; repeatable";
     let check = |text: &str| Selection::default().exclude(text).map(|()| text.to_owned());
-    (option("exclude", "TOPIC", help).action(ArgAction::Append)).value_parser(check)
+    option("exclude", "TOPIC", help)
+        .action(ArgAction::Append)
+        .value_parser(check)
 }
 
 fn findings_json(findings: &[Finding]) -> Value {

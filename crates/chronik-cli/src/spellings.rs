@@ -184,7 +184,9 @@ fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
     for word in args.iter().skip(1).filter_map(|word| word.to_str()) {
         let word = word.trim_start_matches("--");
         let singular = word.strip_suffix('s').unwrap_or(word);
-        let other = (OTHER_WORDS.iter()).find(|(other, _)| [word, singular].contains(other));
+        let other = OTHER_WORDS
+            .iter()
+            .find(|(other, _)| [word, singular].contains(other));
         words.extend([word, singular, other.map_or(word, |(_, own)| *own)]);
     }
     let mut paths = Vec::new();
@@ -199,7 +201,9 @@ fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
         let positions = path.iter().map(|part| words.iter().position(|w| w == part));
         positions.collect::<Option<Vec<_>>>()?.into_iter().max()
     };
-    let complete = (paths.iter()).filter_map(|path| Some((last_position(path)?, path)));
+    let complete = paths
+        .iter()
+        .filter_map(|path| Some((last_position(path)?, path)));
     if let Some((_, path)) = complete.min() {
         return Some(path.join(" "));
     }
@@ -209,7 +213,9 @@ fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
     // Match by the last word alone, as for `chronik status`, which lacks the word `cluster`.
     paths.retain(|path| path.last() == words.first());
     let of_cluster = paths.iter().find(|path| path[0] == "cluster");
-    (of_cluster.or_else(|| paths.first().filter(|_| paths.len() == 1))).map(|path| path.join(" "))
+    of_cluster
+        .or_else(|| paths.first().filter(|_| paths.len() == 1))
+        .map(|path| path.join(" "))
 }
 
 #[cfg(test)]

@@ -380,7 +380,10 @@ fn unhealthy_partitions(overview: &Overview) -> Vec<PartitionProblem> {
 fn needs_full_replica(partition: &ReplicatedPartition, overview: &Overview) -> bool {
     let is_full = |id: &&NodeId| overview.nodes.get(id).is_some_and(Node::is_full);
     let full = partition.isr.iter().filter(is_full).count();
-    full > 0 && (partition.min_isr).is_some_and(|min| partition.isr.len() - full < min)
+    full > 0
+        && partition
+            .min_isr
+            .is_some_and(|min| partition.isr.len() - full < min)
 }
 
 fn missing(

@@ -226,9 +226,11 @@ impl Api {
             (Some(token), _) => self.node.resume_session(head, token).await?,
             (None, _) => self.node.log_in(head).await?,
         };
-        (self.options).check_access(user.is_authenticated(), client, &head.headers)?;
+        self.options
+            .check_access(user.is_authenticated(), client, &head.headers)?;
         let read_only_reason =
-            (self.options).read_only_reason(user.is_authenticated(), client, &head.headers);
+            self.options
+                .read_only_reason(user.is_authenticated(), client, &head.headers);
         let handler = match (action, read_only_reason) {
             (Action::SignOn(_), _) => unreachable!("it is served before the login"),
             (Action::LogIn, _) => {

@@ -117,7 +117,9 @@ pub(crate) fn topic_of(subject: &str) -> Option<&str> {
     if matches!(name, "" | "." | "..") || name.starts_with(":.") || name.starts_with(":*") {
         return None;
     }
-    let topic = (name.strip_suffix("-value")).or_else(|| name.strip_suffix("-key"));
+    let topic = name
+        .strip_suffix("-value")
+        .or_else(|| name.strip_suffix("-key"));
     Some(topic.filter(|topic| !topic.is_empty()).unwrap_or(name))
 }
 

@@ -62,7 +62,10 @@ pub(crate) fn asset(request: &Parts) -> Option<Response> {
     let mut crc = Crc::new();
     crc.update(bytes);
     let tag = format!("W/\"{:08x}\"", crc.sum());
-    let is_cached = (request.headers.get(IF_NONE_MATCH)).is_some_and(|known| *known == tag);
+    let is_cached = request
+        .headers
+        .get(IF_NONE_MATCH)
+        .is_some_and(|known| *known == tag);
     let headers = [(ETAG, tag), (CACHE_CONTROL, "no-cache".to_owned())];
     Some(if is_cached {
         (StatusCode::NOT_MODIFIED, headers).into_response()

@@ -373,7 +373,9 @@ impl<'a> Planner<'a> {
             before: node.before,
             after: node.load,
             disk_after: node.disk.map(|disk| Disk {
-                usable: (disk.usable.saturating_add(node.before.bytes))
+                usable: disk
+                    .usable
+                    .saturating_add(node.before.bytes)
                     .saturating_sub(node.load.bytes),
                 ..disk
             }),

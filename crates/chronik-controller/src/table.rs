@@ -191,7 +191,9 @@ impl MetadataImage {
             retention: millis(RETENTION, DEFAULT_RETENTION),
             takeover: resume.map(|resume| Takeover {
                 former: resume.former,
-                copied: (self.imported(&topic.name)).filter(|_| !resume.from_beginning),
+                copied: self
+                    .imported(&topic.name)
+                    .filter(|_| !resume.from_beginning),
             }),
         })
     }
@@ -213,7 +215,10 @@ pub(crate) fn check(
     [before, after]: [&Configs; 2],
 ) -> ItemResult<()> {
     let invalid = |text: String| Err(ApiError::new(ErrorCode::InvalidConfig, text));
-    if let Some(value) = (after.get(RESUME)).filter(|value| Resume::parse(value).is_none()) {
+    if let Some(value) = after
+        .get(RESUME)
+        .filter(|value| Resume::parse(value).is_none())
+    {
         let why = "Set it with `chronik table resume`";
         return invalid(invalid_value(RESUME, value, why));
     }

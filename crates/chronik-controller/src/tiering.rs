@@ -35,7 +35,8 @@ impl MetadataImage {
     /// Whether the topic has `remote.storage.enable=true`.
     #[must_use]
     pub fn has_tiering(&self, topic: &TopicName) -> bool {
-        (self.config(&ConfigResource::Topic(topic.clone()), ENABLED)).is_some_and(is_true)
+        self.config(&ConfigResource::Topic(topic.clone()), ENABLED)
+            .is_some_and(is_true)
     }
 
     /// The value of [`STORE`].

@@ -77,7 +77,8 @@ impl MetadataImage {
     /// Whether a topic is being imported, so that it accepts imported batches and no other writes.
     #[must_use]
     pub fn is_importing(&self, topic: &TopicName) -> bool {
-        (self.config(&ConfigResource::Topic(topic.clone()), SOURCE)).is_some()
+        self.config(&ConfigResource::Topic(topic.clone()), SOURCE)
+            .is_some()
     }
 
     /// Which records of a topic are from another cluster; `None` if it was never imported.
@@ -101,7 +102,7 @@ impl Imported {
     #[must_use]
     pub fn end(&self, partition: i32, high_watermark: i64) -> i64 {
         let recorded = |ends: &Vec<i64>| Some(*ends.get(usize::try_from(partition).ok()?)?);
-        let end = (self.0.as_ref()).map(|ends| recorded(ends).unwrap_or(0));
+        let end = self.0.as_ref().map(|ends| recorded(ends).unwrap_or(0));
         end.unwrap_or(high_watermark).min(high_watermark)
     }
 }

@@ -134,7 +134,8 @@ impl GroupType for Streams {
     }
 
     fn check_invariants(&self, state: &State) {
-        (self.reports).check_invariants(|id| state.members.contains_key(id));
+        self.reports
+            .check_invariants(|id| state.members.contains_key(id));
     }
 }
 
@@ -200,7 +201,12 @@ impl StreamsGroup {
             soft.shutdown_requested_by
                 .get_or_insert_with(|| beat.member().detached());
         }
-        if (self.state.members.keys()).all(|id| self.state.is_stopped(id)) {
+        if self
+            .state
+            .members
+            .keys()
+            .all(|id| self.state.is_stopped(id))
+        {
             soft.shutdown_requested_by = None;
         }
         Streams::schedule(self, shared, now);

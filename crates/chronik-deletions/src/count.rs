@@ -40,7 +40,10 @@ pub(crate) async fn count(
     let mut by_cause = BTreeMap::<Cause, Topics>::new();
     for (name, topic) in topics {
         for cause in causes.get(name).into_iter().flatten() {
-            (by_cause.entry(*cause).or_default()).insert(name.clone(), topic.clone());
+            by_cause
+                .entry(*cause)
+                .or_default()
+                .insert(name.clone(), topic.clone());
         }
     }
     let mut deletions = Vec::new();

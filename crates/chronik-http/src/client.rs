@@ -232,10 +232,14 @@ async fn read(response: hyper::Response<Incoming>, mib_max: usize) -> Result<Res
     }
     Ok(Response {
         status: head.status.as_u16(),
-        retry_after: (head.headers.get(header::RETRY_AFTER))
+        retry_after: head
+            .headers
+            .get(header::RETRY_AFTER)
             .and_then(|value| value.to_str().ok()?.trim().parse().ok())
             .map(Duration::from_secs),
-        location: (head.headers.get(header::LOCATION))
+        location: head
+            .headers
+            .get(header::LOCATION)
             .and_then(|value| Some(value.to_str().ok()?.to_owned())),
         body,
     })

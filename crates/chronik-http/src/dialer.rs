@@ -239,7 +239,8 @@ impl Service<Uri> for Dialer {
         };
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.clone().open(uri));
         Box::pin(async move {
-            (opened.await)
+            opened
+                .await
                 .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, timeout_message)))
         })
     }

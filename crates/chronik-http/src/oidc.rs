@@ -52,7 +52,7 @@ impl ProviderError {
     /// Whether the provider will never accept the code or the refresh token. A rejection of the client itself is not
     /// final, because the client's secret may be in the middle of a rotation.
     pub fn is_final(&self) -> bool {
-        (self.code.as_deref()).is_some_and(|code| {
+        self.code.as_deref().is_some_and(|code| {
             !matches!(
                 code,
                 "invalid_client"
@@ -227,7 +227,8 @@ impl Provider {
     }
 
     fn lists(&self, list: &str, item: &str) -> bool {
-        (self.document[list].as_array())
+        self.document[list]
+            .as_array()
             .is_some_and(|items| items.iter().any(|listed| listed == item))
     }
 }

@@ -66,7 +66,9 @@ impl Change {
     }
 
     pub fn adds_full_file(&self) -> bool {
-        (self.adds.as_ref()).is_some_and(|file| file.bytes.len() as i64 >= SMALL_FILE_BYTES)
+        self.adds
+            .as_ref()
+            .is_some_and(|file| file.bytes.len() as i64 >= SMALL_FILE_BYTES)
     }
 }
 

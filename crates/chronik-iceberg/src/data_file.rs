@@ -165,7 +165,10 @@ impl RowGroup {
             return Err(Invalid::new("a row has more values than columns"));
         }
         let values = values.iter().chain(std::iter::repeat(&Value::Null));
-        (fields.iter().zip(values)).try_for_each(|(node, value)| self.add(node, value, repetition))
+        fields
+            .iter()
+            .zip(values)
+            .try_for_each(|(node, value)| self.add(node, value, repetition))
     }
 
     /// `repetition` is the level of the first entry that the value adds to each of its columns.
@@ -227,7 +230,10 @@ fn statistics(layout: &Layout, groups: &[RowGroupMetaData]) -> Statistics {
         rows: groups.iter().map(RowGroupMetaData::num_rows).sum(),
         ..Statistics::default()
     };
-    let top_level = (layout.fields.iter()).filter(|node| matches!(node.shape, Shape::Leaf));
+    let top_level = layout
+        .fields
+        .iter()
+        .filter(|node| matches!(node.shape, Shape::Leaf));
     for node in top_level.take(STATISTICS_COLUMNS_MAX) {
         let chunks = groups
             .iter()

@@ -292,10 +292,10 @@ fn grouped(kind: &'static str, found: impl IntoIterator<Item = (String, String)>
     for (text, name) in found {
         by_text.entry(text).or_default().push(name);
     }
-    (by_text
+    by_text
         .into_iter()
-        .filter_map(|(text, names)| Finding::note(kind, text, names)))
-    .collect()
+        .filter_map(|(text, names)| Finding::note(kind, text, names))
+        .collect()
 }
 
 /// Finds the partitions whose copying cannot continue. The `names` of each blocker in the result are partition names.

@@ -269,7 +269,8 @@ impl<'a> Copier<'a> {
 
     /// Returns the progress of the copy.
     pub(crate) fn report(&self) -> CopyReport {
-        (self.meter).report(self.migration.source.clock.now(), &self.slots)
+        self.meter
+            .report(self.migration.source.clock.now(), &self.slots)
     }
 
     /// Whether all partitions are finished. A copy whose topics were all deleted is not finished, because it waits for
@@ -284,7 +285,7 @@ impl<'a> Copier<'a> {
         for change in self.changes.take() {
             match change {
                 Change::Add(partitions) => {
-                    (self.slots).extend(
+                    self.slots.extend(
                         partitions
                             .into_iter()
                             .map(|partition| Slot::new(partition, now)),
@@ -325,7 +326,8 @@ impl<'a> Copier<'a> {
         if !indexes.is_empty() {
             let Migration { source, target, .. } = self.migration;
             let located = locate(source.clone(), target.clone(), partitions, tails);
-            (self.tasks).spawn(async move { Event::Located(indexes, located.await) });
+            self.tasks
+                .spawn(async move { Event::Located(indexes, located.await) });
         }
     }
 
@@ -424,7 +426,11 @@ impl<'a> Copier<'a> {
         results: Result<FetchResults, ClientError>,
     ) {
         let results = results.unwrap_or_else(|error| vec![Err(error); requested.len()]);
-        let records = (results.iter().flatten().flatten()).flat_map(|data| &data.records);
+        let records = results
+            .iter()
+            .flatten()
+            .flatten()
+            .flat_map(|data| &data.records);
         let bytes: usize = records.map(|records| records.len()).sum();
         if let Some(throttle) = &mut self.throttle {
             throttle.add(now, bytes);
@@ -518,7 +524,9 @@ impl<'a> Copier<'a> {
             ));
         }
         let now = self.migration.source.clock.wall().as_millis();
-        let since = (step.compacted_since).zip(partition.topic.tombstone_retention);
+        let since = step
+            .compacted_since
+            .zip(partition.topic.tombstone_retention);
         if since.is_some_and(|(since, retention)| now.saturating_sub(since) > retention) {
             observer.warning(&format!(
                 "{partition}: the copy resumes at records that are older than delete.retention.ms. If it was stopped \
@@ -603,13 +611,14 @@ impl<'a> Copier<'a> {
 
     fn fail(&mut self, now: Instant, index: usize, fault: Fault) {
         let slot = &mut self.slots[index];
-        let (since, count) = (slot.faults.as_ref()).map_or((now, 1), |faults| {
+        let (since, count) = slot.faults.as_ref().map_or((now, 1), |faults| {
             (faults.since, faults.count.saturating_add(1))
         });
         let is_missing = matches!(fault, Fault::Missing(_));
         slot.missing_since = is_missing.then(|| slot.missing_since.unwrap_or(now));
-        let is_deleted =
-            (slot.missing_since).is_some_and(|since| now.since(since) >= MISSING_TOPIC_TIMEOUT);
+        let is_deleted = slot
+            .missing_since
+            .is_some_and(|since| now.since(since) >= MISSING_TOPIC_TIMEOUT);
         let gives_up = self.until == Until::CaughtUp
             && now.since(since) >= FAULT_TIMEOUT
             && count >= FAULTS_MIN;

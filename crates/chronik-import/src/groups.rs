@@ -195,7 +195,9 @@ impl Endpoint {
                 unset.push(format!("{name} ({error})"));
             }
         }
-        (commit(client, plan.commits).await).map_err(|error| self.error(error))?;
+        commit(client, plan.commits)
+            .await
+            .map_err(|error| self.error(error))?;
         let warnings = [
             (plan.kept, format!("these groups are running at the {side}, and keep their later offsets")),
             (plan.replaced, format!("the copied offsets replace later ones at the {side}")),

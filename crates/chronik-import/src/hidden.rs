@@ -68,7 +68,9 @@ impl Endpoint {
         let Err(error) = stored else {
             return Ok((hidden, None));
         };
-        let is_open = (client.acls().await)
+        let is_open = client
+            .acls()
+            .await
             .is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled));
         let text = format!(
             "it cannot be shown that the source hides no topic, group or transactional id from its user, as it does \
@@ -94,7 +96,7 @@ impl Migration<'_> {
                 .await
                 .map_err(Error::Source)?
         {
-            (self.observer).warning(
+            self.observer.warning(
                 "the source hides the groups that its user may not describe; allow it Describe \
                                      on all groups before the promotion",
             );

@@ -140,7 +140,9 @@ impl Planner {
             .await
             .map_err(Error::Source)?;
         let cluster = self.source.source_id().await?;
-        let (names, unknown): (Vec<_>, _) = (selection.select(&originals)?.into_iter())
+        let (names, unknown): (Vec<_>, _) = selection
+            .select(&originals)?
+            .into_iter()
             .partition(|name| originals.contains_key(name));
         self.block(
             "topics",
@@ -209,7 +211,7 @@ impl Planner {
         {
             defaults = found;
         }
-        let copies = (self.source).new_copies(
+        let copies = self.source.new_copies(
             cluster,
             originals,
             &survey.absent,

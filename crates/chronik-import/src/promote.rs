@@ -356,8 +356,11 @@ impl Migration<'_> {
         });
         let (partitions, ends): (Vec<_>, Vec<_>) = known.unzip();
         let now = self.source.bounds(&partitions).await?;
-        let written =
-            (partitions.iter().zip(ends).zip(now)).filter(|((_, end), now)| now.end > *end);
+        let written = partitions
+            .iter()
+            .zip(ends)
+            .zip(now)
+            .filter(|((_, end), now)| now.end > *end);
         Ok(written
             .map(|((partition, end), now)| {
                 format!("{partition} (offsets {end} to {})", now.end - 1)

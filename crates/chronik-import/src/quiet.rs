@@ -52,7 +52,10 @@ impl Pending {
     }
 
     pub(crate) fn names(&self) -> BTreeSet<&str> {
-        (self.topics.iter().map(|topic| topic.name.as_str())).collect_btree()
+        self.topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .collect_btree()
     }
 
     pub(crate) fn has_same_partitions(&self, other: &Self) -> bool {
@@ -61,7 +64,11 @@ impl Pending {
     }
 
     pub(crate) fn partitions_where(&self, applies: impl Fn(usize) -> bool) -> Option<String> {
-        let found = (self.partitions.iter().enumerate()).filter(|(at, _)| applies(*at));
+        let found = self
+            .partitions
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| applies(*at));
         let mut found = found.map(|(_, partition)| partition).peekable();
         found.peek().is_some().then(|| some_of(found))
     }
@@ -73,7 +80,10 @@ impl Pending {
         let reasons = [
             open.map(|names| format!("the open transactions in {names} to end")),
             readers.map(|names| format!("the consumers of {names} to stop")),
-            (seen.groups.as_ref().err()).map(|error| format!("the groups' offsets ({error})")),
+            seen.groups
+                .as_ref()
+                .err()
+                .map(|error| format!("the groups' offsets ({error})")),
         ];
         reasons.into_iter().flatten().collect()
     }
@@ -97,7 +107,10 @@ fn committing<'a>(before: &'a Groups, after: &'a Groups) -> Vec<&'a String> {
     let commits = after.commits.iter();
     let changed = commits.filter(|(name, commits)| before.commits.get(*name) != Some(commits));
     // A coordinator that has just moved lists none of its groups, so a missing group counts as changed.
-    let unlisted = (before.commits.keys()).filter(|name| !after.commits.contains_key(*name));
+    let unlisted = before
+        .commits
+        .keys()
+        .filter(|name| !after.commits.contains_key(*name));
     changed.map(|(name, _)| name).chain(unlisted).collect()
 }
 

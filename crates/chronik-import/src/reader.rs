@@ -228,6 +228,8 @@ impl<'a> Reader<'a> {
         };
         let connection = self.endpoint.client.connection(&route.leader.addr).await?;
         let wanted = [(route, self.position)];
-        (requests::fetch(&connection, &wanted, limits).await?).swap_remove(0)
+        requests::fetch(&connection, &wanted, limits)
+            .await?
+            .swap_remove(0)
     }
 }

@@ -216,7 +216,9 @@ pub(crate) fn import<I: Iterator<Item = (Partition, Import)>>(
         partitions: partitions.collect(),
     };
     let count = request.partitions.len();
-    let sent = (connection.pick(api)).map(|version| connection.send(&request, version));
+    let sent = connection
+        .pick(api)
+        .map(|version| connection.send(&request, version));
     async move {
         let results = async {
             let response = sent?.await?;

@@ -155,10 +155,10 @@ impl<'a> Restore<'a> {
         plan: &[PlannedTopic],
         options: &RestoreOptions,
     ) -> Result<(), Error> {
-        let plan: Vec<_> = (plan
+        let plan: Vec<_> = plan
             .iter()
-            .filter(|topic| topic.state != TargetState::Restored))
-        .collect();
+            .filter(|topic| topic.state != TargetState::Restored)
+            .collect();
         let partitions = plan.iter().flat_map(|topic| {
             let name = &topic.original.name;
             topic
@@ -168,12 +168,15 @@ impl<'a> Restore<'a> {
         let partitions = partitions.collect::<Vec<_>>();
         let backup = &self.backup;
         let reads = partitions.iter().map(|(_, partition_key, point)| {
-            (backup.archive).missing_chunks(*partition_key, &point.manifest, backup.on_damage)
+            backup
+                .archive
+                .missing_chunks(*partition_key, &point.manifest, backup.on_damage)
         });
         let found = source::read_all(reads, self.observer).await?;
         for ((name, partition_key, _), missing) in partitions.iter().zip(found) {
             self.report(
-                (missing?.into_iter())
+                missing?
+                    .into_iter()
                     .map(|missing| damage::of_records(name, partition_key.1, missing)),
             );
         }
@@ -191,10 +194,10 @@ impl<'a> Restore<'a> {
         options: &RestoreOptions,
     ) -> Result<Restored, Error> {
         let has_schemas = plan.iter().any(PlannedTopic::is_registry_topic);
-        let plan: Vec<_> = (plan
+        let plan: Vec<_> = plan
             .iter()
-            .filter(|topic| topic.state != TargetState::Restored))
-        .collect();
+            .filter(|topic| topic.state != TargetState::Restored)
+            .collect();
         let mut restored = Restored::default();
         // The offsets are read before anything is created, because a damaged snapshot needs the operator's decision.
         let offsets = self.read_offsets(&plan, options).await?;
@@ -332,7 +335,11 @@ impl<'a> Restore<'a> {
             .map(|topic| (topic.name.clone(), changes.clone()))
             .collect();
         for changes in changes.chunks(TOPICS_PER_REQUEST) {
-            (self.target.client.alter_topics(changes).await).map_err(Error::Target)?;
+            self.target
+                .client
+                .alter_topics(changes)
+                .await
+                .map_err(Error::Target)?;
         }
         Ok(())
     }
@@ -395,7 +402,8 @@ impl<'a> Restore<'a> {
                 .collect();
             let name = &planned.name;
             let settings = settings.join(", ");
-            (self.observer).warning(&format!("{name} lacks the settings {settings}: {error}"));
+            self.observer
+                .warning(&format!("{name} lacks the settings {settings}: {error}"));
         }
         Ok(())
     }

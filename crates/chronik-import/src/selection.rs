@@ -182,7 +182,10 @@ impl Selection {
 
     /// The topics that are selected by name, whether or not they exist.
     pub(crate) fn named(&self) -> impl Iterator<Item = &String> {
-        (self.names.iter().flatten()).filter(|name| !self.is_excluded(name))
+        self.names
+            .iter()
+            .flatten()
+            .filter(|name| !self.is_excluded(name))
     }
 
     /// Returns the selected topics among the source's `topics`.

@@ -39,7 +39,9 @@ fn value_of<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
 pub(crate) fn tombstone_retention(entries: &[ConfigEntry]) -> Option<i64> {
     let policy = value_of(entries, "cleanup.policy")?;
     let retention = value_of(entries, "delete.retention.ms").and_then(|ms| ms.parse().ok());
-    (list(policy).any(|item| item == "compact")).then(|| retention.unwrap_or(0))
+    list(policy)
+        .any(|item| item == "compact")
+        .then(|| retention.unwrap_or(0))
 }
 
 /// The settings that decide which records a topic keeps.
@@ -269,7 +271,8 @@ impl Translated {
             return;
         }
         if fitted != value {
-            (self.remarks).push(format!("{name} is {fitted} instead of {value}"));
+            self.remarks
+                .push(format!("{name} is {fitted} instead of {value}"));
         }
         self.configs.insert(name.to_owned(), fitted);
     }

@@ -47,7 +47,9 @@ impl Endpoint {
 
     pub(crate) async fn add_partitions(&self, copy: &mut TopicCopy) -> Result<(), Error> {
         while copy.target_partitions < copy.partitions {
-            let step = (copy.target_partitions).saturating_add(PARTITIONS_PER_REQUEST);
+            let step = copy
+                .target_partitions
+                .saturating_add(PARTITIONS_PER_REQUEST);
             let count = step.min(copy.partitions);
             match (self.client.create_partitions(&copy.name, count)).await {
                 Ok(()) => {}
@@ -105,7 +107,7 @@ impl Endpoint {
             });
             results.collect()
         };
-        (self.until_all_succeed(&partitions, attempt).await).map(drop)
+        self.until_all_succeed(&partitions, attempt).await.map(drop)
     }
 
     /// Aborts the imported transactions that have no marker, because no coordinator would ever end them.
@@ -116,7 +118,10 @@ impl Endpoint {
         let mut partitions = partitions.to_vec();
         partitions.retain(|partition| partition.id.get() < partition.topic.target_partitions);
         let bounds = self.bounds(&partitions).await?;
-        let open = (partitions.iter().zip(bounds)).filter(|(_, bounds)| bounds.stable < bounds.end);
+        let open = partitions
+            .iter()
+            .zip(bounds)
+            .filter(|(_, bounds)| bounds.stable < bounds.end);
         let open: BTreeSet<_> = open
             .map(|(partition, _)| (partition.topic.name.clone(), partition.id))
             .collect_btree();
@@ -152,7 +157,9 @@ impl Endpoint {
     pub(crate) async fn importing(&self, names: &[String]) -> Result<BTreeSet<String>, Error> {
         let mut importing = BTreeSet::new();
         for names in names.chunks(TOPICS_PER_REQUEST) {
-            let configs = (self.client).configs_of_topics(names, Some(&[topic_import::SOURCE]));
+            let configs = self
+                .client
+                .configs_of_topics(names, Some(&[topic_import::SOURCE]));
             for (name, configs) in names.iter().zip(configs.await.map_err(Error::Target)?) {
                 importing.extend(
                     configs

@@ -50,8 +50,9 @@ impl TopicCopy {
         };
         let promotion = value(topic_import::PROMOTED).and_then(Promotion::parse);
         let promoted_from = promotion.as_ref().map(|promotion| &*promotion.source);
-        let retention =
-            (configs.iter()).filter(|entry| settings::RETENTION.contains(&entry.name.as_str()));
+        let retention = configs
+            .iter()
+            .filter(|entry| settings::RETENTION.contains(&entry.name.as_str()));
         Some(Self {
             name: name.to_owned(),
             partitions: count(topic),

@@ -69,7 +69,11 @@ impl Endpoint {
                 "the source is older than Kafka 1.0, which is not supported",
             ));
         }
-        (self.client.cluster().id.clone()).ok_or_else(|| failed("the source has no cluster id"))
+        self.client
+            .cluster()
+            .id
+            .clone()
+            .ok_or_else(|| failed("the source has no cluster id"))
     }
 
     /// Fails unless this cluster can import from the one with this id.
@@ -234,7 +238,7 @@ impl Defaults {
         let epoch = source
             .map_or(0, LeaderEpoch::get)
             .saturating_add(EPOCH_MARGIN);
-        (self.keeps_state).then(|| {
+        self.keeps_state.then(|| {
             (
                 topic_import::LEADER_EPOCH.to_owned(),
                 epoch.min(EPOCH_MAX).to_string(),
@@ -354,7 +358,9 @@ impl Migration<'_> {
     ) -> Result<(), Error> {
         let defaults = self.target.defaults(&names[0]).await?;
         defaults.warn_of_level(self.observer);
-        let copies = (self.source).new_copies(cluster, originals, names, &defaults, replicas);
+        let copies = self
+            .source
+            .new_copies(cluster, originals, names, &defaults, replicas);
         let copies = copies.await?;
         let remarks = self.target.create(copies).await?;
         self.observer.notice(&format!("created {}", some_of(names)));
@@ -372,7 +378,7 @@ impl Migration<'_> {
         for copies in copies.chunks_mut(TOPICS_PER_REQUEST) {
             let names: Vec<_> = copies.iter().map(|copy| copy.name.clone()).collect();
             let configs = self.source.settings_of(&names, Some(&keys));
-            for (copy, configs) in (copies.iter_mut()).zip(configs.await?) {
+            for (copy, configs) in copies.iter_mut().zip(configs.await?) {
                 let at_source = settings::tombstone_retention(&configs);
                 copy.tombstone_retention = at_source.or(copy.tombstone_retention);
                 let retention = std::mem::take(&mut copy.retention);
@@ -392,7 +398,10 @@ pub(crate) fn refuse_unusable(
     originals: &BTreeMap<String, Topic>,
     if_absent: IfAbsent,
 ) -> Result<(), Error> {
-    let unknown = (survey.absent.iter()).filter(|name| !originals.contains_key(*name));
+    let unknown = survey
+        .absent
+        .iter()
+        .filter(|name| !originals.contains_key(*name));
     let unknown: Vec<_> = unknown.collect();
     let text = if !unknown.is_empty() {
         format!(

@@ -108,7 +108,7 @@ impl Migration<'_> {
         let kept = kept.map_err(Error::Target)?;
         if !kept.is_empty() {
             let names = some_of(&kept);
-            (self.observer).warning(&format!(
+            self.observer.warning(&format!(
                 "these transactional ids are in use at the target, and stay as they are: {names}"
             ));
         }

@@ -93,7 +93,7 @@ impl Migration<'_> {
         let mut waiting = partitions.into_iter().zip(bounds);
         let mut running = JoinSet::new();
         loop {
-            for (partition, bounds) in (waiting.by_ref()).take(PARTITIONS_AT_ONCE - running.len()) {
+            for (partition, bounds) in waiting.by_ref().take(PARTITIONS_AT_ONCE - running.len()) {
                 let source = self.source.clone();
                 let target = self.target.clone();
                 running.spawn(async move {
@@ -147,7 +147,9 @@ async fn verify_partition(
     for _ in 0..RESTARTS_MAX {
         let (original, copy) = bounds;
         let copied_end = if topic.is_promoted() {
-            (topic.promoted_end(partition.id.get())).unwrap_or(original.end)
+            topic
+                .promoted_end(partition.id.get())
+                .unwrap_or(original.end)
         } else {
             copy.end
         };

@@ -111,7 +111,10 @@ impl<L> SharedState<L> {
 
     pub(crate) fn set_maintenance(&self, maintenance: MaintenanceOptions) {
         // The rate is set first, so that a compaction that is notified of the change finds the new rate.
-        (self.cleaner.bandwidth.lock()).set_rate(maintenance.cleaner_bytes_per_second);
+        self.cleaner
+            .bandwidth
+            .lock()
+            .set_rate(maintenance.cleaner_bytes_per_second);
         let changed = self
             .maintenance
             .send_if_modified(|now| std::mem::replace(now, maintenance) != maintenance);

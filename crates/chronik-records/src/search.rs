@@ -100,7 +100,9 @@ impl Search {
             || (is_searched(SearchIn::Value)
                 && self.finds_in_part(record.value, record.decoded_value()))
             || (is_searched(SearchIn::Headers)
-                && (record.headers.iter())
+                && record
+                    .headers
+                    .iter()
                     .any(|header| self.finds_in_header(&header.key, header.value.as_deref())))
     }
 

@@ -172,7 +172,8 @@ impl Part {
         let id = framed.id;
         let lookup = lookup?;
         let json = match lookup {
-            Lookup::Found(schema) => (schema.decode(&framed.payload()))
+            Lookup::Found(schema) => schema
+                .decode(&framed.payload())
                 .map_err(|cause| format!("the bytes do not match schema {id}: {cause}")),
             Lookup::Missing(reason) | Lookup::Failed(reason) => Err(reason.to_string()),
         };

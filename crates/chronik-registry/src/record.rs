@@ -200,16 +200,17 @@ pub(crate) fn decode(
     let subject = fields.subject.as_deref().map(Subject::parse);
     let scope = |subject: Option<Subject>| subject.unwrap_or_else(|| Subject::parse(""));
     let key = match &*fields.keytype {
-        "SCHEMA" => (subject.zip(fields.version))
+        "SCHEMA" => subject
+            .zip(fields.version)
             .map(|(subject, version)| Key::Schema(VersionKey { subject, version })),
         "CONFIG" => Some(Key::Config(scope(subject))),
         "MODE" => Some(Key::Mode(scope(subject))),
         "DELETE_SUBJECT" => subject.map(Key::DeleteSubject),
         "CLEAR_SUBJECT" => Some(Key::ClearSubject(scope(subject))),
         "CONTEXT" => fields.context.map(|context| Key::Context(context.into())),
-        "NOOP" if fields.chronik_max_id.is_some() => {
-            (fields.chronik_max_id).map(|context| Key::MaxId(context.into()))
-        }
+        "NOOP" if fields.chronik_max_id.is_some() => fields
+            .chronik_max_id
+            .map(|context| Key::MaxId(context.into())),
         _ => return Ok(None),
     };
     let key = key.ok_or_else(|| format!("its {} key lacks a field", fields.keytype))?;

@@ -55,7 +55,7 @@ impl AbortedSet {
     /// The aborted transaction of a producer's batch at this offset.
     #[must_use]
     pub fn find(&self, producer_id: ProducerId, offset: Offset) -> Option<Aborted> {
-        let after = (self.0).partition_point(|entry| {
+        let after = self.0.partition_point(|entry| {
             (entry.producer_id, entry.first_offset) <= (producer_id, offset)
         });
         let entry = self.0[..after].last()?;

@@ -270,7 +270,10 @@ impl Archive {
         self.counters.lists.fetch_add(1, Relaxed);
         let names = self.store.list(&prefix).await;
         let names = names.map_err(|error| self.error(&prefix, Cause::Store(error.to_string())))?;
-        Ok((names.iter().filter_map(|name| name.parse().ok())).collect_btree())
+        Ok(names
+            .iter()
+            .filter_map(|name| name.parse().ok())
+            .collect_btree())
     }
 
     /// Lists the names of a partition's [`CHUNKS`] or [`PAGES`], sorted. Each name takes only 16 bytes of memory, even
@@ -506,7 +509,9 @@ impl Archive {
     ) -> Result<Entry, ArchiveError> {
         let entry = page.entry(suffix).expect("a page has chunks");
         let key = self.entry_key(partition_key, PAGES, &entry);
-        (self.put_parts(&key, vec![seal(&key, page)]).await).map(|()| entry)
+        self.put_parts(&key, vec![seal(&key, page)])
+            .await
+            .map(|()| entry)
     }
 
     /// Reads and checks a page.
@@ -545,7 +550,8 @@ impl Archive {
             // the footer's aborted transactions must not extend into the next chunk.
             aborted.retain(|entry| entry.first_offset < chunk.end);
             if Some(chunk) != run.last() {
-                (aborted.iter_mut())
+                aborted
+                    .iter_mut()
                     .for_each(|entry| entry.last_offset = entry.last_offset.min(chunk.end));
             }
             if !BrokenVariant::MergeDropsAborts.is_active() {

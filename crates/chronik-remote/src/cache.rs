@@ -95,7 +95,9 @@ impl<T> Part<T> {
     }
 
     fn is_stalled(&self, now: Instant) -> bool {
-        let is_overdue = (self.admitted).is_some_and(|(_, at)| now.since(at) >= READ_STALLS_AFTER);
+        let is_overdue = self
+            .admitted
+            .is_some_and(|(_, at)| now.since(at) >= READ_STALLS_AFTER);
         self.loaded.is_none() && (is_overdue || self.error_at.is_some())
     }
 
@@ -275,7 +277,7 @@ impl<T: Clone> Cache<T> {
         let is_for_reader = !self.parts[&key].is_ahead;
         let stalled = self.stalled_bytes(now);
         while self.used > 0 && self.used + bytes > self.pool + stalled {
-            let ranked = (self.parts.iter()).filter_map(|(key, part)| {
+            let ranked = self.parts.iter().filter_map(|(key, part)| {
                 Some((part.rank(now, is_for_reader)?, part.used_at, *key))
             });
             match ranked.min() {

@@ -102,7 +102,8 @@ impl ChunkIndex {
     /// `from`.
     pub fn spans_since(&self, from: Offset, time: Timestamp) -> impl Iterator<Item = Span> {
         let blocks = self.blocks.iter().enumerate();
-        (blocks.skip(self.block_of(from)))
+        blocks
+            .skip(self.block_of(from))
             .filter(move |(_, block)| block.max_timestamp >= time)
             .map(|(at, _)| self.span_of(at..at + 1))
     }
@@ -181,7 +182,9 @@ impl Archive {
     /// Reads the batches of a span and verifies their checksums.
     pub async fn read_span(&self, index: &ChunkIndex, span: &Span) -> Result<Bytes, ArchiveError> {
         let bytes = self.get_exact(&index.key, span.positions.clone()).await?;
-        (index.checked(span, bytes)).map_err(|error| self.undecodable(&index.key, error))
+        index
+            .checked(span, bytes)
+            .map_err(|error| self.undecodable(&index.key, error))
     }
 
     /// Reads a chunk's footer, and returns a reader that starts at the block containing `from`.

@@ -140,8 +140,10 @@ impl Draft {
                 ended: now,
             });
         }
-        let shared =
-            (manifest.entries().rev()).find(|entry| entry.end > log.start && agrees(entry));
+        let shared = manifest
+            .entries()
+            .rev()
+            .find(|entry| entry.end > log.start && agrees(entry));
         if has_evicted && !BrokenVariant::NewGenerationDropsEvicted.is_active() {
             return Resumed::Uncut(draft, shared.map_or(log.start, |entry| entry.end));
         }
@@ -173,7 +175,9 @@ impl Draft {
         if let Some(page) = page {
             manifest.chunks = page.0;
         }
-        (manifest.chunks).retain(|entry| entry.base.max(start) < entry.end.min(offset));
+        manifest
+            .chunks
+            .retain(|entry| entry.base.max(start) < entry.end.min(offset));
         if let Some(last) = manifest.chunks.last_mut() {
             last.end = last.end.min(offset);
         }

@@ -62,7 +62,8 @@ impl EvictionView {
     }
 
     fn is_deleted_by(&self, manifest: &Manifest) -> bool {
-        (self.pending_trim).is_some_and(|start| manifest.log_start >= start)
+        self.pending_trim
+            .is_some_and(|start| manifest.log_start >= start)
             || manifest.log_start.min(self.high_watermark) > self.log_start
     }
 
@@ -93,7 +94,11 @@ impl EvictionCheck {
     }
 
     fn all_pages(&self) -> impl Iterator<Item = &Entry> {
-        (self.published.manifest.pages.iter()).filter(|page| self.overlaps(page))
+        self.published
+            .manifest
+            .pages
+            .iter()
+            .filter(|page| self.overlaps(page))
     }
 
     /// The pages to read.
@@ -195,7 +200,9 @@ impl Eviction {
     pub fn error(&self) -> Option<&str> {
         let reason =
             "a disk is filling, but the partition was compacted and must be uploaded anew first";
-        (self.backoff.error()).or_else(|| self.is_waiting_for_upload.then_some(reason))
+        self.backoff
+            .error()
+            .or_else(|| self.is_waiting_for_upload.then_some(reason))
     }
 
     /// Resets the state, because the topic is not tiered and so nothing is due.
@@ -218,7 +225,10 @@ impl Eviction {
         if std::mem::replace(&mut self.pending_trim, view.pending_trim) != view.pending_trim {
             self.backoff.end_pause();
         }
-        let earlier = (self.waiting.take()).filter(|earlier| earlier.history == upload.history());
+        let earlier = self
+            .waiting
+            .take()
+            .filter(|earlier| earlier.history == upload.history());
         let mut manifests = earlier.into_iter().chain(upload.published().cloned());
         self.waiting = manifests.find(|published| view.is_advanced_by(&published.manifest));
         let is_past_fence = |published: &mut Published| view.now >= published.at + self.fence;
@@ -286,7 +296,9 @@ impl Eviction {
     ) -> Option<Evict> {
         assert!(std::mem::take(&mut self.is_checking), "no check was begun");
         self.is_store_unusable = findings.chunks.is_err();
-        let chunks = (findings.chunks).map_err(|error| self.backoff.on_failure(now, error));
+        let chunks = findings
+            .chunks
+            .map_err(|error| self.backoff.on_failure(now, error));
         let mut end = check.from;
         let mut obstacle = None;
         for finding in chunks.ok()? {

@@ -185,7 +185,8 @@ impl Manifest {
     /// The total size of the manifest's batches.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        (self.entries()).fold(0, |sum, entry| sum.saturating_add(entry.bytes))
+        self.entries()
+            .fold(0, |sum, entry| sum.saturating_add(entry.bytes))
     }
 }
 
@@ -238,7 +239,10 @@ impl Page {
     pub fn entry(&self, suffix: u64) -> Option<Entry> {
         Some(Entry {
             base: self.0.first()?.base,
-            bytes: (self.0.iter()).fold(0, |sum, chunk| sum.saturating_add(chunk.bytes)),
+            bytes: self
+                .0
+                .iter()
+                .fold(0, |sum, chunk| sum.saturating_add(chunk.bytes)),
             footer_bytes: 0,
             max_timestamp: self.0.iter().map(|chunk| chunk.max_timestamp).max()?,
             suffix,

@@ -74,7 +74,9 @@ pub(crate) fn find_sealed<T: Object>(key: &str, bytes: &[u8]) -> Option<(usize, 
     let header = [&MAGIC[..], &[T::KIND, FORMAT]].concat();
     let starts = bytes.windows(header.len()).enumerate().rev();
     let starts = starts.filter(|(_, window)| *window == header);
-    (starts.take(HEADERS_TRIED_MAX)).find_map(|(at, _)| Some((at, unseal(key, &bytes[at..]).ok()?)))
+    starts
+        .take(HEADERS_TRIED_MAX)
+        .find_map(|(at, _)| Some((at, unseal(key, &bytes[at..]).ok()?)))
 }
 
 /// A key prefix that holds the versions of one object.

@@ -57,7 +57,7 @@ impl Fingerprint {
 impl Choice {
     fn admits(self, version: Version) -> bool {
         self.until.is_none_or(|until| version.time <= until)
-            && (self.fingerprint).is_none_or(|fingerprint| {
+            && self.fingerprint.is_none_or(|fingerprint| {
                 Fingerprint::of(Some(version), fingerprint.bits) == fingerprint
             })
     }
@@ -211,7 +211,9 @@ impl Backup {
             topic.partitions = topic.partitions.max(counts.remove(&topic.id).unwrap_or(0));
         }
         let unnamed = counts.into_iter();
-        (self.catalog.topics).extend(unnamed.map(|(id, count)| CatalogTopic::unnamed(id, count)));
+        self.catalog
+            .topics
+            .extend(unnamed.map(|(id, count)| CatalogTopic::unnamed(id, count)));
         Ok(())
     }
 
@@ -305,7 +307,11 @@ impl Backup {
 
     /// The catalog's nodes that have never written to this store.
     pub fn absent_nodes(&self) -> impl Iterator<Item = NodeId> {
-        (self.catalog.nodes.iter().copied()).filter(|node| !self.indexes.contains_key(node))
+        self.catalog
+            .nodes
+            .iter()
+            .copied()
+            .filter(|node| !self.indexes.contains_key(node))
     }
 
     /// For each deleted topic among `topics`, reads the last indexes from before its deletion. Call this before
@@ -379,7 +385,10 @@ impl Backup {
         let named = self.manifests.get(&partition_key);
         let named = named.map_or(&[][..], Vec::as_slice);
         let listed = self.versions(folder).await?;
-        let versions = (listed.iter().copied()).chain(named.iter().filter_map(|named| named.0));
+        let versions = listed
+            .iter()
+            .copied()
+            .chain(named.iter().filter_map(|named| named.0));
         let newest = versions.filter(|version| choice.admits(*version)).max();
         let up_to = |version: Option<Version>| {
             let mut versions = listed.clone();
@@ -391,7 +400,9 @@ impl Backup {
         let read = self.newest_intact(folder, up_to(newest), &mut damaged);
         let mut manifest: Manifest = read.await?.unwrap_or_default();
         let earlier = manifest.earlier.clone();
-        let generation = (choice.generation).and_then(|number| earlier.get(number.checked_sub(1)?));
+        let generation = choice
+            .generation
+            .and_then(|number| earlier.get(number.checked_sub(1)?));
         let is_known = newest.is_some() || !named.is_empty();
         let is_lost = !damaged.is_empty() || (!is_known && self.on_damage == OnDamage::Skip);
         // Chunks are only searched for by name when restoring the latest state, because a name does not say when the

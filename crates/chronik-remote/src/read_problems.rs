@@ -98,16 +98,21 @@ impl ReadProblems {
     }
 
     fn end(&mut self, partition_key: PartitionKey) {
-        if (self.problems.remove(&partition_key)).is_some_and(|noted| !noted.problem.is_damage) {
+        if self
+            .problems
+            .remove(&partition_key)
+            .is_some_and(|noted| !noted.problem.is_damage)
+        {
             let others = self.problems.values_mut();
-            (others.filter(|noted| !noted.problem.is_damage))
+            others
+                .filter(|noted| !noted.problem.is_damage)
                 .for_each(|noted| noted.backoff.end_pause());
         }
     }
 
     /// Drops the problems whose records clients can no longer request from this node.
     pub fn retain(&mut self, is_evicted: impl Fn(PartitionKey, Offset) -> bool) {
-        (self.problems)
+        self.problems
             .retain(|partition_key, noted| is_evicted(*partition_key, noted.problem.offset));
     }
 

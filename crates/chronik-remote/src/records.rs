@@ -224,13 +224,12 @@ impl Archive {
         let mut offset = entry.base.max(manifest.log_start);
         let narrow = async {
             let chunk = if entry.is_page() {
-                (self
-                    .page(partition_key, entry)
+                self.page(partition_key, entry)
                     .await?
                     .0
                     .iter()
-                    .find(has_recent))
-                .copied()
+                    .find(has_recent)
+                    .copied()
             } else {
                 Some(*entry)
             };

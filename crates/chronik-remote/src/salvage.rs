@@ -101,7 +101,9 @@ impl Archive {
                     epoch,
                 ))
             } else {
-                (intact.into_iter().filter(|chunk| chunk.last_epoch >= epoch))
+                intact
+                    .into_iter()
+                    .filter(|chunk| chunk.last_epoch >= epoch)
                     .max_by_key(|chunk| (chunk.end, chunk.last_epoch))
             };
             if let Some(mut chunk) = best.filter(|chunk| chunk.end > position) {

@@ -256,8 +256,12 @@ impl Sweep {
             };
             let pages = reachable.pages;
             let mut is_named = reachable.is_named.into_iter();
-            (listing.pages).retain(|name| !pages.contains_key(name) && is_free(name));
-            (listing.chunks).retain(|name| is_named.next() == Some(false) && is_free(name));
+            listing
+                .pages
+                .retain(|name| !pages.contains_key(name) && is_free(name));
+            listing
+                .chunks
+                .retain(|name| is_named.next() == Some(false) && is_free(name));
             listing.chunks.shrink_to_fit();
             found.garbage = Garbage {
                 manifests: Vec::from_iter(expired),
@@ -351,10 +355,10 @@ impl Sweep {
             let Some((entry, start, read)) = reads.next().await else {
                 break;
             };
-            let is_current = (newest
+            let is_current = newest
                 .pages
-                .binary_search_by_key(&entry.name(), Entry::name))
-            .is_ok();
+                .binary_search_by_key(&entry.name(), Entry::name)
+                .is_ok();
             let chunks = match read {
                 Ok(page) => page.0,
                 Err(error) => match error.cause {
@@ -372,7 +376,10 @@ impl Sweep {
             }
         }
         reachable.pages = pages;
-        (newest.chunks.iter()).for_each(|chunk| reachable.add_needed_chunk(chunk));
+        newest
+            .chunks
+            .iter()
+            .for_each(|chunk| reachable.add_needed_chunk(chunk));
         Ok(None)
     }
 

@@ -473,7 +473,9 @@ impl Upload {
     #[must_use]
     pub fn error(&self) -> Option<&str> {
         let replacement = self.replacement.as_ref();
-        (self.backoff.error()).or_else(|| replacement?.backoff.error())
+        self.backoff
+            .error()
+            .or_else(|| replacement?.backoff.error())
     }
 
     /// The coverage of the backup, for the status report.

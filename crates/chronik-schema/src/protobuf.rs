@@ -141,7 +141,9 @@ impl Parsed {
             let [reader, writer] = [self, writer].map(|of| {
                 let mut imports = of.imports.clone();
                 if entries == Entries::Unmarked {
-                    (imports.iter_mut()).for_each(|(_, file)| normalize::resolve(file, entries));
+                    imports
+                        .iter_mut()
+                        .for_each(|(_, file)| normalize::resolve(file, entries));
                 }
                 (of.resolved(entries), imports)
             });

@@ -531,7 +531,8 @@ fn refused(why: &str) -> OidcError {
 }
 
 fn access_token(tokens: &Value) -> Result<&str, OidcError> {
-    (tokens["access_token"].as_str())
+    tokens["access_token"]
+        .as_str()
         .ok_or_else(|| OidcError::Unavailable("the provider sent no access token".to_owned()))
 }
 

@@ -150,7 +150,9 @@ impl Sessions {
         let own = entries.values().filter(|entry| is_own(entry));
         let has_many = own.count() >= SESSIONS_PER_USER_MAX;
         if has_many || entries.len() >= SESSIONS_MAX {
-            let candidates = (entries.iter()).filter(|(_, entry)| !has_many || is_own(entry));
+            let candidates = entries
+                .iter()
+                .filter(|(_, entry)| !has_many || is_own(entry));
             let oldest = candidates.min_by_key(|(_, entry)| entry.expiry);
             if let Some(oldest) = oldest.map(|(key, _)| *key) {
                 entries.remove(&oldest);
@@ -184,7 +186,7 @@ impl Sessions {
             ..
         } = entries.get_mut(key)?;
         let before = confirmation.turn();
-        let standing = (session.renewal.as_ref()).map_or(Standing::Valid, |renewal| {
+        let standing = session.renewal.as_ref().map_or(Standing::Valid, |renewal| {
             confirmation.on_request(renewal, own, now)
         });
         if confirmation.turn() != before {

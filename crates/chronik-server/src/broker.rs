@@ -202,7 +202,9 @@ impl Broker {
         now: Timestamp,
     ) -> Option<Rejected> {
         if self.disk_space.admits(now.as_millis(), bytes) {
-            (partition.needs_full_follower()).then_some(Rejected::FollowerDiskReserve)
+            partition
+                .needs_full_follower()
+                .then_some(Rejected::FollowerDiskReserve)
         } else {
             Some(Rejected::DiskReserve)
         }

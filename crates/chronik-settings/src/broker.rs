@@ -200,7 +200,8 @@ impl<'a> BrokerSettings<'a> {
     pub fn restore_window(self) -> Option<Duration> {
         let found = self.value("chronik.remote.restore.window.ms")?;
         let window = Duration::from_millis(found.value.trim().parse().ok()?);
-        (self.image.has_level(ChronikVersion::BackupSweep))
+        self.image
+            .has_level(ChronikVersion::BackupSweep)
             .then(|| window.max(2 * self.config.upload_interval))
     }
 

@@ -60,7 +60,9 @@ impl NodeConfig {
             let problem = format!("must not contain a login; set {USER} and {PASSWORD_FILE}");
             return refuse(URL, &problem);
         }
-        let rest = (url.strip_prefix("https://")).or_else(|| url.strip_prefix("http://"));
+        let rest = url
+            .strip_prefix("https://")
+            .or_else(|| url.strip_prefix("http://"));
         if rest.is_none_or(|rest| rest.is_empty() || rest.contains([',', ' ', '?', '#'])) {
             return refuse(URL, "must be one URL, such as https://registry:8081");
         }

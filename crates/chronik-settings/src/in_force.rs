@@ -145,7 +145,10 @@ impl<'a> InForce<'a> {
     /// Wraps a value that the cluster took once from the settings of one of its nodes, and has kept since.
     fn of_cluster(self, name: &str, text: Cow<'a, str>) -> Value<'a> {
         let is_default = self.settings.config.given(name) != Some(&*text)
-            && (self.settings.default(name)).is_some_and(|default| default.value == text);
+            && self
+                .settings
+                .default(name)
+                .is_some_and(|default| default.value == text);
         let origin = if is_default {
             Origin::Default
         } else {
@@ -155,7 +158,10 @@ impl<'a> InForce<'a> {
     }
 
     fn capped(self, segment_bytes: &'a str) -> Cow<'a, str> {
-        let sizes = (segment_bytes.parse::<u64>().ok()).zip(self.adjustments.segment_bytes_max);
+        let sizes = segment_bytes
+            .parse::<u64>()
+            .ok()
+            .zip(self.adjustments.segment_bytes_max);
         match sizes {
             Some((bytes, max)) if bytes > max => max.to_string().into(),
             _ => segment_bytes.into(),

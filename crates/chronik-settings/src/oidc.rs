@@ -83,12 +83,12 @@ impl NodeConfig {
                 .unwrap_or("groups")
                 .to_owned(),
             cli_client_id: get(row::CLI_CLIENT_ID)?.to_owned(),
-            application_users: (self
+            application_users: self
                 .text(row::APPLICATION_USERS)
                 .split([',', ';'])
-                .map(str::trim))
-            .map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned())
-            .collect(),
+                .map(str::trim)
+                .map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned())
+                .collect(),
             login_parameters: get(row::LOGIN_PARAMETERS).unwrap_or_default().to_owned(),
             tls: TlsSettings {
                 truststore: get(row::TRUSTSTORE).map(|path| Store::File(path.into())),

@@ -287,7 +287,9 @@ pub fn produce_rules(
             .map(|table| table.interval.saturating_add(config.table_wait_max)),
         tiering: read.tiering(),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
-        max_decompressed_record_bytes: (read.text("max.decompressed.message.bytes").parse())
+        max_decompressed_record_bytes: read
+            .text("max.decompressed.message.bytes")
+            .parse()
             .unwrap_or(usize::MAX),
         keys_required: read.has_policy("compact"),
         log_append_time: read.log_append_time(),

@@ -437,7 +437,9 @@ impl Host {
         let registry = self.state().registry.clone();
         let env = self.env(incarnation);
         let mut config = self.config();
-        let stand_in = (registry.as_ref()).map(|_| Arc::new(StandIn) as Arc<dyn SchemaRegistry>);
+        let stand_in = registry
+            .as_ref()
+            .map(|_| Arc::new(StandIn) as Arc<dyn SchemaRegistry>);
         let store = self.state().store.clone();
         let store = store.map(|store| store.attach(self.0.at, &env.clock, &mut config));
         match Box::pin(Node::start_with_services(env, config, stand_in, store)).await {

@@ -91,7 +91,8 @@ impl TargetCluster {
         } else {
             machine.disk.crash(&self.rng)
         }
-        (self.recorder).note(format_args!("{name} is down, with power: {has_power}"));
+        self.recorder
+            .note(format_args!("{name} is down, with power: {has_power}"));
         // As in `World::down`, cut the links first, because no other host may observe the order in which the sockets
         // close.
         let others = TARGET_NAMES.into_iter().chain([MIGRATOR]);

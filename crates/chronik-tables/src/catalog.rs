@@ -72,7 +72,7 @@ impl Catalog {
             .map(|part| percent_decode_str(part).decode_utf8_lossy())
             .collect();
         let parts: Vec<_> = parts.iter().map(AsRef::as_ref).collect();
-        let has_parent = (query.split('&')).any(|pair| {
+        let has_parent = query.split('&').any(|pair| {
             pair.strip_prefix("parent=")
                 .is_some_and(|parent| !parent.is_empty())
         });

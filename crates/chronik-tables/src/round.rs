@@ -210,7 +210,9 @@ impl<'a> Source<'a> {
         }
         let file = Some(rows.file.finish()?).filter(|file| file.statistics.rows > 0);
         Ok(Read {
-            _memory: (self.limits).hold(file.as_ref().map_or(0, |file| file.bytes.len())),
+            _memory: self
+                .limits
+                .hold(file.as_ref().map_or(0, |file| file.bytes.len())),
             file,
             columns: rows.converter.columns,
             compacted,

@@ -117,7 +117,8 @@ impl Status {
             ("removal of expired rows", &self.retention_error),
             ("sweep", &self.sweep_error),
         ];
-        let upkeep_error = (maintenance.into_iter())
+        let upkeep_error = maintenance
+            .into_iter()
             .find_map(|(step, error)| Some(format!("{step}: {}", error.as_ref()?)));
         TableReport {
             name: topic.into(),
@@ -135,7 +136,9 @@ impl Status {
                 })
                 .collect(),
             lag_offsets: self.lag.map_or(-1, |lag| signed(lag.into())),
-            complete_age_ms: (self.complete).map_or(-1, |at| signed(now.since(at).as_millis())),
+            complete_age_ms: self
+                .complete
+                .map_or(-1, |at| signed(now.since(at).as_millis())),
             has_caught_up: self.caught_up.is_some(),
             is_behind: now.since(self.caught_up.unwrap_or(self.assigned_at))
                 > 2 * self.interval + BEHIND_MARGIN,

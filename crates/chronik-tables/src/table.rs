@@ -41,9 +41,10 @@ impl Table {
         let root = match &store.url {
             // Iceberg's readers do not decode percent signs.
             StoreUrl::Directory(path) => format!("file://{}", path.display()),
-            StoreUrl::Bucket(_) => {
-                (store.objects.url_for_readers()).unwrap_or_else(|| store.url.to_string())
-            }
+            StoreUrl::Bucket(_) => store
+                .objects
+                .url_for_readers()
+                .unwrap_or_else(|| store.url.to_string()),
         };
         Self {
             objects: Arc::clone(&store.objects),

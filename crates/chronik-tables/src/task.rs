@@ -352,7 +352,10 @@ impl Task {
         // Subtract excessive clock skew, because a snapshot dated in the future would keep all later snapshots from
         // expiring.
         let clock = &self.shared.clock;
-        (clock.wall().as_millis()).saturating_sub(clock.excessive_skew_ms().unwrap_or(0))
+        clock
+            .wall()
+            .as_millis()
+            .saturating_sub(clock.excessive_skew_ms().unwrap_or(0))
     }
 
     fn update(&self, change: impl FnOnce(&mut Status)) {

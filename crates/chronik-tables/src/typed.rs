@@ -111,7 +111,9 @@ impl<'a> Converter<'a> {
         let mut decoded = Decoded::default();
         let key = self.decode(record, true).await?;
         let value = self.decode(record, false).await?;
-        let may_be_plain = (record.key.as_deref())
+        let may_be_plain = record
+            .key
+            .as_deref()
             .is_some_and(|key| may_be_plain_key(header(record, KEY_HEADER), key));
         decoded.keeps_key_bytes = may_be_plain;
         match key {

@@ -155,7 +155,9 @@ impl Shared {
             erasures: Mutex::default(),
             commit_now: Notify::new(),
         });
-        (self.tables.lock()).insert(topic.to_owned(), Arc::clone(&controls));
+        self.tables
+            .lock()
+            .insert(topic.to_owned(), Arc::clone(&controls));
         controls
     }
 

@@ -108,7 +108,9 @@ impl Stores {
         now: u64,
     ) -> Result<(), String> {
         let (leaf, issuers) = chain.split_first().ok_or("is missing")?;
-        let mut verifier = (self.credentials.server_verifier())
+        let mut verifier = self
+            .credentials
+            .server_verifier()
             .map_err(|error| format!("cannot be verified: {error}"))?;
         verifier.skip_host_name_check |= host.is_none();
         let name = ServerName::try_from(host.unwrap_or("any"));

@@ -111,7 +111,9 @@ impl Trust {
                 |subject: &[u8]| sent.iter().any(|certificate| certificate.issuer == subject);
             sent.iter()
                 .any(|certificate| certificate.has_name_constraints)
-                || (self.parsed()).any(|ca| ca.has_name_constraints && is_issuer(ca.subject))
+                || self
+                    .parsed()
+                    .any(|ca| ca.has_name_constraints && is_issuer(ca.subject))
         })
     }
 

@@ -47,7 +47,10 @@ impl ByteRate {
 
     /// Corrects an estimate: work that was counted as `spent` bytes has turned out to be `actual` bytes.
     pub fn correct(&mut self, spent: u64, actual: u64) {
-        let paid_at = (self.paid_at.as_nanos()).saturating_add(self.nanos_for(actual));
+        let paid_at = self
+            .paid_at
+            .as_nanos()
+            .saturating_add(self.nanos_for(actual));
         self.paid_at = Instant::from_nanos(paid_at.saturating_sub(self.nanos_for(spent)));
     }
 
@@ -58,7 +61,8 @@ impl ByteRate {
 
     fn nanos_for(&self, bytes: u64) -> u64 {
         let nanos = |rate: u64| u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
-        (self.rate).map_or(0, |rate| u64::try_from(nanos(rate)).unwrap_or(u64::MAX))
+        self.rate
+            .map_or(0, |rate| u64::try_from(nanos(rate)).unwrap_or(u64::MAX))
     }
 }
 

@@ -19,17 +19,20 @@ pub(super) fn test(run: &Run) -> Result<(), String> {
     if changed == Changed::default() {
         return append(&run.log, "no crate with tests has changed");
     }
-    let others =
-        (changed.has_others()).then(|| run.cargo(for_tests(changed.cargo("--no-fail-fast"))));
+    let others = changed
+        .has_others()
+        .then(|| run.cargo(for_tests(changed.cargo("--no-fail-fast"))));
     let simulator = changed.has_simulator.then(|| sim(run));
     all(others.into_iter().chain(simulator))
 }
 
 pub(super) fn clippy(run: &Run) -> Result<(), String> {
     let changed = Changed::find(run)?;
-    let others = (changed.has_others())
+    let others = changed
+        .has_others()
         .then(|| messages::forbid_warnings(run, || Ok(changed.cargo("--no-run"))));
-    let simulator = (changed.has_simulator)
+    let simulator = changed
+        .has_simulator
         .then(|| messages::forbid_warnings(run, || Ok(sim_tests("--no-run"))));
     all(others.into_iter().chain(simulator))
 }
@@ -58,7 +61,10 @@ impl Changed {
             let name = package["name"].as_str().unwrap_or_default();
             let manifest = Path::new(package["manifest_path"].as_str().unwrap_or_default());
             let folder = manifest.parent().unwrap_or(manifest);
-            if !(files.lines()).any(|file| root().join(file).starts_with(folder)) {
+            if !files
+                .lines()
+                .any(|file| root().join(file).starts_with(folder))
+            {
                 continue;
             }
             if name == SIMULATOR {

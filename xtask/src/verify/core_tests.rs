@@ -54,7 +54,7 @@ const END_TO_END: &[&str] = &["--test=e2e"];
 const FEATURES: &[&str] = &[
     "acls::a_revoked_right_ends_a_parked_fetch",
     "backup::tiering::evicted_records_are_found_by_offset_and_time",
-    "backup::topics_return_with_their_settings",
+    "backup::a_restore_brings_back_configs",
     "cluster::scenarios::s09_",
     "cluster::scenarios::s10_",
     "compact::the_last_value_of_every_key_is_read",

@@ -102,7 +102,8 @@ impl Process {
     pub(super) fn new(command: &str) -> Result<Self, String> {
         let mut words = shlex::split(command).unwrap_or_default().into_iter();
         Ok(Self {
-            program: (words.next())
+            program: words
+                .next()
                 .ok_or_else(|| format!("{PROCESS} has no command, or an unclosed quote"))?,
             args: words.collect(),
             state: Mutex::default(),

@@ -229,7 +229,7 @@ impl RegistrySettings {
             ..TlsSettings::default()
         };
         let prefix = self.prefix;
-        (tls.client_config())
+        tls.client_config()
             .map_err(|error| usage(format!("the TLS settings of the {prefix}: {error}")))
     }
 }

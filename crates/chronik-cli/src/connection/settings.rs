@@ -399,7 +399,9 @@ impl Settings {
     /// Discards the registry settings if `profile` names another cluster, because the same ids refer to different
     /// schemas there.
     pub(super) fn forget_registry_of_other_cluster(&mut self, profile: &Self) {
-        if (self.get(BOOTSTRAP).zip(profile.get(BOOTSTRAP)))
+        if self
+            .get(BOOTSTRAP)
+            .zip(profile.get(BOOTSTRAP))
             .is_some_and(|(own, other)| own != other)
         {
             self.0.retain(|name, _| !is_of_registry(name));

@@ -288,7 +288,7 @@ impl Member {
             };
             let heartbeat = async {
                 let coordinator = self.membership.connect(&self.client).await?;
-                (self.membership)
+                self.membership
                     .heartbeat(&coordinator, assignment.generation)
                     .await
             };

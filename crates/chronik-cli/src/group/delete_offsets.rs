@@ -83,7 +83,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     });
     let json =
         json!({ "group": group, "deleted": !is_dry_run, "offsets": rows.collect::<Vec<_>>() });
-    let rows = (offsets.iter())
+    let rows = offsets
+        .iter()
         .map(|((topic, id), offset)| vec![topic.clone(), id.to_string(), offset.to_string()]);
     let table = table(&["TOPIC", "PARTITION", "OFFSET"], &[1, 2], rows);
     let outcome = if is_dry_run {

@@ -67,7 +67,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
 /// The total lag of each group.
 async fn lags(client: &Client, groups: &[ListedGroup]) -> Vec<Option<i64>> {
     let states = client.group_states(groups, RESPONSE_TIMEOUT).await;
-    let read: Vec<_> = (groups.iter())
+    let read: Vec<_> = groups
+        .iter()
         .map(|group| states.partitions(&group.group))
         .collect();
     let mut partition_keys = BTreeSet::new();

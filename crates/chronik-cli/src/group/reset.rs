@@ -117,7 +117,10 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     }
     if let ResetTarget::Offset(number) = target
         && timestamps::is_plausible(number)
-        && (plan.offsets.values()).any(|planned| planned.offset.get() < number)
+        && plan
+            .offsets
+            .values()
+            .any(|planned| planned.offset.get() < number)
     {
         note(&format!(
             "chronik: warning: a number in --to is an offset; for that time, pass --to {}",
@@ -144,7 +147,9 @@ async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
             Err(has_members())
         };
     }
-    let offsets = (plan.offsets.iter())
+    let offsets = plan
+        .offsets
+        .iter()
         .map(|(partition_key, planned)| (partition_key.clone(), planned.offset))
         .collect_btree();
     let done = client.set_group_offsets(group, &offsets).await;

@@ -70,7 +70,10 @@ impl Observer for Console {
         self.metrics.on_progress(progress);
         let line = describe(progress);
         if self.is_service {
-            let is_due = (self.reminded_at.get()).is_none_or(|at| at.elapsed() >= REMINDER);
+            let is_due = self
+                .reminded_at
+                .get()
+                .is_none_or(|at| at.elapsed() >= REMINDER);
             if progress.waiting.is_some() && is_due {
                 self.reminded_at.set(Some(Instant::now()));
                 self.warning(&line);
@@ -84,7 +87,8 @@ impl Observer for Console {
     }
 
     fn verifying(&self, done: usize, total: usize) {
-        (self.progress).show(&format!("compared {done} of {total} partitions"));
+        self.progress
+            .show(&format!("compared {done} of {total} partitions"));
     }
 
     fn following(&self, followed: &Followed) {
@@ -92,13 +96,14 @@ impl Observer for Console {
     }
 
     fn planning(&self, done: usize, total: usize) {
-        (self.progress).show(&format!(
+        self.progress.show(&format!(
             "read the manifests of {done} of {total} partitions"
         ));
     }
 
     fn checking(&self, done: u64, total: u64) {
-        (self.progress).show(&format!("checked {} of {}", size(done), size(total)));
+        self.progress
+            .show(&format!("checked {} of {}", size(done), size(total)));
     }
 
     fn returning(&self, records: u64) {

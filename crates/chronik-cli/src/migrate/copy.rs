@@ -98,7 +98,9 @@ pub(super) async fn run(
     });
     output::result(args, &json, &summary(topics.len(), &report))?;
     if let Some(StoppedPartition { reason, .. }) = report.stopped.first() {
-        let names = (report.stopped.iter())
+        let names = report
+            .stopped
+            .iter()
             .map(|stopped| format!("{}-{}", stopped.topic, stopped.partition));
         return Err(failure(format!(
             "{} stopped: {reason}. What was copied is kept",

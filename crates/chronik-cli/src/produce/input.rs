@@ -62,11 +62,14 @@ impl Input {
         let encoders = encoding.encoders();
         match self {
             _ if encoders.key.or(encoders.value).is_none() => self.record(piece, now),
-            Self::Lines(LineFormat::Json) => (record_json::read_with(piece, now, encoders)
-                .map(Some))
-            .map_err(|error| without_position(&error).to_owned()),
+            Self::Lines(LineFormat::Json) => record_json::read_with(piece, now, encoders)
+                .map(Some)
+                .map_err(|error| without_position(&error).to_owned()),
             Self::Lines(_) if encoders.value.is_some() && piece.trim_ascii().is_empty() => Ok(None),
-            _ => (self.record(piece, now)?.map(|given| encoding.apply(given))).transpose(),
+            _ => self
+                .record(piece, now)?
+                .map(|given| encoding.apply(given))
+                .transpose(),
         }
     }
 
@@ -78,7 +81,8 @@ impl Input {
         };
         match self {
             Self::Files(_) => Ok(Some(value(piece))),
-            Self::Lines(LineFormat::Json) => (record_json::read(piece, now).map(Some))
+            Self::Lines(LineFormat::Json) => record_json::read(piece, now)
+                .map(Some)
                 .map_err(|error| without_position(&error).to_owned()),
             Self::Lines(LineFormat::Text { separator, null }) => {
                 let (key, rest) = match separator {

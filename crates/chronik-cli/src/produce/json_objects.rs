@@ -51,7 +51,8 @@ impl JsonObjects {
             ));
         }
         let reason = "the JSON array is incomplete: its closing bracket is missing";
-        (self.is_in_array).then(|| (InputLocation::Line(last_line), Err(reason.to_owned())))
+        self.is_in_array
+            .then(|| (InputLocation::Line(last_line), Err(reason.to_owned())))
     }
 
     fn scan(

@@ -116,7 +116,10 @@ fn cluster_text(cluster: &ListedCluster) -> String {
 pub(super) fn topic_table(topics: &[ListedTopic]) -> String {
     let rows = topics.iter().map(|listed| {
         let remarks = [
-            (listed.topic.deleted).map(|time| format!("deleted {}", rfc3339(time.as_millis()))),
+            listed
+                .topic
+                .deleted
+                .map(|time| format!("deleted {}", rfc3339(time.as_millis()))),
             listed
                 .has_opted_out
                 .then(|| "chronik.remote.backup=false".to_owned()),

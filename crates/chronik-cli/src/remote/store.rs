@@ -79,7 +79,10 @@ fn parse(text: &str) -> Result<StoreUrl, String> {
 
 /// Returns the nodes' `chronik.remote.url`. `option` is the flag that the error suggests if there is none.
 pub(super) async fn cluster_url(client: &Client, option: &str) -> Result<StoreUrl, Failure> {
-    let operations = (client.describe_operations(false).await).map_err(cluster::explain)?;
+    let operations = client
+        .describe_operations(false)
+        .await
+        .map_err(cluster::explain)?;
     let backup = operations.nodes.into_values().find_map(|node| node.backup);
     let text = || format!("the cluster has no chronik.remote.url; name the store with {option}");
     let url = backup.ok_or_else(|| failure(text()))?.url;

@@ -98,7 +98,9 @@ async fn loss(client: &Client, window: &ShorterWindow<'_>) -> String {
     let read = async {
         let store = open_store(&window.backup.url.parse().ok()?, false);
         let topics = deleted_topics(&store, client.cluster().id.clone()?).await;
-        let lost = (topics.ok()?.into_iter())
+        let lost = topics
+            .ok()?
+            .into_iter()
             .filter(|topic| topic.is_expired(Timestamp::from_millis(start)));
         Some(lost.map(|topic| topic.name).collect())
     };

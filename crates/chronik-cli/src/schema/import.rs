@@ -197,7 +197,10 @@ async fn copy(
         go_on()?;
         let subject = &placeholder.subject;
         let action = format!("reserve the id {} with", placeholder.id);
-        (target.import(placeholder).await).map_err(|error| refused(subject, &action, &error))?;
+        target
+            .import(placeholder)
+            .await
+            .map_err(|error| refused(subject, &action, &error))?;
         remove(target, subject).await?;
     }
     for (index, version) in plan.versions.iter().enumerate() {

@@ -76,7 +76,7 @@ impl Proposal {
 
     /// Returns the number of the subject's version that already has this schema, if any.
     async fn registered(&self) -> Result<Option<i32>, Failure> {
-        let found = (self.registry).lookup(
+        let found = self.registry.lookup(
             &self.subject,
             &self.definition,
             self.normalize,
@@ -95,8 +95,9 @@ impl Proposal {
     }
 
     async fn check(&self, number: Option<i32>) -> Result<Vec<String>, Failure> {
-        let messages =
-            (self.registry).check(&self.subject, number, &self.definition, self.normalize);
+        let messages = self
+            .registry
+            .check(&self.subject, number, &self.definition, self.normalize);
         messages.await.map_err(explain)
     }
 

@@ -98,7 +98,9 @@ async fn connect_to_scope(args: &ArgMatches) -> Result<Registry, crate::Failure>
     }
     let registry = connect(args).await?;
     if scope != context_of(scope)
-        && (registry.versions(scope, Deleted::Hidden).await)
+        && registry
+            .versions(scope, Deleted::Hidden)
+            .await
             .is_err_and(|error| error.is_not_found())
     {
         note(&format!(

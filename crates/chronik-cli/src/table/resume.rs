@@ -87,7 +87,10 @@ async fn resume(
         from_beginning,
     };
     let change = [ConfigChange::Set(RESUME.to_owned(), resume.encode())];
-    (client.alter_topic_configs(topic, &change).await).map_err(cluster::explain)?;
+    client
+        .alter_topic_configs(topic, &change)
+        .await
+        .map_err(cluster::explain)?;
     let gains = if from_beginning {
         "all records of the topic"
     } else {

@@ -14,7 +14,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) fn wait_option() -> Arg {
     let help = "With a backup, wait this long for the upload of the last records; 0s does not wait";
-    (option("backup-wait", "DURATION", help).default_value("30s")).value_parser(duration)
+    option("backup-wait", "DURATION", help)
+        .default_value("30s")
+        .value_parser(duration)
 }
 
 /// Waits for the upload of the topics' last records, and returns whether there is a backup. A failed upload is only a

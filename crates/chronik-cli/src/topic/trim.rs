@@ -61,7 +61,8 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
     let topic = super::name(args);
     let client = cluster::connect(args).await?;
     let offset = args.get_one::<i64>("offset").copied().map(Offset::new);
-    let target = (offset.map(TrimTarget::Offset))
+    let target = offset
+        .map(TrimTarget::Offset)
         .or_else(|| before.map(TrimTarget::Time))
         .unwrap_or(TrimTarget::End);
     let mut trims = plan(&client, &topic, args, target).await?;
@@ -96,7 +97,9 @@ async fn trim(args: &ArgMatches, before: Option<Timestamp>) -> Outcome {
         guard::warn_or_ask(args, &warnings, "delete them")?;
         super::backup::await_upload(args, &client, std::slice::from_ref(&topic)).await;
     }
-    let starts = (client.trim(&topic, &due).await)
+    let starts = client
+        .trim(&topic, &due)
+        .await
         .map_err(|failed| failure(failed.describe(&topic, &cluster::words(&failed.error))))?;
     for trim in &mut trims {
         trim.to = starts.get(&trim.partition).copied().unwrap_or(trim.to);

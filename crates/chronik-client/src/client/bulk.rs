@@ -52,9 +52,9 @@ impl Client {
             };
             self.try_any(&request, |response| {
                 let results = response.results.into_iter();
-                let mut by_name: BTreeMap<_, _> = (results
-                    .map(|result| (result.resource_name.to_string(), result)))
-                .collect_btree();
+                let mut by_name: BTreeMap<_, _> = results
+                    .map(|result| (result.resource_name.to_string(), result))
+                    .collect_btree();
                 let of_topic = |topic: &String| {
                     let found = Vec::from_iter(by_name.remove(topic));
                     entries(first(ApiKey::DescribeConfigs, topic, found)?)
@@ -127,7 +127,8 @@ impl Client {
         changes: &'a [(String, Vec<ConfigChange>)],
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            let resources = (changes.iter())
+            let resources = changes
+                .iter()
                 .map(|(topic, changes)| alterations(&ConfigTarget::Topic(topic.clone()), changes));
             let request = m::IncrementalAlterConfigsRequest {
                 resources: resources.collect(),
@@ -263,9 +264,12 @@ impl Client {
                     }
                 }
             }
-            let whole = (found.into_iter())
+            let whole = found
+                .into_iter()
                 .filter(|(name, (count, _))| *count == topics[*name].partitions.len());
-            (whole.map(|(name, (_, bytes))| (name.clone(), bytes))).collect_btree()
+            whole
+                .map(|(name, (_, bytes))| (name.clone(), bytes))
+                .collect_btree()
         })
     }
 }

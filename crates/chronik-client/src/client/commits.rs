@@ -102,7 +102,8 @@ impl Client {
             }
         }
         for name in names {
-            (all.entry(name.to_string())).or_insert_with(|| Err(failure.clone()));
+            all.entry(name.to_string())
+                .or_insert_with(|| Err(failure.clone()));
         }
         all
     }
@@ -159,10 +160,10 @@ impl Client {
             });
             commits.collect_btree()
         };
-        Ok((groups
+        Ok(groups
             .into_iter()
-            .map(|(name, found)| (name, found.map(commits))))
-        .collect())
+            .map(|(name, found)| (name, found.map(commits)))
+            .collect())
     }
 
     /// Sets offsets of a group that has no members. The offsets carry no leader epoch, because an epoch from another
@@ -174,8 +175,9 @@ impl Client {
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
             let commits = commits.iter();
-            let commits: Vec<_> =
-                (commits.map(|(at, commit)| (at, commit.offset, &*commit.metadata))).collect();
+            let commits: Vec<_> = commits
+                .map(|(at, commit)| (at, commit.offset, &*commit.metadata))
+                .collect();
             for commits in commits.chunks(OFFSETS_PER_COMMIT) {
                 self.commit_without_member(group, commits).await?;
             }
@@ -233,7 +235,9 @@ async fn committed(
     }
     let of_group = |group| (commits(&group, topics), group);
     let groups = groups.into_iter().map(of_group);
-    Ok((groups.map(|(commits, group)| (group.group_id.to_string(), commits))).collect())
+    Ok(groups
+        .map(|(commits, group)| (group.group_id.to_string(), commits))
+        .collect())
 }
 
 /// Converts a single-group OffsetFetch response to the multi-group form of the later versions.
@@ -267,7 +271,11 @@ fn commits(
     let check = |code| ClientError::check(ApiKey::OffsetFetch, &group.group_id, code, None);
     check(group.error_code)?;
     let mut commits = Commits::new();
-    for topic in (group.topics.iter()).filter(|topic| topics.contains(topic.name.as_str())) {
+    for topic in group
+        .topics
+        .iter()
+        .filter(|topic| topics.contains(topic.name.as_str()))
+    {
         for partition in &topic.partitions {
             check(partition.error_code)?;
             if partition.committed_offset >= 0 {

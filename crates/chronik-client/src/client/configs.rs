@@ -319,7 +319,9 @@ fn documented(result: DescribeConfigsResult) -> Result<Vec<DocumentedConfig>, Cl
             read_only: config.read_only,
             sensitive: config.is_sensitive,
         };
-        let synonyms = (config.synonyms.iter())
+        let synonyms = config
+            .synonyms
+            .iter()
             .map(|synonym| entry(&synonym.name, synonym.value.as_deref(), synonym.source));
         DocumentedConfig {
             entry: entry(&config.name, config.value.as_deref(), config.config_source),

@@ -153,7 +153,10 @@ fn existing(
     let mut existing = Partitions::new();
     let mut missing = Vec::new();
     for (topic, id) in committed.keys() {
-        if (topics.get(topic)).is_some_and(|found| found.partitions.contains_key(id)) {
+        if topics
+            .get(topic)
+            .is_some_and(|found| found.partitions.contains_key(id))
+        {
             existing.entry(topic.clone()).or_default().push(*id)
         } else {
             missing.push((topic.clone(), *id))

@@ -232,7 +232,9 @@ impl Client {
                 contact_ago: millis(image.leader_contact_ms),
                 clock_ahead_ms: image.time_ms - (before + after) / 2,
                 clock_error_ms: (after - before).max(0) / 2 + 1,
-                stalls: (image.stalls.iter())
+                stalls: image
+                    .stalls
+                    .iter()
                     .filter_map(|stall| Some((stall.cause.to_string(), millis(stall.waited_ms)?)))
                     .collect(),
                 intended_voters: nodes(image.intended_voters),

@@ -56,7 +56,9 @@ impl AbortedQueues {
             let queue = queues.entry(transaction.producer_id).or_default();
             queue.push(transaction.first_offset);
         }
-        (queues.values_mut()).for_each(|queue| queue.sort_by_key(|first| Reverse(*first)));
+        queues
+            .values_mut()
+            .for_each(|queue| queue.sort_by_key(|first| Reverse(*first)));
         Self(queues)
     }
 

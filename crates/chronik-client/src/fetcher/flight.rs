@@ -207,14 +207,20 @@ impl Fetcher {
             IsolationLevel::ReadCommitted => data.aborted_transactions.unwrap_or_default(),
             IsolationLevel::ReadUncommitted => Vec::new(),
         };
-        let mut queues = (self.options.checks_aborted_list).then(|| AbortedQueues::new(&listed));
+        let mut queues = self
+            .options
+            .checks_aborted_list
+            .then(|| AbortedQueues::new(&listed));
         let mut aborted = AbortedTransactions::new(listed);
         let records = data.records.unwrap_or_default();
         let found = split(&records).map_err(|error| damaged(key, cursor.position, error))?;
         for (header, batch) in found {
             let is_aborted = aborted.covers(&header, &batch);
             let is_skipped = is_aborted && !header.is_control() && header.count > 0;
-            if (queues.as_mut()).is_some_and(|queues| queues.skips(&header, &batch) != is_skipped) {
+            if queues
+                .as_mut()
+                .is_some_and(|queues| queues.skips(&header, &batch) != is_skipped)
+            {
                 return Err(ClientError::AbortedList {
                     topic: key.0.to_string(),
                     partition: key.1,

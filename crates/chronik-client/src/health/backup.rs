@@ -75,8 +75,10 @@ pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
             groups.join("; ")
         ));
     }
-    let windows =
-        (operations.nodes.iter()).filter_map(|(id, node)| Some((node.backup.as_ref()?.window, id)));
+    let windows = operations
+        .nodes
+        .iter()
+        .filter_map(|(id, node)| Some((node.backup.as_ref()?.window, id)));
     let length = |(window, _): &(Option<Duration>, _)| window.unwrap_or(Duration::MAX);
     let longest = windows.clone().map(|entry| length(&entry)).max();
     if let Some((Some(window), id)) = windows

@@ -68,7 +68,9 @@ impl<'a> BackupStatus<'a> {
         let backups: Vec<_> = nodes.values().flat_map(|node| &node.backup).collect();
         let mut problems = backup_problems(operations);
         problems.extend(backup_warnings(operations));
-        let silent = (nodes.iter()).filter(|(_, node)| node.version.is_none() && node.leaders > 0);
+        let silent = nodes
+            .iter()
+            .filter(|(_, node)| node.version.is_none() && node.leaders > 0);
         problems.extend(
             silent.map(|(id, _)| format!("node {id} does not respond, so its backup is unknown")),
         );
@@ -96,7 +98,9 @@ impl<'a> BackupStatus<'a> {
             ));
         }
         let incomplete = backups.iter().flat_map(|backup| &backup.incomplete_topics);
-        let shortened = (backups.iter()).flat_map(|backup| &backup.shortened_partitions);
+        let shortened = backups
+            .iter()
+            .flat_map(|backup| &backup.shortened_partitions);
         Self {
             incomplete: incomplete.collect_btree(),
             shortened: shortened.collect_btree(),
@@ -123,7 +127,11 @@ impl<'a> BackupStatus<'a> {
 
     /// Whether all responding nodes have connected to the same store.
     pub fn is_shared(&self) -> bool {
-        let responding = (self.operations.nodes.values()).filter(|node| node.version.is_some());
+        let responding = self
+            .operations
+            .nodes
+            .values()
+            .filter(|node| node.version.is_some());
         let ids = responding.map(|node| node.backup.as_ref()?.store_id);
         let ids: BTreeSet<_> = ids.collect_btree();
         ids.len() == 1 && !ids.contains(&None)
@@ -234,7 +242,10 @@ impl<'a> ShorterWindow<'a> {
     /// The text of the warning. `start` is [`Self::start_ms`] as text, and `lost` lists the topics that were deleted
     /// before that time, if they are known.
     pub fn warning(&self, start: &str, lost: Option<Vec<String>>) -> String {
-        let before = (self.backup.window).map_or_else(|| "unlimited".to_owned(), span);
+        let before = self
+            .backup
+            .window
+            .map_or_else(|| "unlimited".to_owned(), span);
         let after = span(self.effective);
         let mut text = format!("the restore window shrinks from {before} to {after}");
         if self.requested < self.effective {

@@ -181,7 +181,8 @@ impl TablesStatus {
             .filter(|response| !response.reports.is_empty());
         let silent = responses.iter().filter(|(_, response)| response.is_none());
         let mut status = Self {
-            url: (responding.values())
+            url: responding
+                .values()
                 .find_map(|response| Some(response.url.as_ref()?.to_string())),
             has_registry: writers.all(|writer| writer.has_registry),
             tables: tables.collect(),

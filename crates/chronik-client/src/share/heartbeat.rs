@@ -108,7 +108,10 @@ async fn run(
         };
         epoch = response.member_epoch;
         if let Some(assigned) = response.assignment.map(|all| all.topic_partitions) {
-            if (assigned.iter()).any(|topic| !names.contains_key(&topic.topic_id)) {
+            if assigned
+                .iter()
+                .any(|topic| !names.contains_key(&topic.topic_id))
+            {
                 resolve(client, topics, &mut names).await;
             }
             let mut assignment = BTreeMap::new();

@@ -51,7 +51,10 @@ pub(super) async fn deleted_topics(call: &Call) -> Outcome {
     }
     let topics = restorable_topics(call).await?;
     let existing = call.cluster.client.all_topics().await?;
-    let address = (call.user.advertised_addresses()).remove(&call.user.node_id());
+    let address = call
+        .user
+        .advertised_addresses()
+        .remove(&call.user.node_id());
     let bootstrap = address.map_or_else(String::new, |address| {
         format!(" --bootstrap {}", shell_word(address))
     });

@@ -33,7 +33,9 @@ pub(super) async fn list(call: &Call) -> Outcome {
 /// Returns the latest metrics of one client instance. The request must name the node, because the same instance id can
 /// have a different owner on each node.
 pub(super) async fn describe(call: &Call) -> Outcome {
-    let id: Uuid = (call.name()?.parse())
+    let id: Uuid = call
+        .name()?
+        .parse()
         .map_err(|_| ApiError::invalid("`name` is not a client instance id"))?;
     let node = call.parameter("node")?.and_then(|text| text.parse().ok());
     let node: i32 = node.ok_or_else(|| ApiError::invalid("`node` is not a node id"))?;

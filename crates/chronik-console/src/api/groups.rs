@@ -31,7 +31,8 @@ pub(super) async fn list(call: &Call) -> Outcome {
     for (node, error) in &states.failures {
         unavailable.add(*node, error);
     }
-    let mut rows: Vec<_> = (groups.iter())
+    let mut rows: Vec<_> = groups
+        .iter()
         .map(|group| (group, states.partitions(&group.group)))
         .collect();
     if let Some(topic) = call.parameter("topic")? {

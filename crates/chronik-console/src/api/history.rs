@@ -21,7 +21,9 @@ struct Intervals {
 
 pub(super) async fn traffic(call: &Call) -> Outcome {
     let mut unavailable = Unavailable::default();
-    let reports = (call.cluster).reports(Report::TrafficHistory, &mut unavailable);
+    let reports = call
+        .cluster
+        .reports(Report::TrafficHistory, &mut unavailable);
     let reports = reports.await?;
     respond(sum_traffic(reports, unavailable))
 }

@@ -173,7 +173,9 @@ mod tests {
             partition(&[2, 3], &[3]),
         ];
         let mut topic = ReplicatedTopic::default();
-        (topic.partitions).extend((0..).map(PartitionId::new).zip(partitions));
+        topic
+            .partitions
+            .extend((0..).map(PartitionId::new).zip(partitions));
         let topics = BTreeMap::from([("t".to_owned(), topic)]);
         let mut operations = Operations::default();
         for id in 1..=3 {

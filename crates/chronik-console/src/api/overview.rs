@@ -21,7 +21,9 @@ pub(super) async fn session(call: &Call) -> Outcome {
     let groups = call.user.principal().groups();
     let groups = (matches!(groups, Groups::Known(_)) || call.user.principal().is_oidc())
         .then(|| Vec::from_iter(groups.names()));
-    let account = (call.user.account())
+    let account = call
+        .user
+        .account()
         .map(|(name, is_renewable)| json!({ "name": name, "renewable": is_renewable }));
     Ok(json!({
         "principal": call.user.principal().as_str(),

@@ -174,7 +174,10 @@ async fn affected_topics(call: &Call, target: &ConfigTarget) -> Result<Topics, A
         return Ok(call.cluster.topics(&[name.clone()].into()).await?);
     }
     let mut topics = call.cluster.client.all_topics().await?;
-    topics.retain(|name, _| (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)));
+    topics.retain(|name, _| {
+        call.user
+            .may(AclOperation::DescribeConfigs, Resource::topic(name))
+    });
     Ok(topics)
 }
 
@@ -209,8 +212,9 @@ async fn window_warning(call: &Call, millis: &str) -> Result<Option<String>, Api
     };
     let start = window.start_ms(call.clock.wall().as_millis());
     let lost = backup::restorable_topics(call).await.ok().map(|topics| {
-        let lost =
-            (topics.into_iter()).filter(|topic| topic.is_expired(Timestamp::from_millis(start)));
+        let lost = topics
+            .into_iter()
+            .filter(|topic| topic.is_expired(Timestamp::from_millis(start)));
         lost.map(|topic| topic.name).collect()
     });
     Ok(Some(window.warning(&rfc3339(start), lost)))

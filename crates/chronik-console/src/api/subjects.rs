@@ -70,7 +70,9 @@ pub(super) async fn list(call: &Call) -> Outcome {
 /// Whether the subject is `T-key`, `T-value` or `T-RECORD`, where `prefix` is `T-`. A subject with another hyphen
 /// belongs to a topic with a longer name.
 fn is_named_after(prefix: &str, subject: &str) -> bool {
-    (subject.strip_prefix(prefix)).is_some_and(|rest| !rest.contains('-'))
+    subject
+        .strip_prefix(prefix)
+        .is_some_and(|rest| !rest.contains('-'))
 }
 
 /// Fills `latest` with a summary of each subject's latest version. A subject without a live version gets `null`, and

@@ -44,7 +44,8 @@ impl Transport for External {
 /// Reads the password file and the trust store, and builds the transport. It blocks on file I/O.
 fn prepare(settings: ExternalRegistry) -> Result<HttpTransport, String> {
     let password = settings.password_file.as_deref().map(read_password);
-    let password = (password.transpose())
+    let password = password
+        .transpose()
         .map_err(|cause| format!("chronik.console.registry.password.file: {cause}"))?;
     let login = match settings.user.zip(password.or(settings.password)) {
         Some((user, password)) => Login::Basic { user, password },

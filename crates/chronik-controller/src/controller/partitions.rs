@@ -278,7 +278,9 @@ fn drop_unneeded_unhealthy_followers(
     };
     let former = before.former_replicas();
     let target = before.target_replicas();
-    let is_ending = (target.iter()).all(|node| former.contains(node) || isr.contains(node));
+    let is_ending = target
+        .iter()
+        .all(|node| former.contains(node) || isr.contains(node));
     let counts = |node: &&NodeId| !is_ending || target.contains(node);
     for is_member in [false, true] {
         for (node, least) in spared() {

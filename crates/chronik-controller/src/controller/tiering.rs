@@ -66,7 +66,11 @@ pub(super) fn complete(
     }
     // A change of only `STORE` skips the checks, because broker defaults that have changed meanwhile must not keep the
     // topic from getting its store.
-    if !(before.iter().filter(|(name, _)| *name != STORE)).eq(after.iter()) {
+    if !before
+        .iter()
+        .filter(|(name, _)| *name != STORE)
+        .eq(after.iter())
+    {
         check_enabled(settings, image, topic, after)?;
     }
     let store = before.get(STORE).cloned().or(marked);
@@ -84,7 +88,9 @@ fn check_enabled(
         let row = topic_config(name)?;
         let inherited = row.broker_synonym.and_then(|synonym| {
             let of_node = || settings.topic_defaults.get(synonym).map(String::as_str);
-            (image.config(&ConfigResource::ClusterDefault, synonym)).or_else(of_node)
+            image
+                .config(&ConfigResource::ClusterDefault, synonym)
+                .or_else(of_node)
         });
         let own = configs.get(name).map(String::as_str);
         Some(own.or(inherited).unwrap_or(row.default).trim())

@@ -35,7 +35,9 @@ struct Balancer<'a> {
 }
 
 pub(super) fn assign(input: &Input<'_>) -> Vec<Partitions> {
-    let mut is_taken: Vec<Vec<bool>> = (input.topics.iter())
+    let mut is_taken: Vec<Vec<bool>> = input
+        .topics
+        .iter()
         .map(|topic| vec![false; topic.partitions])
         .collect();
     let mut balancer = Balancer::new(input, keep_previous(input, &mut is_taken));

@@ -63,7 +63,10 @@ impl ConsumerGroup {
         };
         let protocol = sync.protocol.as_ref();
         if protocol.is_some_and(|name| classic.protocol(name).is_none())
-            || (sync.protocol_type.as_ref()).is_some_and(|name| *name != *CONSUMER)
+            || sync
+                .protocol_type
+                .as_ref()
+                .is_some_and(|name| *name != *CONSUMER)
         {
             return sync_error(ErrorCode::InconsistentGroupProtocol);
         }
@@ -75,7 +78,9 @@ impl ConsumerGroup {
         shared.disarm(&self.id, Kind::Rebalance(id.clone()));
         SyncGroupResponse {
             protocol_type: Some(CONSUMER.into()),
-            protocol_name: (protocol.or_else(|| Some(&classic.protocols.first()?.name))).cloned(),
+            protocol_name: protocol
+                .or_else(|| Some(&classic.protocols.first()?.name))
+                .cloned(),
             assignment: self.state.encode_assignment(&*shared.cluster, id),
             ..SyncGroupResponse::default()
         }
@@ -159,14 +164,17 @@ impl Draft<'_> {
     fn classic_join(&mut self, join: &JoinGroup) -> Result<JoinGroupResponse, Refusal> {
         let refuse = |code: ErrorCode| Refusal::new(code, code.name());
         let id = join.member.clone().unwrap_or_else(|| new_id(join));
-        let (protocol, subscription) = (self.check_protocols(&id, join))
+        let (protocol, subscription) = self
+            .check_protocols(&id, join)
             .ok_or_else(|| refuse(ErrorCode::InconsistentGroupProtocol))?;
         match (&join.member, &join.instance) {
             (None, None) if join.requires_known_member_id => {
                 return Ok(join_error(ErrorCode::MemberIdRequired, Some(&id)));
             }
             (Some(_), Some(instance)) => {
-                (self.state.check_member(&id, Some(instance))).map_err(refuse)?;
+                self.state
+                    .check_member(&id, Some(instance))
+                    .map_err(refuse)?;
             }
             _ => {}
         }

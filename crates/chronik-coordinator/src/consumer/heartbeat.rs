@@ -179,7 +179,9 @@ impl Draft<'_> {
 /// Whether the member reports only partitions that are assigned to it.
 fn owns_subset(current: &Current, beat: &ConsumerHeartbeat) -> bool {
     beat.owned.as_ref().is_some_and(|owned| {
-        let mut owned = (owned.iter()).flat_map(|(topic, indexes)| of_topic(*topic, indexes));
+        let mut owned = owned
+            .iter()
+            .flat_map(|(topic, indexes)| of_topic(*topic, indexes));
         owned.all(|partition| current.assigned.contains_key(&partition))
     })
 }

@@ -136,7 +136,9 @@ type ByTopic = Vec<(TopicId, Vec<i32>)>;
 
 /// Takes the partitions that no earlier member has taken.
 fn take(taken: &mut Partitions, topics: &ByTopic, epoch: i32) -> Held {
-    let partitions = (topics.iter()).flat_map(|(topic, indexes)| of_topic(*topic, indexes));
+    let partitions = topics
+        .iter()
+        .flat_map(|(topic, indexes)| of_topic(*topic, indexes));
     let free = partitions.filter(|partition| taken.insert(*partition));
     free.map(|partition| (partition, epoch)).collect_btree()
 }
@@ -158,7 +160,11 @@ impl ConsumerGroup {
         }
         // All members need the same epoch, because a member with a different generation could not commit before it
         // revokes its partitions.
-        let mut epochs = (self.state.members.keys()).map(|id| self.state.current(id).epoch);
+        let mut epochs = self
+            .state
+            .members
+            .keys()
+            .map(|id| self.state.current(id).epoch);
         let first = epochs.next()?;
         (first >= 0 && epochs.all(|epoch| epoch == first)).then_some(first)
     }

@@ -187,7 +187,9 @@ fn read_member(value: MemberValue) -> Member {
         assignor: text(value.server_assignor),
         classic: classic.map(|classic| ClassicMember {
             session_timeout: millis(classic.session_timeout_ms),
-            protocols: (classic.supported_protocols.iter())
+            protocols: classic
+                .supported_protocols
+                .iter()
                 .map(|protocol| Protocol {
                     name: protocol.name.detached(),
                     metadata: Bytes::copy_from_slice(&protocol.metadata),
@@ -210,7 +212,9 @@ fn write_member(member: &Member) -> MemberValue {
         server_assignor: member.assignor.clone(),
         classic_member_metadata: classic.map(|classic| ClassicMemberMetadata {
             session_timeout_ms: as_millis(classic.session_timeout),
-            supported_protocols: (classic.protocols.iter())
+            supported_protocols: classic
+                .protocols
+                .iter()
                 .map(|protocol| ClassicProtocol {
                     name: protocol.name.clone(),
                     metadata: protocol.metadata.clone(),

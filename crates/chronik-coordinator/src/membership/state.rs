@@ -126,13 +126,29 @@ impl<T: GroupType> State<T> {
     /// A tombstone for every key, in the order that Kafka's coordinator requires.
     pub(super) fn tombstones(&self) -> Vec<Change<T>> {
         let mut all = Vec::new();
-        all.extend((self.currents.keys()).map(|id| Change::Current(id.clone(), None)));
-        all.extend((self.targets.keys()).map(|id| Change::Target(id.clone(), None)));
+        all.extend(
+            self.currents
+                .keys()
+                .map(|id| Change::Current(id.clone(), None)),
+        );
+        all.extend(
+            self.targets
+                .keys()
+                .map(|id| Change::Target(id.clone(), None)),
+        );
         all.extend(self.target_epoch.map(|_| Change::TargetEpoch(None)));
-        all.extend((self.members.keys()).map(|id| Change::Member(id.clone(), None)));
+        all.extend(
+            self.members
+                .keys()
+                .map(|id| Change::Member(id.clone(), None)),
+        );
         let mut epoch = self.group_epoch.map(|_| Change::GroupEpoch(None));
         all.extend(epoch.take_if(|_| T::IS_EXTRA_DELETED_LAST));
-        all.extend((self.extras.keys()).map(|key| Change::Extra(key.clone(), None)));
+        all.extend(
+            self.extras
+                .keys()
+                .map(|key| Change::Extra(key.clone(), None)),
+        );
         all.extend(epoch);
         all
     }
@@ -199,7 +215,10 @@ impl<T: GroupType> State<T> {
 
     /// The member id of an instance.
     pub(crate) fn static_member(&self, instance: &Str) -> Option<&Str> {
-        let (found, id) = (self.instances.range((instance.clone(), Str::EMPTY)..)).next()?;
+        let (found, id) = self
+            .instances
+            .range((instance.clone(), Str::EMPTY)..)
+            .next()?;
         (found == instance).then_some(id)
     }
 

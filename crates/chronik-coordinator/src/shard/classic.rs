@@ -84,7 +84,10 @@ impl GroupShard {
             Err(ErrorCode::InconsistentGroupProtocol)
         } else if (group.is_none() && self.groups.len() >= settings.groups_max)
             || self.shared.held_bytes >= settings.held_bytes_max
-            || !(self.shared.charge).fits(group_weight(&join.group) + join_weight(join))
+            || !self
+                .shared
+                .charge
+                .fits(group_weight(&join.group) + join_weight(join))
         {
             Err(ErrorCode::GroupMaxSizeReached)
         } else {

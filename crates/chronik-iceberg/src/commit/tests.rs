@@ -30,7 +30,10 @@ impl Table {
     }
 
     fn current(&self) -> Current {
-        let list = (self.metadata.snapshot()).map(|snapshot| &self.files[&snapshot.manifest_list]);
+        let list = self
+            .metadata
+            .snapshot()
+            .map(|snapshot| &self.files[&snapshot.manifest_list]);
         let manifests = list.map_or_else(Vec::new, |list| manifest::decode_list(list).unwrap());
         Current {
             small_files: self.entries(Current::small_manifest(&manifests)),

@@ -245,7 +245,9 @@ fn write<T: DataType>(
     while start < definitions.len() {
         // Each write must begin at a row boundary.
         let mut ends = start + LEVELS_PER_WRITE..repetitions.len();
-        let end = (ends.find(|end| repetitions[*end] == 0)).unwrap_or(repetitions.len());
+        let end = ends
+            .find(|end| repetitions[*end] == 0)
+            .unwrap_or(repetitions.len());
         let definitions = &definitions[start..end];
         let count = definitions
             .iter()

@@ -108,7 +108,9 @@ impl FileWriter {
             let Source::Relative { leaf, ancestor } = *source else {
                 continue;
             };
-            let [column, relative] = (group.columns.get_disjoint_mut([position, leaf]))
+            let [column, relative] = group
+                .columns
+                .get_disjoint_mut([position, leaf])
                 .expect("a relative is another column");
             let levels = relative.levels().skip(before[leaf]);
             for levels in levels.filter(|levels| levels.repetition <= ancestor.repetition) {

@@ -272,8 +272,9 @@ impl Cursor {
             return end == self.source_start;
         }
         let known = self.empty_since.filter(|(_, at)| *at == end);
-        self.empty_since = (fetched.may_end_empty).then_some(known.unwrap_or((now, end)));
-        (self.empty_since).is_some_and(|(since, _)| now.since(since) >= EMPTY_END_WAIT)
+        self.empty_since = fetched.may_end_empty.then_some(known.unwrap_or((now, end)));
+        self.empty_since
+            .is_some_and(|(since, _)| now.since(since) >= EMPTY_END_WAIT)
     }
 }
 

@@ -70,7 +70,10 @@ pub(super) async fn locate(
             endpoint.client.prefer_another_node();
         }
     }
-    let all = (probed.into_iter().zip(tails)).zip(routes.into_iter().zip(starts).zip(ends));
+    let all = probed
+        .into_iter()
+        .zip(tails)
+        .zip(routes.into_iter().zip(starts).zip(ends));
     let located = all.map(|((probed, tail), ((route, start), end))| {
         let (offsets, connection) = probed?;
         Ok(Located {

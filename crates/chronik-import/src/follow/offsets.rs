@@ -82,7 +82,9 @@ fn changes(source: &Commits, seen: Option<&Commits>, target: Option<&Commits>) -
             (Some(seen), Some(target)) => seen != *commit && target != *commit,
         }
     });
-    (changed.map(|(partition_key, commit)| (partition_key.clone(), commit.clone()))).collect_btree()
+    changed
+        .map(|(partition_key, commit)| (partition_key.clone(), commit.clone()))
+        .collect_btree()
 }
 
 /// Returns the partition counts of the copies that are still importing and whose originals the source still has.
@@ -95,7 +97,9 @@ fn counts<'a>(source: &Endpoint, topics: &'a [Arc<TopicCopy>]) -> Counts<'a> {
                 .get(&copy.name)
                 .is_some_and(|original| copy.is_copy_of(original))
     });
-    (followed.map(|copy| (copy.name.as_str(), copy.partitions))).collect_btree()
+    followed
+        .map(|copy| (copy.name.as_str(), copy.partitions))
+        .collect_btree()
 }
 
 #[derive(Default)]
@@ -137,10 +141,10 @@ impl Offsets {
             return Ok(Outcome::Complete);
         }
         let existing = target.client.list_groups().await.map_err(Error::Target)?;
-        let existing: BTreeMap<_, _> = (existing
+        let existing: BTreeMap<_, _> = existing
             .into_iter()
-            .map(|group| (group.group.clone(), group)))
-        .collect_btree();
+            .map(|group| (group.group.clone(), group))
+            .collect_btree();
         groups.retain(|group| !existing.get(&group.group).is_some_and(has_members));
         // Sort by coordinator, so that each step waits for only one coordinator of the source.
         groups.sort_by_key(|group| group.coordinator);

@@ -112,7 +112,9 @@ async fn copy_acls(
     }
     let created = denies.len() + allows.len() - refused.len();
     if created > 0 {
-        (migration.observer).notice(&format!("copied {}", counted(created, "ACL")));
+        migration
+            .observer
+            .notice(&format!("copied {}", counted(created, "ACL")));
     }
     Ok(acls)
 }
@@ -178,7 +180,9 @@ async fn copy_quotas(
         }
     }
     if copied > 0 {
-        (migration.observer).notice(&format!("copied {}", counted(copied, "quota")));
+        migration
+            .observer
+            .notice(&format!("copied {}", counted(copied, "quota")));
     }
     Ok(quotas)
 }

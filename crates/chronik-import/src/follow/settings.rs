@@ -113,9 +113,14 @@ impl Migration<'_> {
             .into_iter()
             .map(|(key, value)| ConfigChange::Set(key, value));
         let changes = [(name.clone(), changes.collect())];
-        (target.client.alter_topics(&changes).await).map_err(Error::Target)?;
+        target
+            .client
+            .alter_topics(&changes)
+            .await
+            .map_err(Error::Target)?;
         if !texts.is_empty() {
-            (self.observer).notice(&format!("{name}: set {}", texts.join(", ")));
+            self.observer
+                .notice(&format!("{name}: set {}", texts.join(", ")));
         }
         Ok(now)
     }

@@ -84,7 +84,9 @@ impl Topics {
         self.known.retain(|name, known| {
             let id = known.copy.target_id;
             let is_there = existing.get(name).is_some_and(|topic| topic.id == Some(id));
-            (self.changes.borrow_mut()).extend((!is_there).then_some(Change::Remove(id)));
+            self.changes
+                .borrow_mut()
+                .extend((!is_there).then_some(Change::Remove(id)));
             is_there
         });
         let present = self.known.values().map(|known| &known.copy);
@@ -93,17 +95,21 @@ impl Topics {
                 .get(&copy.name)
                 .is_some_and(|original| copy.is_copy_of(original))
         });
-        (self.changes.borrow_mut()).push(Change::Resume(
+        self.changes.borrow_mut().push(Change::Resume(
             present.map(|copy| copy.target_id).collect_btree(),
         ));
         let mut wanted = self.selection.among(&originals);
         wanted.retain(|name| {
-            (self.known.get(name)).is_none_or(|known| known.lacks_partitions_of(&originals[name]))
+            self.known
+                .get(name)
+                .is_none_or(|known| known.lacks_partitions_of(&originals[name]))
         });
         let now = source.clock.now();
-        (self.refused).retain(|name, _| wanted.binary_search(name).is_ok());
-        let (mut singly, together): (Vec<_>, Vec<_>) =
-            (wanted.into_iter()).partition(|name| self.refused.contains_key(name));
+        self.refused
+            .retain(|name, _| wanted.binary_search(name).is_ok());
+        let (mut singly, together): (Vec<_>, Vec<_>) = wanted
+            .into_iter()
+            .partition(|name| self.refused.contains_key(name));
         singly.retain(|name| self.refused[name].0 <= now);
         // A single rejected topic fails the whole batch, so after a failure each topic is tried on its own.
         if !together.is_empty() && self.add(migration, together.clone()).await.is_err() {

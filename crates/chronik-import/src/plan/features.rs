@@ -122,7 +122,10 @@ impl Planner {
             return;
         };
         let is_open = match &target {
-            Some(target) => (target.client.acls().await)
+            Some(target) => target
+                .client
+                .acls()
+                .await
                 .is_err_and(|error| error.code() == Some(ErrorCode::SecurityDisabled)),
             None => false,
         };

@@ -43,7 +43,7 @@ impl Restore<'_> {
             .filter(|topic| topic.state == TargetState::Restored);
         let finished = some_of(finished.map(|topic| &topic.name));
         if !finished.is_empty() && !options.configs.is_empty() {
-            (self.observer).warning(&format!(
+            self.observer.warning(&format!(
                 "--config does not change topics that are already restored: {finished}"
             ));
         }
@@ -133,7 +133,7 @@ impl Restore<'_> {
                     "no selected partition has a generation {number} before its newest; retention may have removed it"
                 )));
             };
-            (self.observer).notice(&format!(
+            self.observer.notice(&format!(
                 "generation {number} ended at {}",
                 rfc3339(ended.as_millis())
             ));
@@ -164,7 +164,11 @@ impl Restore<'_> {
     /// Whether the backup is another cluster's and has a schema registry. The target's registry may then use the schema
     /// ids in the restored records for other schemas.
     pub(super) fn has_other_schemas(&self) -> bool {
-        (self.backup.catalog.topics.iter()).any(|topic| is_on(topic, registry_topic::OWNED))
+        self.backup
+            .catalog
+            .topics
+            .iter()
+            .any(|topic| is_on(topic, registry_topic::OWNED))
             && self.target.client.cluster().id != Some(self.cluster())
     }
 

@@ -143,9 +143,11 @@ pub(super) fn is_compacted(topic: &CatalogTopic) -> bool {
 
 /// What the damage means for the applications that read these topics, as warnings.
 pub(super) fn consequences(plan: &[&PlannedTopic], damaged: &[DamagedObject]) -> Vec<String> {
-    let mut names: Vec<_> = (damaged.iter().filter_map(DamagedObject::topic)).collect();
+    let mut names: Vec<_> = damaged.iter().filter_map(DamagedObject::topic).collect();
     names.sort();
-    let affected = (plan.iter()).filter(|topic| names.binary_search(&&topic.original.name).is_ok());
+    let affected = plan
+        .iter()
+        .filter(|topic| names.binary_search(&&topic.original.name).is_ok());
     let names_where = |test: fn(&PlannedTopic) -> bool| {
         some_of(
             affected

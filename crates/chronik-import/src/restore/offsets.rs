@@ -119,7 +119,9 @@ impl Restore<'_> {
             .map(|(topic, _)| topic.name.as_str())
             .collect_btree();
         let target = Groups::read(client, &names).await.map_err(Error::Target)?;
-        let busy: Vec<_> = (target.with_members.iter())
+        let busy: Vec<_> = target
+            .with_members
+            .iter()
             .filter(|group| commits.remove(*group).is_some())
             .collect();
         if !busy.is_empty() {
@@ -131,7 +133,7 @@ impl Restore<'_> {
                      --no-groups"
                 )));
             }
-            (self.observer).notice(&format!(
+            self.observer.notice(&format!(
                 "these groups are running, and get no offsets: {busy}"
             ));
         }
@@ -144,9 +146,14 @@ impl Restore<'_> {
                 .into_iter()
                 .map(|(partition_key, commit)| (partition_key, commit.offset))
                 .collect_btree();
-            (client.set_share_group_offsets(&group, &starts).await).map_err(Error::Target)?;
+            client
+                .set_share_group_offsets(&group, &starts)
+                .await
+                .map_err(Error::Target)?;
         }
-        (groups::commit(client, commits).await).map_err(Error::Target)?;
+        groups::commit(client, commits)
+            .await
+            .map_err(Error::Target)?;
         Ok(set)
     }
 }

@@ -204,7 +204,10 @@ impl Restore<'_> {
         let selected = topics.filter(|topic| {
             let is_named = |name: &String| select::is_named(topic, name);
             !selection.is_excluded(&topic.name)
-                && (selection.names.as_ref()).is_none_or(|names| names.iter().any(is_named))
+                && selection
+                    .names
+                    .as_ref()
+                    .is_none_or(|names| names.iter().any(is_named))
         });
         let names = selected.map(|topic| options.rename.as_ref().unwrap_or(&topic.name).clone());
         let mut names: Vec<_> = names.collect();
@@ -251,7 +254,8 @@ impl Restore<'_> {
         };
         let chosen =
             |age: Option<i64>, first_age: fn(FirstRun) -> Option<i64>, first: i64, now: i64| {
-                let is_same = (pin.first_run)
+                let is_same = pin
+                    .first_run
                     .map_or(state == TargetState::Begun, |run| first_age(run) == age);
                 if age.is_some() && is_same && first > 0 {
                     first
@@ -276,7 +280,8 @@ impl Restore<'_> {
             ..now
         };
         if asked != now {
-            (self.observer).notice(&format!("repeating the first run, {}", flags(asked)));
+            self.observer
+                .notice(&format!("repeating the first run, {}", flags(asked)));
         }
         asked
     }
@@ -286,7 +291,8 @@ impl Restore<'_> {
         let on_damage = self.backup.on_damage;
         check_time(Some(at), self.backup.horizon)?;
         let gone = || format!("the backup no longer has {}", rfc3339(at.as_millis()));
-        self.backup = (Backup::open(archive, Some(at), on_damage).await?)
+        self.backup = Backup::open(archive, Some(at), on_damage)
+            .await?
             .ok_or_else(|| Error::Failed(gone()))?;
         Ok(())
     }
@@ -298,7 +304,8 @@ impl Restore<'_> {
     ) -> Result<Vec<CatalogTopic>, Error> {
         // A deleted topic that is restored into its own cluster appears in the backup under the same name.
         let state = |topic: &CatalogTopic| {
-            (self.begun(topic, options, existing)).map_or(TargetState::Absent, |found| found.2)
+            self.begun(topic, options, existing)
+                .map_or(TargetState::Absent, |found| found.2)
         };
         let chosen = match select::topics(&self.backup, &options.selection, state, self.observer) {
             Ok(chosen) => chosen,
@@ -398,7 +405,8 @@ impl Restore<'_> {
                 .map(move |partition_key| (partition_key, choice(partition_key.1)))
         });
         let choices: Vec<_> = choices.collect();
-        let reads = (choices.into_iter())
+        let reads = choices
+            .into_iter()
             .map(|(partition_key, choice)| self.backup.partition(partition_key, choice));
         let mut points = read_all(reads, self.observer).await?.into_iter();
         let mut plan = Vec::new();
@@ -446,16 +454,17 @@ impl Restore<'_> {
         }
         let since = Timestamp::from_millis(asked.since);
         let archive = &self.backup.archive;
-        let (whole, mut cut): (Vec<_>, Vec<_>) =
-            (plan.iter_mut()).partition(|topic| damage::is_compacted(&topic.original));
+        let (whole, mut cut): (Vec<_>, Vec<_>) = plan
+            .iter_mut()
+            .partition(|topic| damage::is_compacted(&topic.original));
         if !whole.is_empty() {
             let names = some_of(whole.iter().map(|topic| &topic.name));
-            (self.observer).notice(&format!(
+            self.observer.notice(&format!(
                 "--since does not apply to compacted topics: {names}"
             ));
         }
         let partitions: Vec<_> = cut.iter().flat_map(|topic| topic.partitions()).collect();
-        let reads = (partitions.iter()).map(|(partition_key, point)| {
+        let reads = partitions.iter().map(|(partition_key, point)| {
             archive.first_since(*partition_key, &point.manifest, since)
         });
         let mut starts = read_all(reads, self.observer).await?.into_iter();
@@ -472,7 +481,7 @@ impl Restore<'_> {
         );
         if !empty.is_empty() {
             let since = rfc3339(asked.since);
-            (self.observer).warning(&format!(
+            self.observer.warning(&format!(
                 "restored empty, for lack of records since {since}: {empty}"
             ));
         }

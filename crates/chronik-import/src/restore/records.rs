@@ -177,7 +177,8 @@ impl Pipeline<'_> {
             batches,
         };
         let imports = std::iter::once((self.job.partition.clone(), import));
-        (self.sent).push_back((bytes, Box::pin(requests::import(&self.connection, imports))));
+        self.sent
+            .push_back((bytes, Box::pin(requests::import(&self.connection, imports))));
         self.await_responses(self.in_flight_max - 1).await
     }
 

@@ -102,7 +102,10 @@ impl Restore<'_> {
         let configs = client
             .configs_of_topics(std::slice::from_ref(&topic), Some(&[owned]))
             .await;
-        if (configs.map_err(Error::Target)?.iter().flatten())
+        if configs
+            .map_err(Error::Target)?
+            .iter()
+            .flatten()
             .any(|entry| entry.source == ConfigSource::Topic)
         {
             return Ok(());
@@ -165,7 +168,8 @@ impl Restore<'_> {
         let mut batch = BatchBuilder::new(Codec::None).base_offset(end);
         let records = state.skip_ids(SKIPPED_IDS);
         for record in &records {
-            (batch.push(now, Some(&record.key), record.value.as_deref(), &[]))
+            batch
+                .push(now, Some(&record.key), record.value.as_deref(), &[])
                 .map_err(unreadable)?;
         }
         if records.is_empty() {

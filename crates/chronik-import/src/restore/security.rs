@@ -45,7 +45,7 @@ impl Restore<'_> {
         let (invalid, valid): (Vec<_>, Vec<_>) =
             image.acls().iter().partition(|acl| acl.has_invalid_host());
         if !invalid.is_empty() {
-            (self.observer).warning(&format!(
+            self.observer.warning(&format!(
                 "not restored, because their hosts are invalid and match no client: {}",
                 some_of(invalid)
             ));
@@ -72,7 +72,7 @@ impl Restore<'_> {
                 .into_iter()
                 .partition(|user| existing.contains_key(user));
             if !kept.is_empty() {
-                (self.observer).notice(&format!(
+                self.observer.notice(&format!(
                     "these users exist, and keep their passwords: {}",
                     some_of(&kept)
                 ));
@@ -85,7 +85,7 @@ impl Restore<'_> {
             };
             let partial = some_of(kept.iter().filter(lacks_mechanism));
             if !partial.is_empty() {
-                (self.observer).warning(&format!(
+                self.observer.warning(&format!(
                     "these users lack a SCRAM mechanism that they had; set their \
                     passwords, or delete them and restore again: {partial}"
                 ));
@@ -125,7 +125,11 @@ impl Restore<'_> {
 
     pub(super) async fn create_acls(&self, plan: &SecurityPlan) -> Result<(), Error> {
         for acls in plan.acls.chunks(ITEMS_PER_REQUEST) {
-            (self.target.client.create_acls(acls).await).map_err(Error::Target)?;
+            self.target
+                .client
+                .create_acls(acls)
+                .await
+                .map_err(Error::Target)?;
         }
         Ok(())
     }
@@ -134,7 +138,10 @@ impl Restore<'_> {
     pub(super) async fn create_users_and_quotas(&self, plan: &SecurityPlan) -> Result<(), Error> {
         let client = &self.target.client;
         for (entity, limits) in &plan.quotas {
-            (client.alter_quota(entity, limits).await).map_err(Error::Target)?;
+            client
+                .alter_quota(entity, limits)
+                .await
+                .map_err(Error::Target)?;
         }
         if plan.users.is_empty() {
             return Ok(());
@@ -161,7 +168,10 @@ impl Restore<'_> {
                     })
                 });
                 let credentials: Vec<_> = credentials.collect();
-                (client.set_stored_credentials(&credentials).await).map_err(Error::Target)?;
+                client
+                    .set_stored_credentials(&credentials)
+                    .await
+                    .map_err(Error::Target)?;
             }
         }
         Ok(())

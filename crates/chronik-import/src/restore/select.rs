@@ -140,18 +140,22 @@ fn named<'a>(
     {
         return Ok(begun);
     }
-    let (expired, within): (Vec<_>, Vec<_>) =
-        (named.into_iter()).partition(|topic| topic.is_expired(backup.horizon));
+    let (expired, within): (Vec<_>, Vec<_>) = named
+        .into_iter()
+        .partition(|topic| topic.is_expired(backup.horizon));
     let existing = within.iter().find(|topic| topic.deleted.is_none());
     match (&within[..], existing.filter(|_| backup.at.is_some())) {
         // An expired topic is still returned, so that `check_window` can explain why it cannot be restored.
-        ([], _) => (expired.into_iter().max_by_key(|topic| topic.deleted)).ok_or_else(|| {
-            let restorable = topics
-                .iter()
-                .filter(|topic| !topic.is_expired(backup.horizon));
-            let names = some_of(restorable.map(|topic| &topic.name));
-            SelectionError::Failed(format!("the backup has no topic {name}; it has: {names}"))
-        }),
+        ([], _) => expired
+            .into_iter()
+            .max_by_key(|topic| topic.deleted)
+            .ok_or_else(|| {
+                let restorable = topics
+                    .iter()
+                    .filter(|topic| !topic.is_expired(backup.horizon));
+                let names = some_of(restorable.map(|topic| &topic.name));
+                SelectionError::Failed(format!("the backup has no topic {name}; it has: {names}"))
+            }),
         ([only], _) => Ok(only),
         (_, Some(existing)) => {
             let ids = some_of(

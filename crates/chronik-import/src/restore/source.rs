@@ -94,7 +94,9 @@ impl Source {
     /// own backup is used only if it is named, or is the only one.
     pub(super) async fn only(&self, store: &Store, own: Option<&str>) -> Result<Backup, Error> {
         let all = self.clusters(store).await?;
-        let candidates = (all.iter()).filter(|id| all.len() == 1 || Some(&*id.to_string()) != own);
+        let candidates = all
+            .iter()
+            .filter(|id| all.len() == 1 || Some(&*id.to_string()) != own);
         if let [id] = candidates.collect::<Vec<_>>()[..] {
             return self.open(store, *id).await;
         }
@@ -195,8 +197,9 @@ pub(super) async fn newest_points(
     observer: &dyn Observer,
 ) -> Result<Vec<Vec<Result<PartitionPoint, ArchiveError>>>, ArchiveError> {
     let all: Vec<_> = topics.iter().flat_map(partition_keys).collect();
-    let reads =
-        (all.into_iter()).map(|partition_key| backup.partition(partition_key, Choice::default()));
+    let reads = all
+        .into_iter()
+        .map(|partition_key| backup.partition(partition_key, Choice::default()));
     let mut points = read_all(reads, observer).await?.into_iter();
     let of_topic = |topic| {
         points

@@ -42,17 +42,20 @@ impl Restore<'_> {
         let target = &self.target;
         let partitions: Vec<_> = jobs.iter().map(|job| job.partition.clone()).collect();
         let bounds = target.bounds(&partitions).await?;
-        let open: Vec<_> = (jobs
+        let open: Vec<_> = jobs
             .iter()
             .zip(bounds)
-            .filter(|(_, bounds)| bounds.stable < bounds.end))
-        .collect();
+            .filter(|(_, bounds)| bounds.stable < bounds.end)
+            .collect();
         if open.is_empty() {
             return Ok(());
         }
         let keys: BTreeSet<_> = open.iter().map(|(job, _)| key(job)).collect_btree();
-        let mut producers =
-            (target.client.describe_producers(&keys).await).map_err(Error::Target)?;
+        let mut producers = target
+            .client
+            .describe_producers(&keys)
+            .await
+            .map_err(Error::Target)?;
         let mut imports = Vec::new();
         for (job, bounds) in &open {
             let producers = producers.remove(&key(job)).unwrap_or_default();

@@ -158,7 +158,8 @@ impl Verifier<'_> {
                 && (names.is_empty() || names.iter().any(|name| is_named(topic, name)))
         });
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        (self.unmatched.borrow_mut())
+        self.unmatched
+            .borrow_mut()
             .retain(|name| topics.iter().all(|topic| !is_named(topic, name)));
         topics
     }
@@ -238,7 +239,7 @@ impl Verifier<'_> {
         }
         if topics.is_empty() {
             let written = rfc3339(backup.written.as_millis());
-            (self.observer).warning(&format!(
+            self.observer.warning(&format!(
                 "the backup of cluster {cluster}, last written {written}, has no topics"
             ));
         }
@@ -333,7 +334,7 @@ impl Verifier<'_> {
                 bytes += read;
                 let mut found = damage::of_manifests(&topic.name, partition_key.1, point);
                 found.extend(
-                    (lost.into_iter())
+                    lost.into_iter()
                         .map(|damaged| damage::of_records(&topic.name, partition_key.1, damaged)),
                 );
                 found.retain(|new| {
@@ -351,7 +352,7 @@ impl Verifier<'_> {
             if topic.is_expired(horizon) || backup.at.is_some_and(|at| at < horizon) {
                 let name = &topic.name;
                 let id = partition_key.1;
-                (self.observer).warning(&format!(
+                self.observer.warning(&format!(
                     "{name}-{id} has left the restore window meanwhile, and is not checked"
                 ));
                 return Ok((bytes, Vec::new()));

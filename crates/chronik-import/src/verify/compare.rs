@@ -57,8 +57,10 @@ impl Comparison<'_> {
             let (original, copy) = tokio::join!(biased; source.next_batch(), target.next_batch());
             let original = original?;
             let copy = copy?;
-            let is_verbatim =
-                (original.as_ref().zip(copy.as_ref())).is_some_and(|(a, b)| is_verbatim(a, b));
+            let is_verbatim = original
+                .as_ref()
+                .zip(copy.as_ref())
+                .is_some_and(|(a, b)| is_verbatim(a, b));
             if !is_verbatim {
                 let originals = original.as_ref().map(|batch| source.records_of(batch));
                 let copies = copy.as_ref().map(|batch| target.records_of(batch));
@@ -131,7 +133,11 @@ impl Comparison<'_> {
             let original = source.get(key);
             let copy = target.get(key);
             // A record beyond the compared range, which the other side cannot have, may have replaced the value.
-            if (original.into_iter().chain(copy)).any(|last| last.offset >= self.range.end) {
+            if original
+                .into_iter()
+                .chain(copy)
+                .any(|last| last.offset >= self.range.end)
+            {
                 return None;
             }
             let value = |last: Option<&LastRecord>| {

@@ -71,8 +71,12 @@ impl Encoding {
                 });
                 char::decode_utf16(units).all(|c| push(c.ok()))
             }
-            Self::Utf32Le => (quads.iter()).all(|c| push(char::from_u32(u32::from_le_bytes(*c)))),
-            Self::Utf32Be => (quads.iter()).all(|c| push(char::from_u32(u32::from_be_bytes(*c)))),
+            Self::Utf32Le => quads
+                .iter()
+                .all(|c| push(char::from_u32(u32::from_le_bytes(*c)))),
+            Self::Utf32Be => quads
+                .iter()
+                .all(|c| push(char::from_u32(u32::from_be_bytes(*c)))),
         };
         if is_valid && matches!(rest, [] | [b'\n']) {
             Ok(text)

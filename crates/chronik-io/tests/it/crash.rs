@@ -82,7 +82,7 @@ async fn a_write_is_torn_between_sectors_and_never_inside_one() {
         let found = content(&disk, "/f").unwrap();
         let mut new = 0;
         for (sector, bytes) in found.chunks(512).enumerate() {
-            let from = (100usize.saturating_sub(sector * 512)).min(512);
+            let from = 100usize.saturating_sub(sector * 512).min(512);
             let to = 3100usize.saturating_sub(sector * 512).clamp(from, 512);
             assert!(bytes[..from].iter().chain(&bytes[to..]).all(|b| *b == 1));
             let kept = bytes[from..to].iter().filter(|b| **b == 2).count();

@@ -390,7 +390,8 @@ impl PartitionLog {
         state: &mut State,
         start: Offset,
     ) -> Result<(), FileError> {
-        (self.delete_segments_below(state, start, usize::MAX)).map(drop)
+        self.delete_segments_below(state, start, usize::MAX)
+            .map(drop)
     }
 
     /// Deletes up to `count_max` segments below `start`. Returns whether more segments could be deleted.

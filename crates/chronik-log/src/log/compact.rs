@@ -341,7 +341,9 @@ impl PartitionLog {
         let end = state.end_of_aborted_max();
         let mut limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
         // A larger rewritten segment would not fit into the disk's reserve.
-        limits.segment_bytes = (limits.segment_bytes).min(self.shared.options.segment_bytes_max);
+        limits.segment_bytes = limits
+            .segment_bytes
+            .min(self.shared.options.segment_bytes_max);
         let segments = state.facts();
         let dirty = measure(&segments, &limits, false);
         let expiry = state.tombstone_expiry(standing, &segments, &limits, &dirty);

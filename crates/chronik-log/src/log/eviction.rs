@@ -41,7 +41,10 @@ impl PartitionLog {
         let mut end = state.log_start;
         let mut bytes = 0;
         for (at, segment) in state.segments.iter().enumerate() {
-            let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
+            let next = state
+                .segments
+                .get(at + 1)
+                .map_or(state.log_end, |next| next.base);
             let since = |time| u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
             let age = since(newest(segment).min(segment.written_at));
             let rest = total.saturating_sub(bytes + segment.size);
@@ -73,7 +76,10 @@ impl PartitionLog {
         let end = offsets.end;
         let segments = state.segments.iter().enumerate();
         let share = |(at, segment): (usize, &Segment)| {
-            let next = (state.segments.get(at + 1)).map_or(state.log_end, |next| next.base);
+            let next = state
+                .segments
+                .get(at + 1)
+                .map_or(state.log_end, |next| next.base);
             let counted = next.min(end).get() - segment.base.max(start).get();
             let all = (next.get() - segment.base.get()).max(1);
             u64::try_from(i128::from(segment.size) * i128::from(counted) / i128::from(all))
@@ -87,8 +93,10 @@ impl PartitionLog {
         let mut state = self.lock();
         let start = state.log_start;
         let end = state.log_end;
-        let is_inside =
-            (state.segments.back()).is_some_and(|active| active.base < start && start < end);
+        let is_inside = state
+            .segments
+            .back()
+            .is_some_and(|active| active.base < start && start < end);
         if state.gate == Gate::Open && is_inside {
             self.roll(&mut state, end, now)?;
             self.list_dirty(&mut state);

@@ -363,7 +363,7 @@ impl PartitionLog {
     pub(crate) fn recovered_into(self: &Arc<Self>, sequence: u64) {
         let mut state = self.lock();
         state.journal.is_created = true;
-        let has_rebuilt_index = (state.segments.iter()).any(|segment| {
+        let has_rebuilt_index = state.segments.iter().any(|segment| {
             segment
                 .aborted
                 .as_ref()

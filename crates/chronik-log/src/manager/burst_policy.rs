@@ -245,8 +245,10 @@ mod tests {
                 observed.now = observed.now + TICK;
                 observed.load += bytes;
                 observed.used += bytes;
-                observed.free_space =
-                    (observed.free_space.checked_sub(bytes)).expect("the journal is full");
+                observed.free_space = observed
+                    .free_space
+                    .checked_sub(bytes)
+                    .expect("the journal is full");
                 match self.policy.step(*observed) {
                     Step::WriteBack(bytes) => {
                         self.policy.note_written_back(bytes);

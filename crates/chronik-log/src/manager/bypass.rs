@@ -67,8 +67,10 @@ impl Bypass {
     ) {
         let bytes_min = chooser.bypass_bytes().unwrap_or(u64::MAX);
         let now = shared.env.clock.now();
-        let is_running =
-            (self.checkpoint.as_ref()).is_some_and(|is_over| !is_over.load(Ordering::Acquire));
+        let is_running = self
+            .checkpoint
+            .as_ref()
+            .is_some_and(|is_over| !is_over.load(Ordering::Acquire));
         if is_running && self.stalls_at().is_some_and(|at| now >= at) {
             self.logs.retain(|_, parked| {
                 if parked.tried == 0 {

@@ -69,7 +69,8 @@ impl UnstableTransactions {
     }
 
     fn replicated(&self, high_watermark: Offset) -> usize {
-        (self.unreplicated).partition_point(|ended| ended.marker_offset < high_watermark)
+        self.unreplicated
+            .partition_point(|ended| ended.marker_offset < high_watermark)
     }
 }
 

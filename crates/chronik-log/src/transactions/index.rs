@@ -224,7 +224,9 @@ impl TransactionIndex {
     /// matches.
     pub(crate) fn search(&self, search: &mut AbortedSearch) -> bool {
         let offsets = &search.offsets;
-        let first = (self.blocks).partition_point(|block| block.last_offset < offsets.start);
+        let first = self
+            .blocks
+            .partition_point(|block| block.last_offset < offsets.start);
         for (at, block) in self.blocks.iter().enumerate().skip(first) {
             if block.first_offset_min < offsets.end {
                 let position = (at * BLOCK_BYTES) as u64;
@@ -236,7 +238,9 @@ impl TransactionIndex {
         }
         let found = self.tail.iter().filter(|entry| entry.overlaps(offsets));
         search.found.extend(found);
-        (self.tail.last()).is_some_and(|last| last.last_stable_offset >= offsets.end)
+        self.tail
+            .last()
+            .is_some_and(|last| last.last_stable_offset >= offsets.end)
     }
 
     fn written_bytes(&self) -> u64 {

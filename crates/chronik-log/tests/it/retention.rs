@@ -160,7 +160,9 @@ async fn deleted_records_free_their_space_without_a_cleanup_policy() {
 async fn local_retention_evicts_whole_segments_and_rolls_a_partly_evicted_active_one() {
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
-    let log = (manager.create(key("orders", 0), Durability::QuorumFsync, hourly())).unwrap();
+    let log = manager
+        .create(key("orders", 0), Durability::QuorumFsync, hourly())
+        .unwrap();
     // Two batches fill a segment.
     for _ in 0..6 {
         let written = log.append(AppendAsLeader {

@@ -89,7 +89,9 @@ impl State {
                 bytes += version_bytes(version);
             }
         }
-        bytes += (self.configs.iter())
+        bytes += self
+            .configs
+            .iter()
             .map(|(scope, config)| config_bytes(scope, config))
             .sum::<usize>();
         bytes += self.modes.keys().map(entry_bytes).sum::<usize>();

@@ -265,14 +265,15 @@ fn retention_takes_whole_chunks_by_age_and_size_also_within_the_first_page() {
     }
     let start = |page, before, bytes| {
         let expired_before = Timestamp::from_millis(before);
-        (draft.retained_start(
-            page,
-            Retention {
-                expired_before,
-                bytes,
-            },
-        ))
-        .get()
+        draft
+            .retained_start(
+                page,
+                Retention {
+                    expired_before,
+                    bytes,
+                },
+            )
+            .get()
     };
     let by_age = [10, 11, 40, 41].map(|before| start(Some(&page), before, None));
     assert_eq!(by_age, [0, 10, 20, 40]);

@@ -38,7 +38,8 @@ impl Evictor {
     fn finish(&mut self, check: &EvictionCheck, findings: Findings) -> Option<i64> {
         let leader = &mut self.leader;
         let evict =
-            (self.eviction).on_checked(&mut leader.upload, leader.view.now, check, findings)?;
+            self.eviction
+                .on_checked(&mut leader.upload, leader.view.now, check, findings)?;
         leader.view.log.start = evict.end;
         Some(evict.end.get())
     }

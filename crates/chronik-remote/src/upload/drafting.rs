@@ -146,8 +146,10 @@ impl Upload {
         let position = self.state.draft_mut().position();
         let samples = self.goals.iter().copied().chain(present);
         let reached = samples.filter(|sample| sample.offset <= position);
-        self.progress.reached =
-            (reached.map(|sample| sample.time).max()).max(self.progress.reached);
+        self.progress.reached = reached
+            .map(|sample| sample.time)
+            .max()
+            .max(self.progress.reached);
         self.wants_manifest |= position < self.manifest_end_min();
     }
 
@@ -177,8 +179,10 @@ impl Upload {
         self.wants_manifest |= has_goal || self.goals.first().is_some_and(is_reachable);
         let has_read = self.progress.has_read;
         // A goal that was sampled after the last read requires another read.
-        let has_reachable_goals =
-            (self.goals.iter()).all(|goal| is_reached(goal) || !is_reachable(goal));
+        let has_reachable_goals = self
+            .goals
+            .iter()
+            .all(|goal| is_reached(goal) || !is_reachable(goal));
         let is_done = position >= view.last_stable_offset
             || (has_read && self.progress.is_at_end && has_reachable_goals);
         let is_due = is_done || has_goal || (has_read && self.may_publish_part);
@@ -210,7 +214,8 @@ impl Upload {
         let goals = self.goals.len();
         // A goal that was sampled in the meantime is kept, so that the next decision covers it.
         let covered = covers.or(self.covered);
-        (self.goals).retain(|goal| goal.offset > end || Some(goal.time) > covered);
+        self.goals
+            .retain(|goal| goal.offset > end || Some(goal.time) > covered);
         if let Some(time) = covers {
             self.cover(time, self.goals.len() < goals);
         }

@@ -112,11 +112,14 @@ impl Upload {
         }
         draft.advance(&stored.chunks, stored.position);
         let chunks = stored.chunks.iter();
-        (self.claim.unpublished).extend(chunks.clone().map(|chunk| chunk.suffix));
+        self.claim
+            .unpublished
+            .extend(chunks.clone().map(|chunk| chunk.suffix));
         self.grown = if stored.is_at_end {
             0
         } else {
-            (self.grown).saturating_sub(chunks.map(|chunk| chunk.bytes).sum())
+            self.grown
+                .saturating_sub(chunks.map(|chunk| chunk.bytes).sum())
         };
         self.progress.is_at_end = stored.is_at_end;
         self.progress.has_read = true;

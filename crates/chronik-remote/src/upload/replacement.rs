@@ -55,13 +55,13 @@ impl Upload {
         let draft = self.state.draft_mut();
         let log = &view.log;
         let start = draft.manifest().log_start;
-        (self.replacement).take_if(|replacement| {
+        self.replacement.take_if(|replacement| {
             replacement.last.end <= start || replacement.draft.is_stale(log)
         });
-        if (self
+        if self
             .replacement
-            .take_if(|replacement| replacement.backoff.failures() >= FAILURES_MAX))
-        .is_some()
+            .take_if(|replacement| replacement.backoff.failures() >= FAILURES_MAX)
+            .is_some()
         {
             self.replaces_from = view.now + self.settings.interval;
         }

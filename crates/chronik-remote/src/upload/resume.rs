@@ -59,7 +59,7 @@ impl Upload {
         if let Resumed::Continued(draft) | Resumed::Diverged(draft) | Resumed::Uncut(draft, _) =
             &resumed
         {
-            self.lost_at = (draft.manifest().earlier.last()).map(|earlier| earlier.ended);
+            self.lost_at = draft.manifest().earlier.last().map(|earlier| earlier.ended);
         }
         (self.end, self.state) = match resumed {
             Resumed::Shorter => (view.log.end, State::Stored(manifest, Some(view.log.end))),

@@ -89,7 +89,8 @@ impl Leader {
     }
 
     fn next(&mut self) -> Option<Step> {
-        (self.upload).next_step(&self.view, |_| Some(LeaderEpoch::new(3)))
+        self.upload
+            .next_step(&self.view, |_| Some(LeaderEpoch::new(3)))
     }
 
     fn succeed(&mut self, track: Track, step: Step) -> String {
@@ -215,7 +216,9 @@ fn a_refused_chunk_is_retried_at_a_small_size_with_exponential_backoff() {
         if let Some(Step::StoreChunks(plan)) = leader.next() {
             attempts.push((at, plan.chunk_bytes >> 10));
             let refused = Err(Failure::Refused("refused".to_owned()));
-            (leader.upload).on_step_ended(&leader.view, Track::Main, refused);
+            leader
+                .upload
+                .on_step_ended(&leader.view, Track::Main, refused);
         }
         leader.pass(1);
     }
@@ -239,7 +242,9 @@ fn a_trim_is_published_before_the_pending_chunks_are_uploaded() {
     leader.view.trim_wanted = start;
     leader.view.pending_trim = Some(start);
     assert!(leader.upload.is_overtaken(&leader.view));
-    (leader.upload).on_step_ended(&leader.view, Track::Main, Err(Failure::Overtaken));
+    leader
+        .upload
+        .on_step_ended(&leader.view, Track::Main, Err(Failure::Overtaken));
     assert!(
         leader
             .check(false)

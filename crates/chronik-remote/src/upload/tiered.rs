@@ -122,7 +122,9 @@ impl Upload {
         }
         // `retention.bytes` applies only once eviction is permitted, because until then the chunks may include records
         // that compaction has removed.
-        let bytes = (view.retention_bytes).filter(|_| draft.manifest().may_have_evicted);
+        let bytes = view
+            .retention_bytes
+            .filter(|_| draft.manifest().may_have_evicted);
         let retention = Retention {
             expired_before: view.expired_before(),
             bytes: bytes.map(|most| most.saturating_sub(self.grown)),

@@ -35,8 +35,9 @@ pub(super) fn column_type(types: &Types, id: Id, walk: &mut Walk) -> ColumnType 
                 ColumnType::record(&owner, fields.collect())
             }),
             Kind::Union(branches) => {
-                let mut others =
-                    (branches.iter()).filter(|id| !matches!(types[**id].kind, Kind::Null));
+                let mut others = branches
+                    .iter()
+                    .filter(|id| !matches!(types[**id].kind, Kind::Null));
                 match (others.next(), others.next()) {
                     (Some(id), None) => {
                         let name = types[*id].full_name().to_owned();

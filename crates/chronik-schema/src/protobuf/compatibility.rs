@@ -173,7 +173,9 @@ impl<'a> Comparison<'a> {
             return;
         };
         let are_exclusive = |origin: &Option<&Oneof>| {
-            (first_origin.zip(*origin)).is_some_and(|(a, b)| a.name == b.name)
+            first_origin
+                .zip(*origin)
+                .is_some_and(|(a, b)| a.name == b.name)
         };
         let Some((second, _)) = origins().skip(1).find(|(_, o)| !are_exclusive(o)) else {
             return;

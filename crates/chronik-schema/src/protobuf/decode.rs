@@ -209,7 +209,10 @@ impl Scope {
 fn imports(file: &descriptor::File) -> Vec<(ImportKind, String)> {
     let public = file.public_dependency.iter();
     let weak = file.weak_dependency.iter().map(|i| (i, ImportKind::Weak));
-    let kinds: BTreeMap<_, _> = (public.map(|i| (i, ImportKind::Public)).chain(weak)).collect();
+    let kinds: BTreeMap<_, _> = public
+        .map(|i| (i, ImportKind::Public))
+        .chain(weak)
+        .collect();
     let kind = |index| kinds.get(&index).copied().unwrap_or(ImportKind::Plain);
     (0..).map(kind).zip(file.dependency.clone()).collect()
 }

@@ -101,7 +101,10 @@ pub(super) fn is_kept_in_descriptors(setting: &Setting) -> bool {
     let tables = [FILE, MESSAGE, FIELD, ENUM, ENUM_VALUE, SERVICE, METHOD];
     setting.is("default")
         || setting.is("json_name")
-        || (tables.into_iter().flatten()).any(|known| known.is_set_by(setting))
+        || tables
+            .into_iter()
+            .flatten()
+            .any(|known| known.is_set_by(setting))
 }
 
 impl Known {

@@ -313,8 +313,9 @@ impl<'a> Reader<'a> {
         let statement = |offset| reserved_statement(Tokens::new(self.source, offset), max);
         let mut statements = Vec::new();
         for items in offsets.into_iter().map(statement) {
-            let (names, ranges) =
-                (items?.into_iter()).partition(|item| matches!(item, Reserved::Name(_)));
+            let (names, ranges) = items?
+                .into_iter()
+                .partition(|item| matches!(item, Reserved::Name(_)));
             statements.extend(
                 [ranges, names]
                     .into_iter()

@@ -17,8 +17,9 @@ const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
 
 /// Whether a token that a listener has accepted was issued to `chronik login` or to the console.
 pub fn is_of_person(config: &OidcConfig, claims: &Value) -> bool {
-    let has_own_issuer =
-        (claims["iss"].as_str()).is_some_and(|issuer| is_same_issuer(issuer, &config.issuer));
+    let has_own_issuer = claims["iss"]
+        .as_str()
+        .is_some_and(|issuer| is_same_issuer(issuer, &config.issuer));
     // Some providers issue access tokens under a second issuer.
     let is_own = |client: &str| {
         client == config.cli_client_id || (has_own_issuer && client == config.client_id)
@@ -132,7 +133,10 @@ pub(super) fn check_successor(before: &Principal, after: &Principal) -> Result<(
         return Err(format!("the account is now {after}"));
     }
     let current_groups = after.groups().principals();
-    match (before.groups().principals().iter())
+    match before
+        .groups()
+        .principals()
+        .iter()
         .find(|group| current_groups.binary_search(group).is_err())
     {
         Some(lost) => Err(format!("the account is no longer in {lost}")),

@@ -163,7 +163,7 @@ impl Context {
         let request = self.api_key.name();
         self.note_resource(resource);
         self.note_allowing_group(operation, resource);
-        (self.node)
+        self.node
             .authorize(self.caller(), request, operation, resource)
             .inspect_err(|_| self.note_denial(operation, resource))
     }

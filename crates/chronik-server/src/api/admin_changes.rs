@@ -83,7 +83,9 @@ impl Context {
             Some(node) => format!("{} node {node}", operation.name()),
             None => on_topics(operation.name(), &operated_topics(&operation)),
         };
-        let planned = (self.node).operate_for(self.requester(), operation, dry_run, timeout_ms);
+        let planned = self
+            .node
+            .operate_for(self.requester(), operation, dry_run, timeout_ms);
         let plan = planned.await;
         if !dry_run {
             let refusal = plan.refusal.as_ref();
@@ -103,7 +105,10 @@ impl Context {
                 .as_ref()
                 .map(|groups| Vec::from_iter(groups.lock().clone()).join(","));
             let allowed_by = groups.as_deref().filter(|groups| !groups.is_empty());
-            (self.node.security.audit).change(self.caller(), request, change, outcome, allowed_by);
+            self.node
+                .security
+                .audit
+                .change(self.caller(), request, change, outcome, allowed_by);
         }
     }
 

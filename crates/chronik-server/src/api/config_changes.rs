@@ -168,7 +168,8 @@ pub(super) fn authorize_table(
     if name != table::RESUME && !(name == table::MODE && table::is_on(value)) {
         return Ok(());
     }
-    (context.authorize(AclOperation::Read, Resource::topic(topic)))
+    context
+        .authorize(AclOperation::Read, Resource::topic(topic))
         .map_err(|code| ApiError::new(code, table::NEEDS_READ))
 }
 

@@ -44,7 +44,9 @@ impl Handler for DescribeLogDirs {
                 partition_size: bytes(partition.size_bytes()),
                 offset_lag: 0,
                 is_future_key: false,
-                upkeep: (request.include_upkeep).then(|| cleanup_of(partition.cleanup_status())),
+                upkeep: request
+                    .include_upkeep
+                    .then(|| cleanup_of(partition.cleanup_status())),
             };
             let topic = partition.topic.to_string();
             topics.entry(topic).or_default().push(described);

@@ -43,7 +43,9 @@ fn describe(context: &Context, request: DescribeProducersRequest) -> DescribePro
     let topics = request.topics.into_iter().map(|mut topic| {
         let found = context.resolve_topic(&image, TopicKey::Name(&topic.name));
         let id = found.map(|topic| topic.id);
-        (topic.partition_indexes).retain(|index| seen.insert((topic.name.clone(), *index)));
+        topic
+            .partition_indexes
+            .retain(|index| seen.insert((topic.name.clone(), *index)));
         let partitions = topic.partition_indexes.iter().map(|index| {
             let held = id.and_then(|id| {
                 let partition = context.node.partition(id, PartitionId::new(*index));

@@ -125,9 +125,9 @@ async fn begin(
     let codecs = node.replicas.logs().codec_pool();
     let batches = match refusal {
         Some(_) => BytesMut::new(),
-        None => {
-            (validate_imported(&records, expected, codecs, allowance).await).map_err(invalid)?
-        }
+        None => validate_imported(&records, expected, codecs, allowance)
+            .await
+            .map_err(invalid)?,
     };
     let source_start = Offset::new(requested.log_start_offset.max(0));
     node.cold_reads.note_write(node.env.clock.now());
@@ -186,7 +186,11 @@ async fn finish(
                 }
                 .map_err(Failure::bare)?;
             }
-            if (begun.partition.delete_records(begun.start)).map_err(Failure::bare)? {
+            if begun
+                .partition
+                .delete_records(begun.start)
+                .map_err(Failure::bare)?
+            {
                 moved.push(results.len());
             }
             let start = begun.partition.promised_start();

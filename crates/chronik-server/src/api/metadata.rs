@@ -56,7 +56,9 @@ impl Handler for Metadata {
             if wants_all {
                 context.visible_topics(image).collect()
             } else {
-                (requested.iter().map(key_of))
+                requested
+                    .iter()
+                    .map(key_of)
                     .filter_map(|key| context.visible_topic(image, key))
                     .collect()
             }

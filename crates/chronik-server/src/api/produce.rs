@@ -119,7 +119,10 @@ impl Handler for Produce {
 }
 
 fn records_bytes(request: &ProduceRequest) -> usize {
-    let batches = (request.topic_data.iter()).flat_map(|topic| &topic.partition_data);
+    let batches = request
+        .topic_data
+        .iter()
+        .flat_map(|topic| &topic.partition_data);
     let sizes = batches.filter_map(|data| Some(data.records.as_ref()?.len()));
     sizes.sum()
 }
@@ -283,7 +286,8 @@ impl Writer<'_> {
         let image = self.context.node.image();
         // Clear the hints, because so far they all come from the refused partitions.
         self.hints.clear();
-        let refused: Vec<_> = (std::mem::take(&mut self.refused).into_iter())
+        let refused: Vec<_> = std::mem::take(&mut self.refused)
+            .into_iter()
             .map(|request_index| {
                 (
                     request_index,

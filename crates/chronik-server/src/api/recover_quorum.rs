@@ -62,7 +62,9 @@ impl Handler for RecoverQuorum {
         response.node_id = node.config.node_id.get();
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         if let Some(index) = result.ok().and_then(|outcome| outcome.recorded_at)
-            && (tokio::time::timeout(timeout, until_serving(node, index)).await).is_err()
+            && tokio::time::timeout(timeout, until_serving(node, index))
+                .await
+                .is_err()
         {
             let text = "the recovery is recorded, but this node does not serve yet; check `chronik cluster status`, \
                         and recover again if another survivor has failed";

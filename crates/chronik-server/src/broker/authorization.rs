@@ -48,7 +48,8 @@ impl Broker {
         resource: Resource<'_>,
     ) -> bool {
         self.config.authorizer.is_none()
-            || (self.ruling(&self.image(), caller, operation, resource))
+            || self
+                .ruling(&self.image(), caller, operation, resource)
                 .is_none_or(Ruling::is_allowed)
     }
 

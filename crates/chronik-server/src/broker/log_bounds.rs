@@ -51,7 +51,7 @@ impl Broker {
             if let Some(address) = self.peers.address(node) {
                 let channel = Channel::Console;
                 let key = PeerApiKey::LogBounds;
-                let call = (self.peers).call(
+                let call = self.peers.call(
                     node,
                     &address,
                     channel,

@@ -121,7 +121,9 @@ fn recovery_text(progress: &Progress) -> String {
 type MaybeViewer = Option<Extension<Viewer>>;
 
 async fn metrics(State(pages): State<Pages>, viewer: MaybeViewer) -> Response {
-    let denial = (viewer.as_ref()).and_then(|viewer| viewer.deny("/metrics", Resource::CLUSTER));
+    let denial = viewer
+        .as_ref()
+        .and_then(|viewer| viewer.deny("/metrics", Resource::CLUSTER));
     if let Some(denial) = denial {
         return denial;
     }

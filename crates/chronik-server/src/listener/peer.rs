@@ -123,8 +123,11 @@ impl PeerContext {
             return Some(Err(NOT_JOINED.to_owned()));
         }
         let member = caller.peer.member;
-        let is_removed =
-            (self.raft.image().borrow()).is_removed(member.node_id, member.directory_id);
+        let is_removed = self
+            .raft
+            .image()
+            .borrow()
+            .is_removed(member.node_id, member.directory_id);
         if is_removed && matches!(key, Some(PeerApiKey::Join | PeerApiKey::Heartbeat)) {
             return Some(Ok(controller_client::REPLACED));
         }

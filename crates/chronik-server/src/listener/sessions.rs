@@ -65,7 +65,9 @@ pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
         let responses = join_all(others.iter().map(|id| call(node, *id, key, hold.clone()))).await;
         let is_confirmed = |response: &Option<Response>| *response == Some(Response::Yes);
         if responses.iter().all(is_confirmed) {
-            (node.security.sessions).insert(key, session, node.env.clock.now());
+            node.security
+                .sessions
+                .insert(key, session, node.env.clock.now());
             return token;
         }
         // A node that responds late could record the session after the logout, so it is left out of the next token.
@@ -171,7 +173,12 @@ async fn check(
     // The holder also waits for the metadata of the login, because the user may not exist in older metadata.
     let mut images = node.image.clone();
     let needed = applied.max(session.applied);
-    let is_current = async { (images.wait_for(|image| image.applied() >= needed).await).is_ok() };
+    let is_current = async {
+        images
+            .wait_for(|image| image.applied() >= needed)
+            .await
+            .is_ok()
+    };
     // This timeout is longer than the caller's, so that the caller does not mistake the wait for a refusal.
     if timeout(2 * RESUME_TIMEOUT, is_current).await != Ok(true) {
         return None;
@@ -222,7 +229,9 @@ async fn gather(
 fn may_be_running(node: &Broker, holder: NodeId) -> bool {
     let contact_ago = node.image_age().contact_ago;
     contact_ago.is_some_and(|ago| ago < CONTROLLER_SILENCE_MAX)
-        && (node.image().broker(holder))
+        && node
+            .image()
+            .broker(holder)
             .is_some_and(|other| other.is_active() && has_sessions(other))
 }
 

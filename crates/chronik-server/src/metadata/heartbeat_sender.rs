@@ -122,13 +122,17 @@ impl HeartbeatSender {
         let body = Bytes::copy_from_slice(&broker_epoch.get().to_be_bytes());
         let channel = Channel::Control;
         let key = PeerApiKey::Heartbeat;
-        let calls: Vec<_> = (quorum.members.iter())
+        let calls: Vec<_> = quorum
+            .members
+            .iter()
             .filter(|m| m.member.node_id != me.node_id)
             .filter(|m| Some(m.member) == quorum.leadership.leader || (is_stalled && m.voter))
             .map(|m| {
                 let node = m.member.node_id;
                 let address = address_of(m, &self.peers);
-                let call = (self.connections).call(node, &address, channel, key, body.clone());
+                let call = self
+                    .connections
+                    .call(node, &address, channel, key, body.clone());
                 (node, call)
             })
             .collect();

@@ -183,7 +183,8 @@ impl Recovery {
         let me = self.raft.member();
         let channel = Channel::Control;
         let members = self.raft.metrics().members;
-        let calls: Vec<_> = (members.iter())
+        let calls: Vec<_> = members
+            .iter()
             .filter(|m| m.member.node_id != me.node_id && is_chosen(&m.member))
             .map(|m| {
                 let node = m.member.node_id;

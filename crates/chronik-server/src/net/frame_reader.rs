@@ -216,7 +216,8 @@ impl FrameReader {
         };
         self.head_filled = 0;
         self.last_size = body.size;
-        (self.socket).on_frame(body.size, carries_batches(self.api_key()));
+        self.socket
+            .on_frame(body.size, carries_batches(self.api_key()));
         Ok(Frame {
             bytes: body.bytes.freeze(),
             api_key: self.api_key(),

@@ -618,7 +618,8 @@ fn controller_of(config: &NodeConfig, storage: &Storage) -> Controller {
         has_store: config.remote_url.is_some(),
         has_table_store: config.table_url.is_some(),
         ignores_case: storage.ignores_case,
-        topic_defaults: (chronik_controller::tiering::DEFAULTS.into_iter())
+        topic_defaults: chronik_controller::tiering::DEFAULTS
+            .into_iter()
             .filter_map(|name| Some((name.to_owned(), config.given(name)?.to_owned())))
             .collect_btree(),
     })

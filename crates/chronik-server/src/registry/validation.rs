@@ -85,7 +85,9 @@ impl Registry {
     ) -> Result<(), Rejected> {
         let checked = self.check_schemas(topic, batch, used, allowance).await;
         checked.inspect_err(|rejected| {
-            allowance.errors = (allowance.errors).saturating_sub(rejected.record_errors().len());
+            allowance.errors = allowance
+                .errors
+                .saturating_sub(rejected.record_errors().len());
             match rejected {
                 Rejected::SchemasUnchecked(_) => self.metrics.unchecked_batches.inc(),
                 _ => self.metrics.invalid_batches.inc(),

@@ -223,7 +223,10 @@ pub(super) struct Ticks(watch::Receiver<Tick>);
 
 impl Ticks {
     pub(super) async fn next(&mut self) -> Tick {
-        (self.0.changed().await).expect("the context outlives its loops");
+        self.0
+            .changed()
+            .await
+            .expect("the context outlives its loops");
         *self.0.borrow_and_update()
     }
 }

@@ -58,10 +58,13 @@ pub(super) fn next_check(
     let filling = context.remote.backup_state.lock().filling.clone();
     let is_short_of_space = view.log.bytes >= PRESSURE_BYTES_MIN
         && !filling.is_empty()
-        && (replicas(context, led.partition_key()).iter()).any(|node| filling.contains(node));
+        && replicas(context, led.partition_key())
+            .iter()
+            .any(|node| filling.contains(node));
     // Without a trusted clock, no record is evicted because of its age.
-    let evictable =
-        (led.partition).evictable(view.trusted_wall.unwrap_or_default(), is_short_of_space);
+    let evictable = led
+        .partition
+        .evictable(view.trusted_wall.unwrap_or_default(), is_short_of_space);
     let due_end = evictable
         .unwrap_or(view.log.start)
         .min(view.last_stable_offset);
@@ -89,8 +92,9 @@ pub(super) async fn run(context: &Context, checks: Vec<(Arc<LedPartition>, Evict
     let confirmed = Box::pin(context.node.confirm_metadata());
     let (store, is_confirmed) = tokio::join!(biased; context.requests.run(listed), confirmed);
     let store = store.map_err(|error| error.to_string());
-    let evictions =
-        (checks.iter()).map(|(led, check)| evict(context, led, check, &store, is_confirmed));
+    let evictions = checks
+        .iter()
+        .map(|(led, check)| evict(context, led, check, &store, is_confirmed));
     join_all(evictions.collect::<Vec<_>>()).await;
 }
 
@@ -109,7 +113,10 @@ async fn evict(
     let is_leading = is_confirmed && led.positions().is_some() && led.partition.store().is_some();
     let findings = Findings { is_leading, chunks };
     let upload = &mut machines.upload;
-    if let Some(evict) = (machines.eviction).on_checked(upload, context.now(), check, findings) {
+    if let Some(evict) = machines
+        .eviction
+        .on_checked(upload, context.now(), check, findings)
+    {
         led.partition.evict(evict.start, evict.end);
     }
 }
@@ -122,14 +129,17 @@ async fn find_chunks(
     check: &EvictionCheck,
     store: &Store,
 ) -> Result<Vec<Finding>, String> {
-    (led.partition.store()).map_or(Ok(()), |id| store.ids.check(id))?;
+    led.partition
+        .store()
+        .map_or(Ok(()), |id| store.ids.check(id))?;
     if !check.needs_chunks() {
         return Ok(Vec::new());
     }
     let archive = &context.archive;
     let partition_key = led.partition_key();
-    if let Some(node) =
-        (replicas(context, partition_key).iter()).find(|node| !store.nodes.contains(node))
+    if let Some(node) = replicas(context, partition_key)
+        .iter()
+        .find(|node| !store.nodes.contains(node))
     {
         return Ok(vec![Finding::Unknown(format!(
             "its replica on node {node} has written nothing to this store; give all nodes the same chronik.remote.url"

@@ -141,7 +141,9 @@ impl<'a> Flush<'a> {
             ),
             None => format!("{} has got another leader", goal.partition.name()),
         };
-        (self.goals.first()).map_or(Ok(()), |goal| Err(Unflushed::Failed(text(goal))))
+        self.goals
+            .first()
+            .map_or(Ok(()), |goal| Err(Unflushed::Failed(text(goal))))
     }
 }
 

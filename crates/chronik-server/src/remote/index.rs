@@ -36,7 +36,9 @@ pub(super) async fn run(context: &Context) {
         let mut led = context.remote.all_led();
         let is_writing = context.remote.backup_state.lock().is_writing(awaited.began);
         let is_busy = is_writing
-            || (led.iter()).any(|led| led.lock().upload.is_working_towards(awaited.sampled));
+            || led
+                .iter()
+                .any(|led| led.lock().upload.is_working_towards(awaited.sampled));
         let Some(sampled) = context.rounds.lock().begin_index(context.now(), is_busy) else {
             continue;
         };

@@ -145,7 +145,10 @@ impl OffsetsWriter {
                 .unreadable
                 .as_ref()
                 .filter(|(since, _)| *since != self.round);
-            let own = (shard.backoff.error()).or_else(|| overdue.map(|(_, error)| error.as_str()));
+            let own = shard
+                .backoff
+                .error()
+                .or_else(|| overdue.map(|(_, error)| error.as_str()));
             error = error.or_else(|| own.map(str::to_owned));
             snapshots.extend(
                 shard

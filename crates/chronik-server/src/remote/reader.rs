@@ -217,7 +217,11 @@ impl Remote {
                 IsolationLevel::ReadCommitted => loaded.index.aborted().list_for(&mut batches),
                 IsolationLevel::ReadUncommitted => Vec::new(),
             };
-            if (reader.cache.lock()).on_read(key, is_finished && batches.len() == selected) {
+            if reader
+                .cache
+                .lock()
+                .on_read(key, is_finished && batches.len() == selected)
+            {
                 self.read_ahead(partition, key.at(part_end), PARTS_AHEAD);
             }
             if !batches.is_empty() || !is_finished {
@@ -281,7 +285,10 @@ impl Remote {
         let reader = &self.reader;
         let now = self.node.env.clock.now();
         reader.cache.lock().expire(now);
-        (reader.searching.lock()).retain(|_, turns| Arc::strong_count(turns) > 1);
+        reader
+            .searching
+            .lock()
+            .retain(|_, turns| Arc::strong_count(turns) > 1);
         let partition = |(topic, id): PartitionKey| self.node.replicas.get(topic, id).ok();
         let mut problems = reader.problems.lock();
         problems.retain(|partition_key, offset| {
@@ -299,7 +306,7 @@ impl Remote {
                     }
                     None => Ok(()),
                 };
-                (reader.problems.lock()).on_checked(
+                reader.problems.lock().on_checked(
                     self.node.env.clock.now(),
                     partition_key,
                     &problem,

@@ -70,7 +70,10 @@ pub(super) struct BackupState {
 impl BackupState {
     /// The start time of the last round whose group offsets, catalog and index are stored.
     pub(super) fn round(&self) -> Option<Timestamp> {
-        let written = (self.catalog_round.min(self.offsets_round)).min(self.indexed_round);
+        let written = self
+            .catalog_round
+            .min(self.offsets_round)
+            .min(self.indexed_round);
         written.min(self.checked_round)
     }
 
@@ -101,7 +104,9 @@ impl Remote {
             Errors {
                 upload: uploads.into_iter().flatten().next().cloned(),
                 eviction: None,
-                sweep: (backup_state.mark_error.clone())
+                sweep: backup_state
+                    .mark_error
+                    .clone()
                     .or_else(|| backup_state.sweep_error.clone()),
             }
         };
@@ -129,7 +134,8 @@ impl Remote {
         let refusal = refusal.filter(|_| image.broker(self.node.config.node_id).is_some());
         let errors = self.errors();
         let about = |subject: &str, error: Option<String>| Some(format!("{subject}: {}", error?));
-        (refusal.and_then(|refusal| refusal.message))
+        refusal
+            .and_then(|refusal| refusal.message)
             .or(errors.upload)
             .or_else(|| about("evicted records cannot be read", self.reader.error()))
             .or_else(|| about("tiered records cannot leave the disks", errors.eviction))
@@ -185,7 +191,9 @@ impl Remote {
                 incomplete.insert(partition.topic.as_str());
             }
             if coverage.is_some_and(|coverage| coverage.is_shortened) {
-                (status.shortened_partitions).push(partition.name().to_string().into());
+                status
+                    .shortened_partitions
+                    .push(partition.name().to_string().into());
             }
             let end = coverage.map_or(start, |coverage| coverage.end.max(start));
             if high_watermark > end {
@@ -200,8 +208,11 @@ impl Remote {
         }
         let silent_ms = round.or(started).map_or(0, age);
         status.behind = status.lag_ms.max(silent_ms) > 2 * interval_ms + BEHIND_MARGIN_MS;
-        status.incomplete_topics =
-            (incomplete.into_iter().take(NAMES_MAX).map(Str::from)).collect();
+        status.incomplete_topics = incomplete
+            .into_iter()
+            .take(NAMES_MAX)
+            .map(Str::from)
+            .collect();
         status.shortened_partitions.truncate(NAMES_MAX);
         Some(status)
     }
@@ -247,10 +258,12 @@ impl Remote {
         scrape.gauge("remote_partitions_shortened", help, shortened);
         let requests = &self.requests;
         let help = "Bytes written to the store.";
-        (scrape.family(MetricType::Counter, "remote_uploaded_bytes", help))
+        scrape
+            .family(MetricType::Counter, "remote_uploaded_bytes", help)
             .add(&[], requests.put_bytes.load(Relaxed));
         let help = "Bytes read from the store.";
-        (scrape.family(MetricType::Counter, "remote_downloaded_bytes", help))
+        scrape
+            .family(MetricType::Counter, "remote_downloaded_bytes", help)
             .add(&[], requests.get_bytes.load(Relaxed));
         let help = "Memory that holds evicted records for their readers.";
         scrape.gauge("remote_cache_bytes", help, self.reader.cached_bytes());

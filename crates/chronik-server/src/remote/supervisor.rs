@@ -92,7 +92,10 @@ async fn supervise(context: &Context) {
                 }
                 let began = wall;
                 let sampled = context.wall();
-                (context.rounds.lock()).on_sampled(context.now(), Round { began, sampled });
+                context
+                    .rounds
+                    .lock()
+                    .on_sampled(context.now(), Round { began, sampled });
             }
             check_partitions(context, &jobs, is_round);
             offsets.report(context);
@@ -169,7 +172,9 @@ fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
             }
             upload::start_replacement(context, jobs, &led, machines, view);
             let is_due = |horizon: &Horizon| {
-                (machines.sweep).begin(&machines.upload, view.now, horizon.time)
+                machines
+                    .sweep
+                    .begin(&machines.upload, view.now, horizon.time)
             };
             if let Some(horizon) = horizon.filter(is_due) {
                 jobs.start(sweep::partition(context, Arc::clone(&led), horizon));
@@ -212,7 +217,10 @@ impl Reported {
             }
             Some(Change::Recovered) => {
                 remote.backup_state.lock().recoveries += 1;
-                (remote.all_led().iter()).for_each(|led| led.lock().sweep.on_store_recovered());
+                remote
+                    .all_led()
+                    .iter()
+                    .for_each(|led| led.lock().sweep.on_store_recovered());
                 tracing::info!(
                     event = "remote_upload_recovered",
                     "uploads to the backup succeed again"

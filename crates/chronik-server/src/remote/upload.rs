@@ -74,7 +74,10 @@ async fn run(context: &Context, led: Arc<LedPartition>, first: (Track, Step)) {
         };
         let outcome = Box::pin(job.perform(step)).await;
         if matches!(outcome, Err(Failure::Refused(_))) {
-            (context.gate.lock()).on_refused(context.now(), context.stored());
+            context
+                .gate
+                .lock()
+                .on_refused(context.now(), context.stored());
         }
         let waits_for_tick = matches!(outcome, Err(Failure::Overtaken));
         let ended = led.update(context, |machines, view| {

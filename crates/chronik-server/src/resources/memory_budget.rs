@@ -62,7 +62,7 @@ impl Pressure {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        (self.0).0.waiting.fetch_sub(1, Ordering::SeqCst);
+        self.0.0.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<
 /// records.
 pub(super) fn needs_keys(node: &Broker, image: &MetadataImage, name: &str) -> Option<String> {
     let config = log_config(image, &node.config, &image.topic(name)?.name);
-    (config.cleanup_compact)
+    config
+        .cleanup_compact
         .then(|| format!("is compacted, and a letter has no key without {COPY}=true"))
 }

@@ -109,7 +109,12 @@ async fn remove_expired_tokens(node: &Broker) {
         tokio::time::sleep(pause).await;
         pause = config.expiry_check;
         while let Some(now) = node.env.clock.trusted_wall() {
-            if !(node.image().credentials().tokens()).any(|token| token.is_expired(now)) {
+            if !node
+                .image()
+                .credentials()
+                .tokens()
+                .any(|token| token.is_expired(now))
+            {
                 break;
             }
             let change = TokenChange::RemoveExpired;

@@ -61,7 +61,9 @@ pub(crate) async fn free_evicted(node: Arc<Broker>) {
     let pause = (node.config.upload_interval / 4).min(EVICTED_PAUSE_MAX);
     let mut images = node.image.clone();
     let has_tier = |image: &Arc<MetadataImage>| {
-        (image.topics()).any(|topic| image.tiering_store(&topic.name).is_some())
+        image
+            .topics()
+            .any(|topic| image.tiering_store(&topic.name).is_some())
     };
     while images.wait_for(has_tier).await.is_ok() {
         tokio::time::sleep(pause).await;

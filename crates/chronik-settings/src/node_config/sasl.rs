@@ -400,7 +400,8 @@ impl<'a> Lookup<'a> {
     }
 
     fn text(self, name: &str) -> &'a str {
-        (self.config).mechanism_text(self.listener, self.mechanism, name)
+        self.config
+            .mechanism_text(self.listener, self.mechanism, name)
     }
 
     fn groups_claim(self) -> Option<&'a str> {

@@ -114,7 +114,7 @@ impl Checker {
                 if let Some(text) = partition.find_premature_eviction(&replica)
                     && !std::mem::replace(&mut self.has_failed, true)
                 {
-                    (self.recorder)
+                    self.recorder
                         .violation(format_args!("I20: {}-{}: {text}", key.topic, key.partition));
                 }
             }
@@ -129,7 +129,7 @@ impl Checker {
             } else {
                 "deleted"
             };
-            (self.recorder).note(format_args!(
+            self.recorder.note(format_args!(
                 "{verb} {}",
                 key.split_once('/').unwrap_or_default().1
             ));
@@ -247,7 +247,10 @@ impl Checker {
         let partition = self.partitions.get(&partition_key)?;
         let (newest, _) = partition.manifests.last_key_value()?;
         let is_named = |suffix: &&u64| {
-            (partition.manifests.values().rev())
+            partition
+                .manifests
+                .values()
+                .rev()
                 .any(|landed| landed.needed_objects.contains(suffix))
         };
         Some((
@@ -457,7 +460,7 @@ impl Partition {
             // A new generation may have cut a chunk short.
             let parts = parts.zip(&landed.chunks);
             let rows = parts.clone().flat_map(|(chunk, entry)| {
-                (chunk.rows.iter()).filter(|row| row.offset < entry.end.get())
+                chunk.rows.iter().filter(|row| row.offset < entry.end.get())
             });
             // A transaction that is open at the manifest's end gets the outcome that a restore gives it: the one
             // recorded in the chunk of the producer's last record.
@@ -475,7 +478,7 @@ impl Partition {
                 .map_err(|text| format!("manifest {version}: {text}"))
         };
         if let Some(visible) = &visible {
-            (self.manifests.iter()).try_for_each(|(version, landed)| {
+            self.manifests.iter().try_for_each(|(version, landed)| {
                 compare(version, landed, visible, Offset::ZERO)
             })?;
         }

@@ -77,7 +77,8 @@ pub(super) fn visible<'a>(
     is_aborted: impl Fn(i64) -> bool,
 ) -> Vec<&'a Row> {
     let mut outcomes = BTreeMap::new();
-    let mut kept: Vec<_> = (rows.rev())
+    let mut kept: Vec<_> = rows
+        .rev()
         .filter(|row| match row.producer {
             Some(producer) if row.is_marker => {
                 outcomes.insert(producer, row.aborts());

@@ -177,7 +177,7 @@ impl SimStore {
 
     /// Sets a machine's period until the next call. `None` makes the period random again.
     pub(crate) fn script(&self, machine: usize, period: Option<Period>) {
-        (self.recorder).note(format_args!(
+        self.recorder.note(format_args!(
             "the store is to be {period:?} for machine {machine}"
         ));
         let scripted = &mut self.lock().scripted;
@@ -233,7 +233,7 @@ impl SimStore {
                 _ => Period::Good,
             };
             *end = now + millis(&self.rng, 300, 3_000);
-            (self.recorder).note(format_args!(
+            self.recorder.note(format_args!(
                 "the store is {period:?} for machine {machine}"
             ));
         }

@@ -38,7 +38,9 @@ impl Observer for BackupClients {
     fn notice(&self, _: &str) {}
 
     fn warning(&self, text: &str) {
-        (self.clients.recorder).note(format_args!("the restore warns: {text}"));
+        self.clients
+            .recorder
+            .note(format_args!("the restore warns: {text}"));
     }
 
     fn copying(&self, _: &CopyProgress) {}
@@ -92,7 +94,9 @@ impl BackupClients {
     pub(crate) async fn restore_whole(self) -> turmoil::Result {
         self.delete_restored().await;
         if let Err(error) = Box::pin(self.restore_and_compare(None, true)).await {
-            (self.clients.recorder).violation(format_args!("I18: the last restore fails: {error}"));
+            self.clients
+                .recorder
+                .violation(format_args!("I18: the last restore fails: {error}"));
         }
         Ok(())
     }
@@ -108,7 +112,9 @@ impl BackupClients {
                 return;
             }
             let deleted = client.delete_topic(RESTORED).await;
-            (self.clients.recorder).note(format_args!("{RESTORED} is deleted: {deleted:?}"));
+            self.clients
+                .recorder
+                .note(format_args!("{RESTORED} is deleted: {deleted:?}"));
             sleep(Duration::from_millis(100)).await;
         }
     }
@@ -140,7 +146,9 @@ impl BackupClients {
             let original = read(TOPIC).await?;
             // Only the common prefix is compared, because a new leader of the original topic may not yet expose all
             // committed records.
-            let is_prefix = (restored.iter().zip(&original))
+            let is_prefix = restored
+                .iter()
+                .zip(&original)
                 .all(|(a, b)| (a.offset, &a.value) == (b.offset, &b.value));
             if !is_prefix || (is_whole && restored.len() != original.len()) {
                 let got = restored.len();

@@ -53,11 +53,11 @@ impl Clients {
     pub(super) async fn alter(&self, topic: &str, configs: &[(&str, &str)]) {
         let set = |(name, value): &(&str, &str)| ConfigChange::Set((*name).into(), (*value).into());
         let changes: Vec<_> = configs.iter().map(set).collect();
-        while (self
+        while self
             .connect()
             .await
             .alter_topic_configs(topic, &changes)
-            .await)
+            .await
             .is_err()
         {
             sleep(Duration::from_millis(200)).await;
@@ -86,7 +86,7 @@ impl Clients {
             self.alter(CONVERTED, &[&tiering::EAGER[..], &[DELETED]].concat())
                 .await;
             let gone = model.gone.len();
-            (self.recorder).note(format_args!(
+            self.recorder.note(format_args!(
                 "{CONVERTED} is tiered, with {gone} erased values"
             ));
             self.use_for(millis(&rng, 5_000, 12_000), &rng, &mut model)
@@ -150,7 +150,7 @@ impl Clients {
         .await?;
         let offsets: BTreeSet<_> = records.iter().map(|record| record.offset).collect_btree();
         if let Some(offset) = offsets.intersection(&model.gone).next() {
-            (self.recorder).violation(format_args!(
+            self.recorder.violation(format_args!(
                 "I20: {CONVERTED}: the erased value at offset {offset} has returned"
             ));
             model.gone.clear();

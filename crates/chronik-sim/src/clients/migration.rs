@@ -184,7 +184,7 @@ impl MigrationClients {
     }
 
     fn violation(&self, text: &str) {
-        (self.source.recorder).violation(format_args!("I19: {text}"));
+        self.source.recorder.violation(format_args!("I19: {text}"));
     }
 
     async fn until_source_ends(&self) {
@@ -306,8 +306,10 @@ impl MigrationClients {
             ));
             steps += 1 + rng.below(stride_max);
             let status = standby.status(&selection(), None).await.unwrap_or_default();
-            let is_promoted =
-                (status.topics.iter()).any(|topic| topic.state == TopicState::Promoted);
+            let is_promoted = status
+                .topics
+                .iter()
+                .any(|topic| topic.state == TopicState::Promoted);
             if is_promoted && moved.is_none() {
                 steps = 0;
                 moved = Some(if is_forced {

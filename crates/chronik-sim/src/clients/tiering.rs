@@ -65,13 +65,18 @@ impl TieringClients {
                 Err(error) if matches!(error.root(), ClientError::OffsetOutOfRange { .. }) => {
                     self.violation(id, &error.to_string());
                 }
-                Err(error) => (self.clients.recorder).note(format_args!("no cold read: {error}")),
+                Err(error) => self
+                    .clients
+                    .recorder
+                    .note(format_args!("no cold read: {error}")),
             }
         }
     }
 
     fn violation(&self, id: PartitionId, text: &str) {
-        (self.clients.recorder).violation(format_args!("I20: {TOPIC}-{id}: {text}"));
+        self.clients
+            .recorder
+            .violation(format_args!("I20: {TOPIC}-{id}: {text}"));
     }
 
     /// Reads a partition and compares its records with `known`, which holds the records of the longest read so far.

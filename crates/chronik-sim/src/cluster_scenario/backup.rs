@@ -122,13 +122,17 @@ fn depose_leader(
     let deposed = leader(world).expect("the cluster is whole");
     let key = state(world).expect("it is tiered").0;
     let machines = 0..world.nodes().len();
-    (machines.clone()).for_each(|at| store.script(at, Some(Period::Down)));
+    machines
+        .clone()
+        .for_each(|at| store.script(at, Some(Period::Down)));
     world.run_for(millis(&world.rng, 1_500, 3_000))?;
     clients.set_writing(false);
     let unpublished = |world: &World<'_>| world.backup.as_ref()?.unpublished(key);
     let before = unpublished(world).expect("it has a manifest");
     let name = world.machines[deposed].name;
-    let links: Vec<_> = (world.others(deposed).into_iter())
+    let links: Vec<_> = world
+        .others(deposed)
+        .into_iter()
         .flat_map(|other| [(name, other), (other, name)])
         .collect();
     world.while_cut(&links, |world| {

@@ -100,7 +100,9 @@ impl RegistryClients {
     fn acknowledge(&self, id: u32, name: String) {
         self.recorder.note(format_args!("{name} has the id {id}"));
         let mut ledger = self.ledger();
-        let conflict = (ledger.names.iter())
+        let conflict = ledger
+            .names
+            .iter()
             .find(|(other_id, other)| (**other_id == id) != (**other == name))
             .map(|(other_id, other)| format!("{name} got the id {id}, and {other} {other_id}"));
         match conflict {

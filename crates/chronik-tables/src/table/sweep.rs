@@ -41,7 +41,8 @@ impl Table {
             deleted.map_err(failed("delete", &key))
         };
         let deletions = stream::iter(keys.into_iter().map(delete));
-        (deletions.buffer_unordered(REQUESTS_AT_ONCE))
+        deletions
+            .buffer_unordered(REQUESTS_AT_ONCE)
             .try_collect::<()>()
             .await?;
         for folder in [names::METADATA, names::MANIFESTS, names::DATA] {

@@ -43,7 +43,10 @@ impl Backlog {
             offsets.iter().all(|(id, offset)| {
                 // The log may have lost records since the mark was taken.
                 let end = logs.known.get(id).map_or(*offset, |log| log.high_watermark);
-                (progress.positions.get(id)).is_some_and(|at| at.offset >= end.min(*offset))
+                progress
+                    .positions
+                    .get(id)
+                    .is_some_and(|at| at.offset >= end.min(*offset))
             })
         };
         let pass = |oldest: &mut Option<Mark>, of: fn(&Log) -> Offset| {

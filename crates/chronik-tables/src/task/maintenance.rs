@@ -143,7 +143,10 @@ impl Task {
 
     pub(super) async fn reserve(&self, bytes: usize) -> Option<Share<'_>> {
         let limits = &self.shared.limits;
-        (limits.wait_for_memory(bytes, MEMORY_WAIT_MAX).await).then(|| limits.hold(bytes))
+        limits
+            .wait_for_memory(bytes, MEMORY_WAIT_MAX)
+            .await
+            .then(|| limits.hold(bytes))
     }
 
     /// Removes the expired snapshots from `metadata`, and returns their number.
@@ -154,8 +157,10 @@ impl Task {
 
     /// Drops the fully expired files of one manifest, or else rewrites one partly expired file.
     async fn apply_retention(&mut self) -> Result<Retention, Error> {
-        let cutoff_ms =
-            (self.settings.retention).and_then(|retention| self.trusted_ms_ago(retention));
+        let cutoff_ms = self
+            .settings
+            .retention
+            .and_then(|retention| self.trusted_ms_ago(retention));
         let cutoff = cutoff_ms.map_or(i64::MIN, |millis| millis.saturating_mul(1_000));
         let cutoff = *self.maintenance.cutoff.get_or_insert(cutoff);
         let mut base = self.load_own().await?;

@@ -375,7 +375,8 @@ fn unique_name(field: &str, suffix: Option<String>, taken: &mut BTreeSet<String>
     }
     let numbered = (2..).map(|number| format!("{base}_{number}"));
     let mut names = std::iter::once(base.clone()).chain(numbered);
-    (names.find(|name| taken.insert(name.to_lowercase())))
+    names
+        .find(|name| taken.insert(name.to_lowercase()))
         .expect("the numbered names are unbounded")
 }
 

@@ -88,7 +88,10 @@ fn has_digits(value: f64, number: &str) -> bool {
 
 /// Parses an integer. In JSON Schema, `1.0` and `1e3` are integers too.
 fn integer(number: &str) -> Option<i64> {
-    (number.parse().ok()).or_else(|| unscaled(number, 0)?.try_into().ok())
+    number
+        .parse()
+        .ok()
+        .or_else(|| unscaled(number, 0)?.try_into().ok())
 }
 
 fn unscaled(number: &str, scale: u8) -> Option<i128> {

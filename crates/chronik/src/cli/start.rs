@@ -130,7 +130,10 @@ async fn serve(
     };
     let announce = async {
         let mut ready = std::pin::pin!(ready.notified());
-        if (tokio::time::timeout(START_WAIT_MAX, &mut ready).await).is_err() {
+        if tokio::time::timeout(START_WAIT_MAX, &mut ready)
+            .await
+            .is_err()
+        {
             os::notify("READY=1\nSTATUS=Not ready: waiting for the cluster; see `chronik health`");
             ready.await;
             os::notify("STATUS=");

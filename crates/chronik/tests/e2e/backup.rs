@@ -98,7 +98,8 @@ impl Site {
     }
 
     fn fill(&self, topic: &str, lines: &str) {
-        (self.source).run(&format!("topic create {topic} --partitions 1"), "");
+        self.source
+            .run(&format!("topic create {topic} --partitions 1"), "");
         self.source.run(&format!("produce {topic}"), lines);
     }
 
@@ -107,8 +108,9 @@ impl Site {
     fn backed_up(&self) -> Value {
         let mut status = Value::Null;
         until("the backup catches up", || {
-            let (code, text) =
-                (self.source).command(&["remote", "status", "--wait", "5s", "--json"]);
+            let (code, text) = self
+                .source
+                .command(&["remote", "status", "--wait", "5s", "--json"]);
             status = serde_json::from_str(&text).unwrap_or_default();
             code == Some(0)
         });

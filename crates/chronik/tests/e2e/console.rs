@@ -218,7 +218,8 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
     let mut cluster = Cluster::of_voters(addresses, BINARY.as_ref(), dir.path());
     for id in 1..=3 {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        (cluster.launcher_mut(id))
+        cluster
+            .launcher_mut(id)
             .setting("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT")
             .setting("authorizer.class.name", authorizer)
             .setting("chronik.admin.password", "admin-secret")
@@ -346,7 +347,9 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
 
     // The other nodes refuse the anonymous users of a node without a login.
     drop(cluster.take(3).unwrap());
-    (cluster.launcher_mut(3)).setting("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT");
+    cluster
+        .launcher_mut(3)
+        .setting("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT");
     cluster.start(3).unwrap();
     let denials = Browser::new(cluster.node(3).unwrap(), &[]).get("/denials");
     let refusals = denials["unavailable"].to_string();

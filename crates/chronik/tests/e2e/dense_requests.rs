@@ -217,12 +217,14 @@ async fn one_tiny_record_for_each_of_200_topics_is_acknowledged() {
     let node = Node::start(dir.path());
     let connection = Connection::connect(&node.kafka).await.unwrap();
     let names: Vec<_> = (0..200).map(|number| number.to_string()).collect();
-    let topics = (names.iter()).map(|name| m::create_topics_request::CreatableTopic {
-        name: name.as_str().into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    });
+    let topics = names
+        .iter()
+        .map(|name| m::create_topics_request::CreatableTopic {
+            name: name.as_str().into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        });
     let create = m::CreateTopicsRequest {
         topics: topics.collect(),
         ..Default::default()
@@ -231,7 +233,9 @@ async fn one_tiny_record_for_each_of_200_topics_is_acknowledged() {
     let mut smallest = BatchBuilder::new(Codec::None);
     smallest.push(recent(), None, None, &[]).unwrap();
     for records in [batch(Codec::None, &[7; 21]), smallest.build().unwrap()] {
-        let requests = (names.iter()).map(|name| produce_request(name, 0, records.clone()));
+        let requests = names
+            .iter()
+            .map(|name| produce_request(name, 0, records.clone()));
         let request = m::ProduceRequest {
             topic_data: requests.flat_map(|single| single.topic_data).collect(),
             ..produce_request("", 0, records.clone())

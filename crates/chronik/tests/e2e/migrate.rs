@@ -81,7 +81,8 @@ impl Pair {
     }
 
     fn fill(&self, topic: &str, lines: &str) {
-        (self.source).run(&format!("topic create {topic} --partitions 1"), "");
+        self.source
+            .run(&format!("topic create {topic} --partitions 1"), "");
         self.source.run(&format!("produce {topic}"), lines);
     }
 }
@@ -123,7 +124,8 @@ fn the_commands_of_the_guide_work_as_written() {
     let blocks = short_way.split("```sh\n").skip(1);
     let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
     let script = lines.collect::<Vec<_>>().join("\n");
-    let script = (script.replace("kafka1:9092", &pair.source.kafka))
+    let script = script
+        .replace("kafka1:9092", &pair.source.kafka)
         .replace("chronik1:9092", &pair.target.kafka)
         .replace("chronik migrate", &format!("'{BINARY}' migrate"));
     // The `migrate copy` in the background must exit by itself after the promotion.
@@ -276,7 +278,8 @@ async fn a_batch_above_the_default_limit_and_records_beyond_their_retention_are_
     let batch = wire::batch(Codec::None, &vec![7; 8_000_000]);
     let produced = wire::produce(&connection, "large", batch).await;
     assert_eq!(produced, Some((0, 0)));
-    (pair.source).run("config unset --topic large max.message.bytes", "");
+    pair.source
+        .run("config unset --topic large max.message.bytes", "");
 
     pair.succeeds("copy large --once");
     tokio::time::sleep(Duration::from_millis(500)).await;

@@ -185,7 +185,12 @@ impl Aged<'_> {
     async fn wait_for_deletion(&self) {
         let is_large = |entry: DirEntry| entry.file_name().to_string_lossy().starts_with(LARGE);
         let data_dir = self.data_dir(FOLLOWER);
-        while (read_dir(&data_dir).into_iter().flatten().flatten()).any(is_large) {
+        while read_dir(&data_dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(is_large)
+        {
             tokio::time::sleep(10 * RETRY_PAUSE).await;
         }
     }

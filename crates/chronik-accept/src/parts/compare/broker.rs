@@ -107,7 +107,8 @@ impl Broker {
         Ok(Self {
             system,
             node,
-            flags: (settings.iter())
+            flags: settings
+                .iter()
                 .map(|(name, value)| format!("{name}={value}"))
                 .collect::<Vec<_>>()
                 .join(" "),

@@ -94,7 +94,7 @@ fn add_stores(
         }
         let path = directory.join(file);
         let value = if is_location {
-            (path.metadata())
+            path.metadata()
                 .map(|_| path.display().to_string())
                 .map_err(|error| error.to_string())
         } else {

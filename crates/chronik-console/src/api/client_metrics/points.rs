@@ -61,7 +61,9 @@ impl Points {
             all.extend(labels(point.attributes)?);
             let label_bytes = all.iter().map(|(key, value)| key.len() + value.len());
             self.text_bytes += name.len() + label_bytes.sum::<usize>();
-            let value = (point.as_int).map_or_else(|| point.as_double.into(), Value::from);
+            let value = point
+                .as_int
+                .map_or_else(|| point.as_double.into(), Value::from);
             let row = json!({ "name": name, "kind": kind, "labels": all, "value": value });
             self.items.push(row);
         }

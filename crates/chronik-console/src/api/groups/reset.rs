@@ -48,7 +48,8 @@ pub(in crate::api) async fn preview_reset(call: &Call) -> Outcome {
         .map(|topic| vec![(topic, only.map(|id| vec![id]))]);
     let client = &call.cluster.client;
     let mut plan = client.plan_reset(&name, scope.as_deref(), target).await?;
-    (plan.offsets).retain(|(_, id), _| only.is_none_or(|only| only == *id));
+    plan.offsets
+        .retain(|(_, id), _| only.is_none_or(|only| only == *id));
     if plan.offsets.is_empty() {
         return Err(ApiError::invalid(match reset.to {
             Target::Shift => "no matching partition has a committed offset to shift",

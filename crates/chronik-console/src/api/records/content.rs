@@ -33,7 +33,9 @@ impl Payload {
     pub(super) fn into_bytes(self) -> Result<Bytes, ApiError> {
         match self {
             Self::Text(text) => Ok(text.into()),
-            Self::Base64(text) => (STANDARD.decode(text).map(Bytes::from))
+            Self::Base64(text) => STANDARD
+                .decode(text)
+                .map(Bytes::from)
                 .map_err(|error| ApiError::invalid(format!("invalid Base64: {error}"))),
         }
     }

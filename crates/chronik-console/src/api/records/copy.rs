@@ -70,10 +70,14 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     let mut retries = BTreeMap::new();
     retries.extend(request.retry.iter().map(|retry| (retry.partition, retry)));
     found.retain(|found| {
-        let retry = (found.record()).and_then(|record| retries.get(&record.partition.get()));
+        let retry = found
+            .record()
+            .and_then(|record| retries.get(&record.partition.get()));
         retry.is_none_or(|retry| found.offset >= retry.end || retry.offsets.contains(&found.offset))
     });
-    let wanted = (found.iter()).filter(|found| request.uncommitted || found.is_committed());
+    let wanted = found
+        .iter()
+        .filter(|found| request.uncommitted || found.is_committed());
     let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
     let mut failed = send(call, &request, partition_count, &records, deadline).await?;
     // Nothing was written and no record was rejected, so the whole request fails and the caller can safely repeat it.

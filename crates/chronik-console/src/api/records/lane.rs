@@ -70,7 +70,8 @@ impl Found {
 
     /// Whether a `read_committed` consumer is known to receive the record, now or later.
     pub(super) fn is_committed(&self) -> bool {
-        (self.transaction).is_none_or(|state| state == Transaction::Committed)
+        self.transaction
+            .is_none_or(|state| state == Transaction::Committed)
     }
 
     pub(super) fn into_json(self) -> Option<bodies::Record> {

@@ -98,7 +98,9 @@ impl<'a> Scanner<'a> {
         let invalid = |code, error: SyntaxError| {
             ApiError::new(StatusCode::BAD_REQUEST, code, error.to_string())
         };
-        let now_ms = (request.now_ms).unwrap_or_else(|| call.clock.wall().as_millis());
+        let now_ms = request
+            .now_ms
+            .unwrap_or_else(|| call.clock.wall().as_millis());
         let filter = Filter::parse(&request.filter, now_ms);
         let filter = filter.map_err(|error| invalid("INVALID_FILTER", error))?;
         let columns = Columns::parse(&request.columns);

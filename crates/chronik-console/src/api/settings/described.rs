@@ -91,7 +91,9 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
     if *target == ConfigTarget::Cluster && setting.source == ConfigSource::Broker {
         chain.retain(|synonym| synonym.source != ConfigSource::Broker);
         setting.value = chain.first().and_then(|synonym| synonym.value.clone());
-        setting.source = (chain.first()).map_or(ConfigSource::Default, |synonym| synonym.source);
+        setting.source = chain
+            .first()
+            .map_or(ConfigSource::Default, |synonym| synonym.source);
     }
     let first = |is_wanted: &dyn Fn(ConfigSource) -> bool| match chain
         .iter()

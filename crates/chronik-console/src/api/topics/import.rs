@@ -43,10 +43,15 @@ pub(in crate::api) async fn import(call: &Call) -> Outcome {
     let cluster = &call.cluster;
     let topic = cluster.client.topic(name, IfMissing::Fail).await?;
     let mut source = None;
-    if (call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {
+    if call
+        .user
+        .may(AclOperation::DescribeConfigs, Resource::topic(name))
+    {
         let configs = cluster.client.describe_topic_configs(name).await?;
         let entry = configs.iter().find(|entry| entry.name == SOURCE);
-        source = (entry.and_then(|entry| entry.value.as_deref())).map(Source::parse);
+        source = entry
+            .and_then(|entry| entry.value.as_deref())
+            .map(Source::parse);
     }
     let mut unavailable = Unavailable::default();
     let topics = Topics::from([(name.clone(), topic)]);
@@ -56,8 +61,9 @@ pub(in crate::api) async fn import(call: &Call) -> Outcome {
     let newest = newest.await.into_values().map(|found| found.timestamp);
     let report = Report::TopicTraffic(Some(name.clone()));
     let reports = cluster.reports(report, &mut unavailable).await?;
-    let ages =
-        (reports.values()).filter_map(|report| report["items"][0]["imported_ms_ago"].as_u64());
+    let ages = reports
+        .values()
+        .filter_map(|report| report["items"][0]["imported_ms_ago"].as_u64());
     respond(Import {
         source,
         newest_record_ms: newest.max().filter(|millis| *millis >= 0),

@@ -102,7 +102,10 @@ pub(in crate::api) async fn preview_trim(call: &Call) -> Outcome {
 /// Checks the cleanup policy in advance, because DeleteRecords would refuse the topic without giving a reason.
 async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
     let name = &call.topic;
-    if !(call.user).may(AclOperation::DescribeConfigs, Resource::topic(name)) {
+    if !call
+        .user
+        .may(AclOperation::DescribeConfigs, Resource::topic(name))
+    {
         return Ok(());
     }
     let obstacle = chronik_deletions::trim_rejection_reason(&call.cluster.client, name).await?;
@@ -144,7 +147,9 @@ pub(in crate::api) async fn trim(call: &Call) -> Outcome {
         return Err(ApiError::invalid(text));
     }
     let upload = backup::upload_before_deletion(call).await;
-    let offsets = (request.items.iter())
+    let offsets = request
+        .items
+        .iter()
         .map(|item| (PartitionId::new(item.partition), Offset::new(item.offset)));
     let offsets: Vec<_> = offsets.collect();
     let starts = client.trim(name, &offsets).await.map_err(|failed| {

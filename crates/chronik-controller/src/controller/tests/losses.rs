@@ -80,7 +80,8 @@ impl Walk {
 
     fn delete_moved_logs(&mut self) {
         let states: BTreeMap<_, _> = self.partitions().into_iter().collect();
-        (self.lengths).retain(|(key, node), _| states[key].replicas.contains(node));
+        self.lengths
+            .retain(|(key, node), _| states[key].replicas.contains(node));
     }
 
     /// Each running follower fetches up to `records` records. A follower that is ahead of its leader is truncated.
@@ -163,14 +164,16 @@ impl Walk {
             topics: vec![(name.to_owned(), vec![requested])],
             may_change_factor: true,
         };
-        (self.world).submit(ControllerRequest::AlterPartitionReassignments(request));
+        self.world
+            .submit(ControllerRequest::AlterPartitionReassignments(request));
     }
 
     fn raise_internal_topic(&mut self) {
         let topic = INTERNAL.to_owned();
         let factor = 3;
         let wanted = vec![WantedReplicas { topic, factor }];
-        (self.world).submit(ControllerRequest::RaiseInternalTopics { wanted });
+        self.world
+            .submit(ControllerRequest::RaiseInternalTopics { wanted });
     }
 
     /// Destroys some nodes, recovers the quorum if it has lost its majority, and starts all other nodes.
@@ -180,7 +183,8 @@ impl Walk {
         lost.truncate(all.len() - 1);
         let survivors: Vec<_> = all.into_iter().filter(|id| !lost.contains(id)).collect();
         self.transcript.push(format!("lost {lost:?}"));
-        (self.lengths).retain(|(_, node), _| !lost.contains(&node.get()));
+        self.lengths
+            .retain(|(_, node), _| !lost.contains(&node.get()));
         let lost_voters = lost.iter().filter(|id| self.voters.contains(&node(**id)));
         let lost_voters: Vec<_> = lost_voters.copied().collect();
         if lost_voters.len() * 2 >= self.voters.len() {
@@ -190,7 +194,8 @@ impl Walk {
             self.world.status(id, WantedStatus::Fenced);
             if self.random.below(10) == 0 {
                 // Simulates `kafka-cluster unregister`, which leaves the replicas assigned.
-                (self.world).submit(ControllerRequest::RemoveBroker { node: node(id) });
+                self.world
+                    .submit(ControllerRequest::RemoveBroker { node: node(id) });
             }
         }
         for id in survivors {
@@ -307,7 +312,8 @@ impl Walk {
     fn start_empty(&mut self, id: i32) -> Option<String> {
         self.transcript
             .push(format!("instead, node {id} starts empty"));
-        (self.world).register_from(id, 100 + id as u8, DirectoryState::Lost);
+        self.world
+            .register_from(id, 100 + id as u8, DirectoryState::Lost);
         self.world.status(id, WantedStatus::Unfenced);
         None
     }

@@ -62,7 +62,11 @@ impl PartitionLog {
         };
         found.epochs.retain(|(_, start)| *start >= end);
         found.appends.retain(|append| append.base_offset >= end);
-        if (found.appends.first()).is_some_and(|first| first.base_offset > end) {
+        if found
+            .appends
+            .first()
+            .is_some_and(|first| first.base_offset > end)
+        {
             found.appends.clear();
         }
         Ok(Some(found))

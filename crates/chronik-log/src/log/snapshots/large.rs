@@ -76,7 +76,9 @@ impl PartitionLog {
             let from = self.dir.join(&temporary);
             let to = self.dir.join(&name);
             let renamed = is_current.then(|| self.shared.env.disk.rename(&from, &to));
-            (renamed.transpose()).map_err(|e| FileError::new("rename", &from, e))
+            renamed
+                .transpose()
+                .map_err(|e| FileError::new("rename", &from, e))
         });
         if let Ok(Some(())) = renamed {
             state.note_large_snapshot(&snapshot, size);

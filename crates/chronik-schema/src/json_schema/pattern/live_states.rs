@@ -36,7 +36,10 @@ fn measure(hir: &Hir, is_aligned: bool) -> Measure {
             let part = measure(part, is_aligned && before.width.is_some());
             Measure {
                 live: before.live.saturating_add(part.live),
-                width: (before.width.zip(part.width)).and_then(|(a, b)| a.checked_add(b)),
+                width: before
+                    .width
+                    .zip(part.width)
+                    .and_then(|(a, b)| a.checked_add(b)),
             }
         }),
         HirKind::Alternation(branches) => {
@@ -60,7 +63,9 @@ fn measure(hir: &Hir, is_aligned: bool) -> Measure {
             let is_exact = repetition.max == Some(repetition.min);
             Measure {
                 live: body.live.saturating_add(1).saturating_mul(live_copies),
-                width: (body.width.filter(|_| is_exact))
+                width: body
+                    .width
+                    .filter(|_| is_exact)
                     .and_then(|width| width.checked_mul(repetition.min as usize)),
             }
         }

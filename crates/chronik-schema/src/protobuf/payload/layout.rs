@@ -181,7 +181,9 @@ impl<'a> Builder<'a> {
             for field in &extend.fields {
                 let name = format!("{scope}.{}]", field.name).replacen('.', "[", 1);
                 let fields = self.extensions.entry(&extend.extendee.full).or_default();
-                (fields.entry(field.number)).or_insert((name, (field, is_proto3)));
+                fields
+                    .entry(field.number)
+                    .or_insert((name, (field, is_proto3)));
             }
         }
         let extensions = types.extends.iter().flat_map(|extend| &extend.fields);
@@ -192,7 +194,9 @@ impl<'a> Builder<'a> {
     }
 
     fn declare_message(&mut self, message: &'a model::Message, is_proto3: bool) {
-        (self.messages.entry(&message.full_name)).or_insert((message, is_proto3));
+        self.messages
+            .entry(&message.full_name)
+            .or_insert((message, is_proto3));
         for group in message.groups() {
             self.declare_message(group, is_proto3);
         }
@@ -231,7 +235,11 @@ impl<'a> Builder<'a> {
         let position = self.layout.enums.len();
         self.layout.enums.push(Enum {
             name: name[1..].to_owned(),
-            names: (values.iter().rev().map(|v| (v.number, v.name.clone()))).collect(),
+            names: values
+                .iter()
+                .rev()
+                .map(|v| (v.number, v.name.clone()))
+                .collect(),
             numbers: values.iter().map(|v| (v.name.clone(), v.number)).collect(),
             is_null: name == ".google.protobuf.NullValue",
         });
@@ -259,8 +267,10 @@ impl<'a> Builder<'a> {
         for (index, (field, _)) in source.all_fields().enumerate() {
             message.by_name.entry(json_name(field)).or_insert(index);
         }
-        let mut extensions =
-            (self.extensions.remove(source.full_name.as_str())).unwrap_or_default();
+        let mut extensions = self
+            .extensions
+            .remove(source.full_name.as_str())
+            .unwrap_or_default();
         for (field, _) in source.all_fields() {
             extensions.remove(&field.number);
         }

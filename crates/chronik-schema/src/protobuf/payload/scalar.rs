@@ -80,7 +80,9 @@ pub(super) fn read<'a>(
         Scalar::Bytes | Scalar::Message | Scalar::Group => {
             let bytes = json.as_str().and_then(|text| {
                 let digits = text.trim_end_matches('=');
-                (STANDARD_NO_PAD.decode(digits).ok())
+                STANDARD_NO_PAD
+                    .decode(digits)
+                    .ok()
                     .or_else(|| URL_SAFE_NO_PAD.decode(digits).ok())
             });
             *buffer = bytes.ok_or_else(|| Fault::expected("bytes in base64", json))?;

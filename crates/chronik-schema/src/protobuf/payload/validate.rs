@@ -90,7 +90,8 @@ impl Validator<'_> {
             }
             Kind::Scalar(Scalar::String) => {
                 let text = str::from_utf8(raw::value(input, key, depth)?.bytes());
-                (text.map(drop)).map_err(|_| Fault::new("the string is not valid UTF-8"))
+                text.map(drop)
+                    .map_err(|_| Fault::new("the string is not valid UTF-8"))
             }
             Kind::Scalar(_) | Kind::Enum(_) => raw::value(input, key, depth).map(drop),
         }

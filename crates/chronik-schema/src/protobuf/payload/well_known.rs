@@ -165,7 +165,9 @@ fn timestamp(text: &str) -> Option<Vec<u8>> {
             (time.timestamp(), exact_nanos(text, time.nanosecond())?)
         }
     };
-    (TIMESTAMP_SECONDS.contains(&seconds)).then(|| integers(&[seconds, nanos]))
+    TIMESTAMP_SECONDS
+        .contains(&seconds)
+        .then(|| integers(&[seconds, nanos]))
 }
 
 fn duration(text: &str) -> Option<Vec<u8>> {

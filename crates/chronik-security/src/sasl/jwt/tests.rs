@@ -120,7 +120,9 @@ fn the_key_decides_the_algorithm_and_the_signature_must_be_its_own() {
             Some(TokenError::UnknownKey),
         ),
     ] {
-        let verified = (provider.keys(key)).verify(&provider.sign(&header, &none), &config(), NOW);
+        let verified = provider
+            .keys(key)
+            .verify(&provider.sign(&header, &none), &config(), NOW);
         assert_eq!(verified.err(), error, "{key} {header}");
     }
     let keys = provider.keys(&none);

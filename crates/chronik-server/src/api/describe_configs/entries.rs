@@ -44,7 +44,9 @@ impl<'a> Wanted<'a> {
         // would be refused when it sets them.
         let is_listed =
             ![topic_import::PROMOTED, chronik_controller::tiering::STORE].contains(&name);
-        (self.0.as_ref()).map_or(is_listed, |names| names.contains(name))
+        self.0
+            .as_ref()
+            .map_or(is_listed, |names| names.contains(name))
     }
 }
 

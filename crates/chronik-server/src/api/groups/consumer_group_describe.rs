@@ -86,8 +86,10 @@ pub(super) async fn describe(
 }
 
 fn may_describe_topics(context: &Context, group: &DescribedGroup) -> bool {
-    let assignments =
-        (group.members.iter()).flat_map(|member| [&member.assignment, &member.target_assignment]);
+    let assignments = group
+        .members
+        .iter()
+        .flat_map(|member| [&member.assignment, &member.target_assignment]);
     let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
     let names: BTreeSet<&Str> = topics.map(|topic| &topic.topic_name).collect_btree();
     names

@@ -101,7 +101,9 @@ fn compile(pattern: &str) -> Result<Regex, String> {
         builder.unicode(is_unicode).size_limit(COMPILED_BYTES_MAX);
         // The last line of a syntax error is its cause.
         let cause = |text: String| text.lines().last().unwrap_or_default().to_owned();
-        (builder.build()).map_err(|error| cause(error.to_string()).trim_end_matches('.').to_owned())
+        builder
+            .build()
+            .map_err(|error| cause(error.to_string()).trim_end_matches('.').to_owned())
     };
     // Topic names are ASCII. Unicode makes classes far larger, so it is on only where the syntax needs it,
     // and named classes are cut down to ASCII.

@@ -36,7 +36,10 @@ pub(super) fn authorized_id<'r>(
     let Some(id) = request.transactional_id.as_deref() else {
         return Ok(None);
     };
-    let mut batches = (request.topic_data.iter()).flat_map(|topic| &topic.partition_data);
+    let mut batches = request
+        .topic_data
+        .iter()
+        .flat_map(|topic| &topic.partition_data);
     if !batches.any(|data| write_of(data, context.version).is_some()) {
         return Ok(None);
     }

@@ -58,7 +58,11 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         let text = "The request alters too many credentials; split it.";
         return Err(ApiError::new(ErrorCode::PolicyViolation, text));
     }
-    if (request.upsertions.iter()).any(|upsertion| upsertion.salt.len() > SALT_BYTES_MAX) {
+    if request
+        .upsertions
+        .iter()
+        .any(|upsertion| upsertion.salt.len() > SALT_BYTES_MAX)
+    {
         let text = format!("A salt is longer than {SALT_BYTES_MAX} bytes.");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, text));
     }

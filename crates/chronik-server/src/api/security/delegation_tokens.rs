@@ -177,7 +177,10 @@ async fn set_expiry(
     let now = context.node.env.clock.wall();
     let hmac_digest = keys::token_digest(hmac);
     let image = context.node.image();
-    let token = (image.credentials().tokens()).find(|token| token.hmac_digest == hmac_digest);
+    let token = image
+        .credentials()
+        .tokens()
+        .find(|token| token.hmac_digest == hmac_digest);
     let id = token.map_or("(unknown)", |token| &token.id);
     let change = TokenChange::SetExpiry {
         hmac_digest,
@@ -225,7 +228,8 @@ async fn describe(
         let mut principals = [&token.owner, &token.requester]
             .into_iter()
             .chain(&token.renewers);
-        (owners.as_ref())
+        owners
+            .as_ref()
             .is_none_or(|owners| principals.any(|principal| owners.contains(principal)))
     };
     let is_visible = |token: &&DelegationToken| {

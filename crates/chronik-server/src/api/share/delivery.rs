@@ -29,8 +29,10 @@ impl Handler for DescribeShareDelivery {
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let mut response = Response::default();
-        if let Some(Err(code)) =
-            (request.group_id.as_ref()).map(|group| context.authorize_group(group))
+        if let Some(Err(code)) = request
+            .group_id
+            .as_ref()
+            .map(|group| context.authorize_group(group))
         {
             response.error_code = code.code();
             return response.into();

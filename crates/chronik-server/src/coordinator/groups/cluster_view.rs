@@ -21,8 +21,14 @@ impl ClusterView {
             |image: &MetadataImage, id| image.topic_by_id(id).map(TopicImage::partition_count);
         !Arc::ptr_eq(self.image.acls(), image.acls())
             || self.image.feature(ChronikVersion::NAME) != image.feature(ChronikVersion::NAME)
-            || (delta.configs.iter()).any(|resource| !matches!(resource, ConfigResource::Topic(_)))
-            || (delta.topics.keys()).any(|id| count(&self.image, *id) != count(image, *id))
+            || delta
+                .configs
+                .iter()
+                .any(|resource| !matches!(resource, ConfigResource::Topic(_)))
+            || delta
+                .topics
+                .keys()
+                .any(|id| count(&self.image, *id) != count(image, *id))
     }
 }
 

@@ -78,13 +78,16 @@ pub(super) fn client_instances(node: &Broker) -> Value {
 }
 
 pub(super) fn client_metrics(node: &Broker, id: Uuid) -> Value {
-    (node.client_metrics).report_instance(node.env.clock.now(), id)
+    node.client_metrics
+        .report_instance(node.env.clock.now(), id)
 }
 
 /// Without Describe on the cluster, a user gets only its own denials.
 pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
     let is_restricted = !node.may(caller, AclOperation::Describe, Resource::CLUSTER);
-    (node.security.audit).denials(is_restricted.then_some(caller.principal))
+    node.security
+        .audit
+        .denials(is_restricted.then_some(caller.principal))
 }
 
 /// The followers outside the ISR, in the topics that the user may describe.

@@ -168,7 +168,9 @@ impl Gateway {
             grant: Grant {
                 principal: identity.principal.clone(),
                 has_secret: header.is_some(),
-                trusted: (client.certified.as_ref())
+                trusted: client
+                    .certified
+                    .as_ref()
                     .and_then(|_| trusted_for_http(&node.security.tls)),
                 account: None,
             },
@@ -205,7 +207,9 @@ impl ConsoleUser {
     /// After a single sign-on: the person's name, and whether the session can be refreshed.
     #[must_use]
     pub fn account(&self) -> Option<(&str, bool)> {
-        (self.account.as_ref()).map(|account| (account.display_name.as_str(), account.is_renewable))
+        self.account
+            .as_ref()
+            .map(|account| (account.display_name.as_str(), account.is_renewable))
     }
 
     /// Begins a session and returns its token. Returns `None` if the user already comes from a session.
@@ -272,14 +276,18 @@ impl ConsoleUser {
     #[must_use]
     pub fn is_importing(&self, topic: &str) -> bool {
         let image = self.node.image();
-        (image.topic(topic)).is_some_and(|topic| image.is_importing(&topic.name))
+        image
+            .topic(topic)
+            .is_some_and(|topic| image.is_importing(&topic.name))
     }
 
     /// Whether a topic has `remote.storage.enable=true`.
     #[must_use]
     pub fn is_tiered(&self, topic: &str) -> bool {
         let image = self.node.image();
-        (image.topic(topic)).is_some_and(|topic| image.has_tiering(&topic.name))
+        image
+            .topic(topic)
+            .is_some_and(|topic| image.has_tiering(&topic.name))
     }
 
     /// Lists the topics in this node's store that the user may describe, including deleted topics. The store is read

@@ -68,6 +68,8 @@ impl TableViewer for Viewer {
     fn may_read(&self, topic: &str) -> bool {
         let read = AclOperation::Read;
         let topic = Resource::topic(topic);
-        (self.node.authorize(self.caller(), ROUTE, read, topic)).is_ok()
+        self.node
+            .authorize(self.caller(), ROUTE, read, topic)
+            .is_ok()
     }
 }

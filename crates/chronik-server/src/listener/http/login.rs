@@ -144,14 +144,19 @@ pub(super) struct Viewer {
 impl Viewer {
     /// Whether the client may describe a resource. A denial is not logged.
     pub(super) fn may_describe(&self, resource: Resource<'_>) -> bool {
-        (self.node).may(self.caller(), AclOperation::Describe, resource)
+        self.node
+            .may(self.caller(), AclOperation::Describe, resource)
     }
 
     /// Returns a 403 response if the client may not describe the resource. The denial is logged.
     pub(super) fn deny(&self, route: &'static str, resource: Resource<'_>) -> Option<Response> {
-        let allowed = (self.node).authorize(self.caller(), route, AclOperation::Describe, resource);
+        let allowed = self
+            .node
+            .authorize(self.caller(), route, AclOperation::Describe, resource);
         let text = "this page needs the Describe permission\n";
-        (allowed.is_err()).then(|| (StatusCode::FORBIDDEN, text).into_response())
+        allowed
+            .is_err()
+            .then(|| (StatusCode::FORBIDDEN, text).into_response())
     }
 
     pub(super) fn caller(&self) -> Caller<'_> {
@@ -172,7 +177,11 @@ pub(super) async fn check_address(
 ) -> Response {
     let is_excluded = |(node, client): (&Arc<Services>, &Client)| client.is_excluded(node);
     if matches!(route(&request), "groups" | "api" | "iceberg")
-        && (pages.node.get().zip(request.extensions().get())).is_some_and(is_excluded)
+        && pages
+            .node
+            .get()
+            .zip(request.extensions().get())
+            .is_some_and(is_excluded)
     {
         let text = "max.connections.per.ip allows this address no connection\n";
         return (StatusCode::FORBIDDEN, text).into_response();

@@ -209,7 +209,10 @@ async fn charge(
     // A response up to the size of a schema queues for memory along with the fetches. A larger response is a long list,
     // and must leave half of the budget to the fetches.
     let memory = if body.len() <= BODY_BYTES_MAX {
-        (timeout(WAIT_MAX, replies.reserve(body.len())).await.ok()).and_then(Result::ok)
+        timeout(WAIT_MAX, replies.reserve(body.len()))
+            .await
+            .ok()
+            .and_then(Result::ok)
     } else {
         replies.try_reserve_spare(body.len())
     };

@@ -261,7 +261,9 @@ impl Connection {
         };
         progress.received = node.env.clock.now();
         let (mechanism, lifetime_max, is_raw) = self.handshake(config, handshake).await?;
-        let (_, exchange) = (progress.chosen).insert((mechanism, Exchange::new(mechanism)));
+        let (_, exchange) = progress
+            .chosen
+            .insert((mechanism, Exchange::new(mechanism)));
         loop {
             // The step may wait, so the message's memory reservation is held meanwhile.
             let (header, message, _reservation) = self.next_message(is_raw).await?;
@@ -279,7 +281,9 @@ impl Connection {
                 Err(failure) => return Err(self.reject(header, mechanism, failure)),
             };
             let left = identity.expiry.map(|expiry| {
-                let left = (expiry.as_millis()).saturating_sub(node.env.clock.wall().as_millis());
+                let left = expiry
+                    .as_millis()
+                    .saturating_sub(node.env.clock.wall().as_millis());
                 Duration::from_millis(left.max(1).unsigned_abs())
             });
             let lifetime = left.into_iter().chain(lifetime_max).min();

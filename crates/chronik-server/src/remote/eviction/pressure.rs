@@ -35,7 +35,12 @@ pub(in crate::remote) async fn run(context: &Context) {
         if pressure.polled_at.is_some_and(|at| now.since(at) < POLL) {
             continue;
         }
-        if (context.remote.all_led().iter()).any(|led| led.partition.store().is_some()) {
+        if context
+            .remote
+            .all_led()
+            .iter()
+            .any(|led| led.partition.store().is_some())
+        {
             node.disk_space.refresh();
             let image = node.image();
             let reports = node.node_reports(&image, Scope::None, RESPONSE_MAX).await;
@@ -72,7 +77,10 @@ impl Pressure {
             );
         }
         self.filling = filling;
-        self.usable = (disks.iter().map(|(node, disk)| (*node, disk.usable))).collect_btree();
+        self.usable = disks
+            .iter()
+            .map(|(node, disk)| (*node, disk.usable))
+            .collect_btree();
     }
 }
 

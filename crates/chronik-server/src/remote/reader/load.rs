@@ -64,7 +64,8 @@ pub(super) fn unreadable(offset: Offset, chunk: &Entry, error: &ArchiveError) ->
 
 impl Remote {
     pub(super) fn archive_for(&self, offset: Offset) -> Result<&Archive, ReadProblem> {
-        (self.archive()).ok_or_else(|| outage(offset, "its leader has no chronik.remote.url"))
+        self.archive()
+            .ok_or_else(|| outage(offset, "its leader has no chronik.remote.url"))
     }
 
     pub(super) fn objects(
@@ -180,7 +181,10 @@ impl Remote {
         self.read_ahead(partition, key.at(span.end), ahead);
         let read = self.read_span(key.offset, &index, &span);
         let batches = self.run_reporting_delays(partition, key, read).await?;
-        (reader.problems.lock()).on_read(partition.key(), key.offset..span.end, span.bytes());
+        reader
+            .problems
+            .lock()
+            .on_read(partition.key(), key.offset..span.end, span.bytes());
         Ok(Some(Loaded { batches, index }))
     }
 
@@ -248,7 +252,9 @@ impl Remote {
         let (ids, newest) =
             tokio::join!(biased; archive.store_ids(), archive.newest_manifest(partition.key()));
         let ids = ids.map_err(|error| outage(offset, error))?;
-        (partition.store().map_or(Ok(()), |id| ids.check(id)))
+        partition
+            .store()
+            .map_or(Ok(()), |id| ids.check(id))
             .map_err(|text| outage(offset, text))?;
         let newest = match newest {
             Err(error) if !matches!(error.cause, Cause::Corrupt(_)) => {

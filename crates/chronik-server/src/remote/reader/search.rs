@@ -50,7 +50,11 @@ impl Remote {
     ) -> Result<T, ErrorCode> {
         let new_turns = || Arc::new(Semaphore::new(PARTITION_SEARCHES_MAX));
         let turns = Arc::clone(
-            (self.reader.searching.lock().entry(partition.key())).or_insert_with(new_turns),
+            self.reader
+                .searching
+                .lock()
+                .entry(partition.key())
+                .or_insert_with(new_turns),
         );
         let requested = async {
             let turn = turns.acquire_owned().await;
@@ -70,7 +74,10 @@ impl Remote {
             self.note_problem(partition, problem);
             ErrorCode::KafkaStorageError
         })?;
-        (self.reader.problems.lock()).on_read(partition.key(), offset..offset, 0);
+        self.reader
+            .problems
+            .lock()
+            .on_read(partition.key(), offset..offset, 0);
         Ok(found)
     }
 

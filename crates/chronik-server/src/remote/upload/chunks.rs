@@ -80,7 +80,10 @@ impl<'a> Job<'a> {
 
     /// The upload rate limit that applies to this partition. Only tiered partitions have one.
     fn rate(self) -> Option<u64> {
-        (self.context.pace.rate()).filter(|_| self.led.partition.tiering().is_some())
+        self.context
+            .pace
+            .rate()
+            .filter(|_| self.led.partition.tiering().is_some())
     }
 
     /// The approximate size of the records that a plan covers.

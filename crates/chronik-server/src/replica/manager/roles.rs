@@ -78,7 +78,7 @@ impl ReplicaManager {
     ) -> bool {
         let is_led = state.leader.is_some_and(|leader| leader != self.node);
         let is_in_isr_or_elr = state.isr.contains(&self.node) || state.elr.contains(&self.node);
-        let is_offline = (self.logs.get(topic, id)).is_some_and(|log| log.is_offline());
+        let is_offline = self.logs.get(topic, id).is_some_and(|log| log.is_offline());
         is_led && !is_in_isr_or_elr && is_offline
     }
 

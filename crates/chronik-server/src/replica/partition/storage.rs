@@ -120,7 +120,8 @@ impl Partition {
         CleanupStatus {
             compaction: self.is_compacted().then(|| self.log.compaction()),
             next_deletion: self.log.next_deletion().filter(|_| self.store().is_none()),
-            remote: (self.manifest())
+            remote: self
+                .manifest()
                 .map(|manifest| (manifest.bytes(), self.log.offsets().log_start)),
         }
     }
@@ -130,9 +131,9 @@ impl Partition {
     pub(crate) fn roll_if_in_reserve(&self) -> Result<bool, LogError> {
         let limit = self.replication.disk_space.active_segment_bytes_max();
         match limit.filter(|_| self.topic.is_internal()) {
-            Some(bytes_max) => {
-                (self.log).roll_for_compaction(self.replication.clock.wall(), bytes_max)
-            }
+            Some(bytes_max) => self
+                .log
+                .roll_for_compaction(self.replication.clock.wall(), bytes_max),
             None => Ok(false),
         }
     }
@@ -151,7 +152,8 @@ impl Partition {
         };
         let retained = self.log.apply_retention(now, upto).await?;
         if is_tiered {
-            (self.log).roll_if_partly_evicted(self.replication.clock.wall())?;
+            self.log
+                .roll_if_partly_evicted(self.replication.clock.wall())?;
         }
         if retained.freed > 0 {
             self.on_deleted();

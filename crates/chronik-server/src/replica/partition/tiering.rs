@@ -97,7 +97,9 @@ impl Partition {
     /// Returns what [`Self::known_start`] will be once the requested deletions are done, or 0 if the start is unknown
     /// and no deletion is requested.
     pub(crate) fn promised_start(&self) -> Offset {
-        (self.known_start().unwrap_or_default()).max(self.trim_wanted())
+        self.known_start()
+            .unwrap_or_default()
+            .max(self.trim_wanted())
     }
 
     pub(crate) fn trim_wanted(&self) -> Offset {

@@ -425,7 +425,8 @@ impl Stream {
         }
         let upto = log.offsets().log_end;
         let bytes = left.min(PARTITION_BYTES);
-        let read = (self.partition)
+        let read = self
+            .partition
             .read_for_follower(from..upto, bytes, self.has_sent)
             .await;
         let read = read.map_err(|error| ReplicaFetchError::read(&error, positions.log_start))?;

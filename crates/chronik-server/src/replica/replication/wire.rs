@@ -169,7 +169,8 @@ impl ReplicaFetchRequest {
         });
         w.list(self.end.iter(), |w, index| w.u32(*index));
         let begun = self.begin.iter().map(|begin| (begin.index, begin.offsets));
-        let reports: Vec<_> = (begun.chain(self.offsets.iter().copied()))
+        let reports: Vec<_> = begun
+            .chain(self.offsets.iter().copied())
             .filter(|(_, offsets)| offsets.cleanup != CleanupReport::default())
             .collect();
         let has_reports = !reports.is_empty() || self.window.is_some();
@@ -323,7 +324,9 @@ pub(crate) fn encode_parts(parts: Vec<ReplicaFetchPartition>) -> Vec<Bytes> {
 }
 
 fn encode_notices(parts: &[ReplicaFetchPartition]) -> Bytes {
-    let notices: Vec<_> = (parts.iter().enumerate())
+    let notices: Vec<_> = parts
+        .iter()
+        .enumerate()
         .filter_map(|(at, part)| Some((at, part.cleanup?)))
         .collect();
     if notices.is_empty() {

@@ -60,7 +60,9 @@ impl Instance {
             principal: client.principal.clone().with_groups(Groups::None),
             client_id: cut(client.client_id),
             address: client.address,
-            software: (client.software).map(|(name, version)| cut(&format!("{name} {version}"))),
+            software: client
+                .software
+                .map(|(name, version)| cut(&format!("{name} {version}"))),
             subscription_id: subscription.id,
             interval: subscription.interval,
             active_at: Instant::default(),
@@ -120,7 +122,9 @@ impl Instance {
     }
 
     fn has_interval_passed(&self, now: Instant) -> bool {
-        (self.pacing.accepted_at).is_none_or(|at| now.since(at) >= self.interval)
+        self.pacing
+            .accepted_at
+            .is_none_or(|at| now.since(at) >= self.interval)
     }
 
     pub(super) fn expires_at(&self) -> Instant {

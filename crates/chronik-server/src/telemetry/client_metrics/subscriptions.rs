@@ -148,7 +148,9 @@ impl Compiled {
             let value = select(client, selector).filter(|value| value.len() <= MATCHED_BYTES_MAX);
             value.is_some_and(|value| pattern.is_match(value.as_bytes()))
         };
-        (self.patterns.as_ref()).is_some_and(|patterns| patterns.iter().all(is_match))
+        self.patterns
+            .as_ref()
+            .is_some_and(|patterns| patterns.iter().all(is_match))
     }
 }
 

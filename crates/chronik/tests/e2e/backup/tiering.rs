@@ -145,7 +145,7 @@ async fn evicted_records_are_found_by_offset_and_time_also_after_a_restart_and_i
         warnings.contains("remote.storage.enable=true is left out"),
         "{warnings}"
     );
-    (site.restore_into(&site.source, "paid --as again")).json(0);
+    site.restore_into(&site.source, "paid --as again").json(0);
     until_evicted(&site.source, "again");
     assert_eq!(
         listed(&client, OffsetSpec::MaxTimestamp).await.unwrap().0,
@@ -186,7 +186,9 @@ fn trimming_retention_and_disabling_tiering_delete_evicted_records_permanently()
         ),
         ("chronik.remote.store.id=x", "Only the cluster sets"),
     ] {
-        let (code, text) = (site.source).command(&["topic", "alter", "orders", "--config", change]);
+        let (code, text) = site
+            .source
+            .command(&["topic", "alter", "orders", "--config", change]);
         assert!(code == Some(1) && text.contains(reason), "{text}");
     }
     let off = "--config remote.storage.enable=false --config remote.log.delete.on.disable=true";
@@ -204,7 +206,8 @@ async fn a_topic_that_is_compacted_and_tiered_again_returns_no_removed_value() {
     let site = Site::new();
     let alter = |configs: &str| {
         let configs = configs.replace(' ', " --config ");
-        (site.source).run(&format!("topic alter orders --yes --config {configs}"), "");
+        site.source
+            .run(&format!("topic alter orders --yes --config {configs}"), "");
     };
     let connection = chronik_client::Connection::connect(&site.source.kafka)
         .await

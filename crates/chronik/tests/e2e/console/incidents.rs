@@ -27,7 +27,9 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
     let addresses = Addresses::loopback(1).unwrap();
     let mut cluster = Cluster::of_voters(addresses, BINARY.as_ref(), dir.path());
     cluster.start_all().unwrap();
-    (cluster.wait_healthy(BINARY.as_ref(), wire::READ_MAX)).unwrap();
+    cluster
+        .wait_healthy(BINARY.as_ref(), wire::READ_MAX)
+        .unwrap();
     let console = Browser::new(cluster.node(1).unwrap(), &[]);
     let create = |name: &str, replicas: i32| {
         let topic = json!({ "name": name, "partitions": 3, "replication_factor": replicas });
@@ -84,8 +86,12 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
     for (_, node) in cluster.running() {
         let metrics = node.metrics().unwrap();
         assert_eq!(metrics.select("chronik_follower_lag_records").len(), 3);
-        records += (metrics.sum(r#"chronik_follower_lag_records{follower="3"}"#)).unwrap();
-        seconds += (metrics.value(r#"chronik_follower_lag_seconds{follower="3"}"#)).unwrap();
+        records += metrics
+            .sum(r#"chronik_follower_lag_records{follower="3"}"#)
+            .unwrap();
+        seconds += metrics
+            .value(r#"chronik_follower_lag_seconds{follower="3"}"#)
+            .unwrap();
     }
     assert!(records == 4 && seconds > 0.0, "{records}, {seconds}");
     let history = console.get("/traffic/history");

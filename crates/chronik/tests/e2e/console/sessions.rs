@@ -25,7 +25,8 @@ fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_
     let addresses = Addresses::loopback(1).unwrap();
     let mut cluster = Cluster::of_voters(addresses, BINARY.as_ref(), dir.path());
     for id in 1..=3 {
-        (cluster.launcher_mut(id))
+        cluster
+            .launcher_mut(id)
             .setting("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT")
             .setting("chronik.admin.password", "admin-secret");
     }

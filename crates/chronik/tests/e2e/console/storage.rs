@@ -170,11 +170,13 @@ fn a_preview_uses_the_defaults_of_every_node_and_names_what_it_cannot_see() {
         Cluster::of_voters(Addresses::loopback(1).unwrap(), BINARY.as_ref(), dir.path());
     for id in 1..=3 {
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        (cluster.launcher_mut(id))
+        cluster
+            .launcher_mut(id)
             .setting("authorizer.class.name", authorizer)
             .setting("allow.everyone.if.no.acl.found", "true");
     }
-    (cluster.launcher_mut(1))
+    cluster
+        .launcher_mut(1)
         .setting("log.retention.ms", "0")
         .setting("log.retention.check.interval.ms", "3600000");
     cluster.start_all().unwrap();

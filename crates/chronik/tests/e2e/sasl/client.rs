@@ -192,7 +192,9 @@ impl Client {
         let name = user.into();
         let mechanism = if mechanism_name == SHA256 { 1 } else { 2 };
         match password {
-            None => (request.deletions).push(alter::ScramCredentialDeletion { name, mechanism }),
+            None => request
+                .deletions
+                .push(alter::ScramCredentialDeletion { name, mechanism }),
             Some(password) => request.upsertions.push(alter::ScramCredentialUpsertion {
                 name,
                 mechanism,

@@ -106,7 +106,8 @@ fn issue_31_a_node_joins_a_cluster_with_authentication_only_with_the_secret() {
         .unwrap();
     for id in [3, 2, 1] {
         cluster.take(id).unwrap().terminate().unwrap();
-        (cluster.launcher_mut(id))
+        cluster
+            .launcher_mut(id)
             .setting("chronik.cluster.secret", NEW_SECRET)
             .setting("chronik.cluster.previous.secret", "none");
         cluster.start(id).unwrap();

@@ -76,12 +76,12 @@ impl<'a> Tiering<'a> {
         if self.written.is_empty() {
             // The transactional topic is excluded from the backup. Its transactions stay open for many upload
             // intervals, which the status would report as a lagging backup.
-            (self.old).run(&format!(
+            self.old.run(&format!(
                 "config set --topic {} chronik.remote.backup=false",
                 transactions::TOPIC
             ))?;
             let configs = "-c remote.storage.enable=true -c local.retention.ms=1";
-            (self.old).run(&format!(
+            self.old.run(&format!(
                 "topic create {TOPIC} --partitions {PARTITIONS} {configs}"
             ))?;
             if self.table_store.is_some() {
@@ -129,7 +129,7 @@ impl<'a> Tiering<'a> {
     /// Restores the topic under another name, with the old release's command.
     pub(super) async fn restore(&self, outcome: &mut Outcome) -> Result<(), Failure> {
         self.old.run("remote status --wait 60s")?;
-        (self.old).run(&format!(
+        self.old.run(&format!(
             "remote restore {TOPIC} --as {RESTORED} --no-groups"
         ))?;
         self.evaluate(RESTORED, "a restore of the tiered topic", outcome)
