@@ -2,7 +2,7 @@
 //! machine's architecture. All contain the same stripped binary, whose symbols are in a separate file.
 //!
 //! The packages are reproducible for a given binary and commit: archives have sorted names, fixed owners and the
-//! commit's time. `tests/deploy` tests the results. Absent: cross-compilation and signatures.
+//! commit's time. `tests/deploy` tests the results. Out of scope: cross-compilation and signatures.
 
 mod deb;
 mod image;

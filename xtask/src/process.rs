@@ -1,6 +1,6 @@
 //! Runs child processes with a log and a deadline. They are killed when the task runner exits.
 //!
-//! Absent: a shell. Standard input is always closed, so that no child waits for user input.
+//! Out of scope: a shell. Standard input is always closed, so that no child waits for user input.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};

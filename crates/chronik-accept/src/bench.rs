@@ -1,6 +1,6 @@
 //! The loads that several parts of an acceptance run share, as options for the clients of `chronik bench`.
 //!
-//! Every load writes records of 1 KiB with acks=all. Absent: loads under faults, whose history the checker needs
+//! Every load writes records of 1 KiB with acks=all. Out of scope: loads under faults, whose history the checker needs
 //! (`load.rs`), and the independent client (`librdkafka.rs`).
 
 use std::time::Duration;

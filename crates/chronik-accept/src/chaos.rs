@@ -10,7 +10,7 @@
 //! With `--transactions` it runs the workload of `chaos/transactions.rs` instead, and with `--outages`
 //! `chaos/outages.rs`.
 //!
-//! Checks I1, I2, I7, I9, I12 and I21. Absent: network partitions and disk faults, which the simulation
+//! Checks I1, I2, I7, I9, I12 and I21. Out of scope: network partitions and disk faults, which the simulation
 //! has; throughput.
 
 mod client;

@@ -6,7 +6,8 @@
 //! its target. The checks of a history are never relaxed.
 //!
 //! A part starts its own nodes in its own directories, talks to them over sockets and reads the kernel's statistics
-//! about them. Absent: no server code is linked in, and nothing here depends on how a node implements its guarantees.
+//! about them. Out of scope: no server code is linked in, and nothing here depends on how a node implements its
+//! guarantees.
 
 mod bench;
 mod capped_volume;

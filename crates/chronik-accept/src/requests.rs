@@ -1,6 +1,6 @@
 //! Single requests over one connection, for parts that time one request or wait for a node.
 //!
-//! Absent: loads (`bench.rs`).
+//! Out of scope: loads (`bench.rs`).
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! Converts the files to items with digests. The cluster stores them, so that a starting node applies only the items
 //! that have changed.
 //!
-//! The keys and values are persisted, so the way they are derived is a stored format. Keeps: guessing a password from
-//! its digest costs at least as much as guessing it from its SCRAM credential.
+//! The keys and values are persisted, so the way they are derived is a stored format. Invariant: guessing a password
+//! from its digest costs at least as much as guessing it from its SCRAM credential.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;

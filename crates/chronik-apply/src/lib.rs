@@ -6,8 +6,8 @@
 //! cluster ─────────► State ─┤
 //!                           └─► Export
 //! ```
-//! Only `cluster` does I/O. Keeps: what the files do not list is not changed, and no plan can delete a topic, a
-//! credential or a schema. Absent: locks, so the later of two concurrent runs wins.
+//! Only `cluster` does I/O. Invariant: what the files do not list is not changed, and no plan can delete a topic, a
+//! credential or a schema. Out of scope: locks, so the later of two concurrent runs wins.
 
 mod change;
 mod cluster;

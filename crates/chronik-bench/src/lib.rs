@@ -8,7 +8,7 @@
 //! reads its topic back and counts lost, duplicated and corrupt records. Producers and consumers work
 //! on whole batches and make no allocation or system call per record, except in the `txn` workload
 //! and in a share group.
-//! Absent: consumer groups (consumers are assigned their partitions).
+//! Out of scope: consumer groups (consumers are assigned their partitions).
 
 mod alarm;
 mod consumer;

@@ -1,8 +1,8 @@
 //! The benchmark's clients as a library, to generate load on topics that the caller owns.
 //!
 //! Unlike [`crate::run()`], a load may write to several topics that already have records. It reads them back only on
-//! request, because the caller may first restart the broker or let it delete records. Absent: progress, timelines and
-//! reports. Dropping a running load stops its clients.
+//! request, because the caller may first restart the broker or let it delete records. Out of scope: progress, timelines
+//! and reports. Dropping a running load stops its clients.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,8 +2,8 @@
 //!
 //! The producer batches as Kafka's Java client does: a request has one batch for each partition that the broker leads,
 //! and a batch takes records until it is full, or until its linger time is over and it can be sent. Records without a
-//! key stay on one partition for a batch. Retriable errors are retried until `--timeout`. Absent: recovery from other
-//! errors, which end the run.
+//! key stay on one partition for a batch. Retriable errors are retried until `--timeout`. Out of scope: recovery from
+//! other errors, which end the run.
 
 mod partition;
 mod request;

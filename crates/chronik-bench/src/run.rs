@@ -2,8 +2,8 @@
 //! produce phase.
 //!
 //! The read-back is always a new pass from offset 0, because a consumer that followed the producers may have read a
-//! record that the broker lost afterwards. In the `consume` and `share` workloads that pass is the measurement. Absent:
-//! creating and deleting the topic, which the caller does. Dropping a run stops its clients.
+//! record that the broker lost afterwards. In the `consume` and `share` workloads that pass is the measurement. Out of
+//! scope: creating and deleting the topic, which the caller does. Dropping a run stops its clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,7 +2,7 @@
 //!
 //! Each producer has one transaction open at a time: it sends the records, waits for their
 //! acknowledgements, and commits or aborts. A record counts when its transaction has committed.
-//! Absent: offsets in transactions. An error that the client cannot retry ends the run.
+//! Out of scope: offsets in transactions. An error that the client cannot retry ends the run.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Object stores in S3, Google Cloud Storage and Azure Blob Storage, accessed through the `object_store` crate.
 //!
-//! Keeps: no error contains a secret, and no request goes to the instance-metadata service unless that is allowed.
-//! Hashing, TLS and the reading of credentials run on the store's own thread. Absent: SOCKS proxies and multipart
+//! Invariant: no error contains a secret, and no request goes to the instance-metadata service unless that is allowed.
+//! Hashing, TLS and the reading of credentials run on the store's own thread. Out of scope: SOCKS proxies and multipart
 //! uploads.
 
 mod connector;

@@ -1,7 +1,7 @@
 //! `chronik cluster`, and the code shared by all commands that connect to a cluster: `--bootstrap`, connecting, and
 //! error messages with advice.
 //!
-//! Absent: any retry beyond the client's own.
+//! Out of scope: any retry beyond the client's own.
 
 mod address;
 mod can_restart;

@@ -2,7 +2,7 @@
 //! that need a node's address.
 //!
 //! This is the only module that reads the environment and the cluster secret. No message ever contains the secret.
-//! Absent: the meaning of each setting, which the settings table of `chronik-server` defines.
+//! Out of scope: the meaning of each setting, which the settings table of `chronik-server` defines.
 
 mod environment;
 mod file;

@@ -2,7 +2,8 @@
 //!
 //! Without a start position, the command waits for new records, as Kafka's own tool does. With a start position, it
 //! stops at the end unless it follows the topic. Invariant: the exit code is 0 only if everything requested was
-//! printed: `--count` records, or all records up to the end. Absent: order between partitions, except with `--last`.
+//! printed: `--count` records, or all records up to the end. Out of scope: order between partitions, except with
+//! `--last`.
 
 mod last;
 mod member;

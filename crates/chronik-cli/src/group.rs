@@ -1,6 +1,6 @@
 //! `chronik group list|describe|reset-offsets|delete-offsets|delete`.
 //!
-//! Absent: joining a group, which `chronik consume --group` does.
+//! Out of scope: joining a group, which `chronik consume --group` does.
 
 mod delete_offsets;
 mod describe;

@@ -1,7 +1,7 @@
 //! `chronik health`: a probe of one node, for containers that have neither a shell nor curl.
 //!
 //! The command finds the HTTP listener in the node's configuration file and environment variables, and needs no login.
-//! Absent: the health of the whole cluster, which `chronik cluster status` reports.
+//! Out of scope: the health of the whole cluster, which `chronik cluster status` reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The `--json` outputs that are assembled from several parts. Later releases may add keys, but never remove any.
 //!
-//! Absent: outputs that are a single `json!` literal, because their keys are already in one place.
+//! Out of scope: outputs that are a single `json!` literal, because their keys are already in one place.
 
 use chronik_client::json::{MoveProgress, Plan};
 use chronik_registry_client::Reference;

@@ -1,6 +1,6 @@
 //! `chronik kubernetes`: the steps of the Helm chart that other images would implement as shell scripts.
 //!
-//! Absent: a long-running Kubernetes controller. Each command runs to completion, and is safe to repeat.
+//! Out of scope: a long-running Kubernetes controller. Each command runs to completion, and is safe to repeat.
 
 mod api;
 mod configure;

@@ -1,7 +1,7 @@
 //! The command line, with one file per command. The node settings come from the single settings table.
 //!
-//! Absent: the node. The binary passes the node in as a [`Server`], so that editing the node does not recompile this
-//! crate.
+//! Out of scope: the node. The binary passes the node in as a [`Server`], so that editing the node does not recompile
+//! this crate.
 
 mod acl;
 mod alerts;

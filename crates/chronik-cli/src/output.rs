@@ -1,7 +1,7 @@
 //! Buffered standard output that ends the command quietly when the reader closes the pipe.
 //!
 //! Invariants: a closed pipe (`| head`) is not a failure and prints no message; every other write error is reported.
-//! Lines and tables never pass a client's control characters to the terminal. Absent: colours.
+//! Lines and tables never pass a client's control characters to the terminal. Out of scope: colours.
 
 use std::borrow::Cow;
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};

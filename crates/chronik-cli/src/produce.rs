@@ -1,7 +1,7 @@
 //! `chronik produce TOPIC`: produces records from lines or JSON on standard input, or from files.
 //!
 //! Invariant: the exit code is 0 only if every record was acknowledged. Otherwise the error names the first failed line
-//! and the number of acknowledged records. Reading stops at the first failure. Absent: transactions.
+//! and the number of acknowledged records. Reading stops at the first failure. Out of scope: transactions.
 
 mod encoding;
 mod input;

@@ -1,6 +1,7 @@
 //! `chronik topic create|list|describe|alter|trim|salvage|delete`.
 //!
-//! Absent: assigning replicas explicitly (see `chronik cluster reassign`), and settings of resources other than topics.
+//! Out of scope: assigning replicas explicitly (see `chronik cluster reassign`), and settings of resources other than
+//! topics.
 
 pub(crate) mod backup;
 mod describe;

@@ -1,6 +1,6 @@
 //! `chronik txn list|describe|find-hanging|abort`.
 //!
-//! Absent: writing transactions. `chronik produce` does not use transactions.
+//! Out of scope: writing transactions. `chronik produce` does not use transactions.
 
 mod abort;
 mod hanging;

@@ -1,6 +1,6 @@
 //! `chronik user create|set-password|list|delete`: the users that log in with SCRAM or PLAIN.
 //!
-//! Absent: a flag with the password itself, because other users can read a command line.
+//! Out of scope: a flag with the password itself, because other users can read a command line.
 
 mod token;
 

@@ -1,7 +1,7 @@
 //! Retries with exponential backoff and an overall timeout.
 //!
-//! The wait doubles up to a limit. Absent: jitter, because few of these clients connect to one server, and a simulation
-//! must be reproducible.
+//! The wait doubles up to a limit. Out of scope: jitter, because few of these clients connect to one server, and a
+//! simulation must be reproducible.
 
 use std::time::Duration;
 

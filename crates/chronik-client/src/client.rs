@@ -2,7 +2,7 @@
 //!
 //! The client caches the last metadata that it received from any node, and refreshes it after a retriable failure. A
 //! call that failed in transit is repeated, so callers must tolerate duplicates: for example, creating a topic may then
-//! report that it already exists. Absent: group membership and background tasks.
+//! report that it already exists. Out of scope: group membership and background tasks.
 
 mod acls;
 mod admin;

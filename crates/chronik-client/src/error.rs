@@ -1,8 +1,8 @@
 //! The errors that can occur between a client and a cluster, with their details.
 //!
 //! An error reports whether a retry can help ([`ClientError::is_retriable`]) and whether the request may have been
-//! executed anyway ([`ClientError::outcome_unknown`]), which a correctness checker needs to know. Absent: advice for
-//! the user, which the CLI adds.
+//! executed anyway ([`ClientError::outcome_unknown`]), which a correctness checker needs to know. Out of scope: advice
+//! for the user, which the CLI adds.
 
 use std::fmt;
 use std::io;

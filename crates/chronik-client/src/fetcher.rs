@@ -7,7 +7,7 @@
 //! start and none at or above the stop. The future of `next` may be dropped without losing records.
 //! Batches are decompressed one at a time, up to a size limit. Transaction markers are skipped, and
 //! with `read_committed` so are aborted batches; the position advances past both.
-//! Absent: consumer groups, fetch sessions, reading ahead, order between partitions.
+//! Out of scope: consumer groups, fetch sessions, reading ahead, order between partitions.
 
 mod aborted;
 mod cursor;

@@ -3,7 +3,7 @@
 //! A group's partitions are those for which it has committed an offset, and those assigned to a member. The lag of a
 //! partition without a commit counts from its log start offset, because the consumer's `auto.offset.reset` is unknown.
 //! A share group's lag comes from the brokers, which know which records after its start offset are finished. Deleted
-//! records never count. Absent: the requests, which the callers make.
+//! records never count. Out of scope: the requests, which the callers make.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@
 //! FindCoordinator ─► JoinGroup ─► SyncGroup ─► OffsetFetch ─► OffsetCommit, Heartbeat ─► LeaveGroup
 //! ```
 //! Each call is one attempt on the caller's connection: the caller decides when to retry or rejoin.
-//! Absent: static membership and cooperative rebalancing.
+//! Out of scope: static membership and cooperative rebalancing.
 
 mod assignor;
 mod consumer;

@@ -1,7 +1,7 @@
 //! The client's cached metadata: nodes, topics and partition leaders.
 //!
-//! The metadata comes from an earlier response of one node, so it may be stale whenever it is used. Absent: expiry; the
-//! metadata is requested again when a request fails.
+//! The metadata comes from an earlier response of one node, so it may be stale whenever it is used. Out of scope:
+//! expiry; the metadata is requested again when a request fails.
 
 use std::collections::BTreeMap;
 

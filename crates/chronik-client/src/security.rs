@@ -1,7 +1,7 @@
 //! How a connection is encrypted and authenticated.
 //!
-//! Passwords and tokens are [`Secret`]s, which have no `Display`, and whose `Debug` hides the text. Absent: Kerberos;
-//! and reading files or environment variables and fetching OAuth tokens, which the caller does.
+//! Passwords and tokens are [`Secret`]s, which have no `Display`, and whose `Debug` hides the text. Out of scope:
+//! Kerberos; and reading files or environment variables and fetching OAuth tokens, which the caller does.
 
 mod error;
 pub(crate) mod scram;

@@ -6,7 +6,7 @@
 //! ```
 //! Guarantees: only [`ShareConsumer::accept`] accepts records; the rest of a poll's are released.
 //! Each session has its own connection, so the broker releases the records of a dropped session.
-//! Absent: rejecting records, renewing locks, retrying acknowledgements.
+//! Out of scope: rejecting records, renewing locks, retrying acknowledgements.
 
 mod acquired;
 mod heartbeat;

@@ -8,7 +8,7 @@
 //! A transaction commits only if all its records and offsets were acknowledged. Transaction protocol
 //! V1 bumps the epoch (KIP-360) in two cases: after a failure, because sequence numbers may have a
 //! gap, and after an EndTxn without a response, which could arrive late and end the next transaction.
-//! Absent: choosing partitions, and two-phase commit (KIP-939).
+//! Out of scope: choosing partitions, and two-phase commit (KIP-939).
 
 mod error;
 mod session;

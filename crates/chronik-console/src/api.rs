@@ -1,7 +1,7 @@
 //! The JSON API. [`ROUTES`] is the only list of routes, and every handler is called through [`Api::serve`].
 //!
-//! `web/src/openapi.ts` describes each route, and a test compares it with [`ROUTES`]. Keeps I14: the size of request
-//! bodies, the number of concurrent requests and their duration are limited.
+//! `web/src/openapi.ts` describes each route, and a test compares it with [`ROUTES`]. Upholds invariant I14: the size
+//! of request bodies, the number of concurrent requests and their duration are limited.
 
 mod backup;
 mod bodies;

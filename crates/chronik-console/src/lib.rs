@@ -7,7 +7,7 @@
 //! Handlers reach the cluster only as the logged-in [`User`], so the console has no rights of its own.
 //! The exception is the login to an external schema registry, where the console applies the ACLs itself.
 //! Between requests it keeps nothing: no task, timer, connection or cache.
-//! Absent: sessions, and checking credentials and ACLs, which the node does. The pages' source is in `web/`.
+//! Out of scope: sessions, and checking credentials and ACLs, which the node does. The pages' source is in `web/`.
 
 mod api;
 mod cluster;

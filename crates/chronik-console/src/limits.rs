@@ -1,6 +1,6 @@
 //! The limits that all API requests share: permits to run, and memory for responses that are still being sent.
 //!
-//! Keeps I14: both are bounded, and one user holds at most half of the permits.
+//! Upholds invariant I14: both are bounded, and one user holds at most half of the permits.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

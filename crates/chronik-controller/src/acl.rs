@@ -2,7 +2,7 @@
 //!
 //! [`Acls`] is the indexed set in the metadata image, [`authorize`] the only place where an access is
 //! decided, and [`AclFilter`] selects ACLs to describe or delete. The node and the command line share them.
-//! Absent: which operation a request needs; its handler declares that.
+//! Out of scope: which operation a request needs; its handler declares that.
 
 mod filter;
 mod host;

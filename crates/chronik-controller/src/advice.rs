@@ -2,7 +2,7 @@
 //!
 //! Partitions without a leader come first, because no replica can move without a leader. Each advised command either
 //! succeeds or is rejected with a further step, so following the advice repeatedly ends in a healthy cluster
-//! (`controller/tests/losses.rs`). Absent: a cluster without a controller, which needs a recovery first.
+//! (`controller/tests/losses.rs`). Out of scope: a cluster without a controller, which needs a recovery first.
 
 use std::collections::BTreeSet;
 

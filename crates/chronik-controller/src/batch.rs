@@ -1,9 +1,10 @@
 //! A decision batch: requests are decided one after the other on a scratch image, and their records become one log
 //! entry.
 //!
-//! Keeps I15: the scratch image starts as the image after the last decision, each successful request is applied to it
-//! before the next is decided, and the entry names the decision that it is based on. A rejected or validate-only
-//! request changes nothing. A full batch takes no more requests, and the remaining ones are decided in the next batch.
+//! Upholds invariant I15: the scratch image starts as the image after the last decision, each successful request is
+//! applied to it before the next is decided, and the entry names the decision that it is based on. A rejected or
+//! validate-only request changes nothing. A full batch takes no more requests, and the remaining ones are decided in
+//! the next batch.
 //!
 //! A change of a broker touches all its partitions and may exceed one entry. It is then split: the
 //! batch takes as many of its records as fit, and deciding it again yields the rest. The records are

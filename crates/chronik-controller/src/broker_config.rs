@@ -12,7 +12,7 @@
 //!
 //! Defaults are Kafka's, except where `docs/compatibility.md` says otherwise. A separate list names the configurations
 //! that only Kafka's plug-ins read, with the reason why they have no effect here.
-//! Absent: values; and Chronik's own settings, which belong to the server unless they can change at run time.
+//! Out of scope: values; and Chronik's own settings, which belong to the server unless they can change at run time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! Validates configuration values with Kafka's types, bounds and error messages.
 //!
-//! Absent: the lists of configurations (`topic_config`, `broker_config`, `group_config`), and the error code, which
-//! depends on the resource type.
+//! Out of scope: the lists of configurations (`topic_config`, `broker_config`, `group_config`), and the error code,
+//! which depends on the resource type.
 
 /// The name of Kafka's metadata log, which no client can create or configure as a topic.
 pub(crate) const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -2,8 +2,8 @@
 //!
 //! [`Controller::decide`] is a function of the image, the request and randomness. It runs only on the quorum leader,
 //! and every node replays its records. Responses carry Kafka's error codes and messages (`ReplicationControlManager`,
-//! `ConfigurationControlManager`, `ClusterControlManager`). Absent: heartbeats and sessions, which the leader tracks
-//! locally, and the timing of writes.
+//! `ConfigurationControlManager`, `ClusterControlManager`). Out of scope: heartbeats and sessions, which the leader
+//! tracks locally, and the timing of writes.
 
 mod acls;
 mod brokers;

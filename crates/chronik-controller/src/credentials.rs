@@ -2,7 +2,7 @@
 //! that change them. They need level 3 of `chronik.version`.
 //!
 //! The metadata log holds no password and no token's HMAC, and `Debug` shows no key.
-//! Absent: cryptography. The node that receives a request derives the keys.
+//! Out of scope: cryptography. The node that receives a request derives the keys.
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -3,7 +3,7 @@
 //! ```text
 //! entry: version u8, decided_on option u64, count u32, records
 //! ```
-//! Keeps I15: `decided_on` is the last decision that the batch was computed on, and an image applies
+//! Upholds invariant I15: `decided_on` is the last decision that the batch was computed on, and an image applies
 //! the entry only if that is also the last decision that the image has applied.
 
 use std::fmt;

@@ -2,7 +2,8 @@
 //! forked.
 //!
 //! Raft cannot detect this: a voter that runs on an older copy of its disk has forgotten its votes, so the same term
-//! and index can name two different entries. Each controller therefore begins by writing a random mark. Guards I4.
+//! and index can name two different entries. Each controller therefore begins by writing a random mark. Upholds
+//! invariant I4.
 //!
 //! ```text
 //! history: last decision u64, list of (the decision before the controller's first u64, its random id u32)

@@ -1,9 +1,9 @@
 //! A node's view of the cluster: the result of applying the metadata log up to one index.
 //!
 //! An image is cheap to clone, because its maps share structure. The cost of applying an entry therefore depends on its
-//! records, not on the number of partitions. Keeps I4 (an image is a prefix of one history) and, in
-//! [`MetadataImage::apply`], I15. Absent: the leader of the metadata log, which Raft tracks, and anything else that is
-//! not in the log.
+//! records, not on the number of partitions. Upholds invariant I4 (an image is a prefix of one history) and, in
+//! [`MetadataImage::apply`], I15. Out of scope: the leader of the metadata log, which Raft tracks, and anything else
+//! that is not in the log.
 
 mod apply;
 pub(crate) mod delta;

@@ -3,7 +3,7 @@
 //! ```text
 //! node i32, time i64, last index u64, lost voters (list of node i32, directory 16 bytes)
 //! ```
-//! Absent: the changes that a recovery makes (`controller/recovery.rs`).
+//! Out of scope: the changes that a recovery makes (`controller/recovery.rs`).
 
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@
 //! values: list of (key u8, value f64)
 //! ```
 //! They exist from level 3 of `chronik.version`.
-//! Absent: measuring and throttling, which each broker does for itself.
+//! Out of scope: measuring and throttling, which each broker does for itself.
 
 mod alteration;
 mod filter;

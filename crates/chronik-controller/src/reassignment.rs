@@ -8,8 +8,8 @@
 //! replicas
 //! are removed than added, it stays until all target replicas are in sync. No replica is removed while that would leave
 //! fewer in-sync replicas than min ISR, because writes need them.
-//! Keeps I1: afterwards, committed records are on at least min ISR in-sync replicas, or on as many as had them before.
-//! Absent: validation of the request (`controller/reassignments.rs`), and the choice of the new leader (`election.rs`).
+//! Upholds invariant I1: afterwards, committed records are on at least min ISR in-sync replicas, or on as many as had them before.
+//! Out of scope: validation of the request (`controller/reassignments.rs`), and the choice of the new leader (`election.rs`).
 
 use chronik_types::NodeId;
 

@@ -3,7 +3,7 @@
 //! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use. With it,
 //! the topic is limited to one partition and to configurations under which no schema id can be lost. Once the registry
 //! has owned the topic, this fact is stored permanently as [`OWNED`] on the metadata log, whose configuration no client
-//! can read or change. Absent: the check for a running registry, which needs the group coordinator.
+//! can read or change. Out of scope: the check for a running registry, which needs the group coordinator.
 
 use std::collections::BTreeMap;
 

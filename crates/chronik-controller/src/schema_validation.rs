@@ -1,6 +1,6 @@
 //! The topic configurations that make a partition's leader check records against the schema registry.
 //!
-//! Absent: the checks themselves, and knowing whether a registry is in use. Both belong to the brokers.
+//! Out of scope: the checks themselves, and knowing whether a registry is in use. Both belong to the brokers.
 
 use std::collections::BTreeMap;
 

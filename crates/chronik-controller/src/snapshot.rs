@@ -9,7 +9,7 @@
 //! followed
 //! by the records that restore the state of `chronik.version` level 2 and above; it is written only if there is such
 //! state.
-//! Absent: a checksum, which belongs to the snapshot's file and message.
+//! Out of scope: a checksum, which belongs to the snapshot's file and message.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The topic configurations that control a topic's Iceberg table.
 //!
-//! Absent: the table's progress, which is stored only in the table itself.
+//! Out of scope: the table's progress, which is stored only in the table itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

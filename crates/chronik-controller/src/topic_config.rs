@@ -3,8 +3,8 @@
 //!
 //! One table serves both to validate values here and to respond to DescribeConfigs in the server. The documented
 //! differences from Kafka are `chronik.durability`; the configurations of the registry, imports, backups, tiering and
-//! tables; and the default of `min.insync.replicas` ([`crate::durability::effective_min_isr`]). Absent: the effects of
-//! the values, which the log implements.
+//! tables; and the default of `min.insync.replicas` ([`crate::durability::effective_min_isr`]). Out of scope: the
+//! effects of the values, which the log implements.
 
 use chronik_types::ErrorCode;
 

@@ -4,7 +4,7 @@
 //! created with SOURCE ─ importing ─► SOURCE replaced by PROMOTED, in one change ─► an ordinary topic
 //! ```
 //! No other change begins or ends an import, so a tool that removes unknown configurations cannot promote a topic.
-//! Absent: refusing requests to an importing topic, which its partitions do.
+//! Out of scope: refusing requests to an importing topic, which its partitions do.
 
 use std::collections::BTreeMap;
 

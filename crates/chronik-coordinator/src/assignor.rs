@@ -1,7 +1,7 @@
 //! Server-side assignors, which compute the next target assignment from the subscriptions and the previous one.
 //!
 //! Every partition of a subscribed topic goes to exactly one of its subscribers, whatever the
-//! previous assignment was. Absent: racks, which Kafka's assignors ignore too.
+//! previous assignment was. Out of scope: racks, which Kafka's assignors ignore too.
 
 use std::collections::BTreeSet;
 

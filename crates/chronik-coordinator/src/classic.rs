@@ -9,9 +9,9 @@
 //!                                    └────── joins, leaves, timeouts ── Stable ◄┘
 //! ```
 //!
-//! Kafka's `Dead` state corresponds to a group that is not in the shard. Keeps I10: a generation has one protocol and
-//! includes all members that have joined, and a request from outside the generation changes nothing. Only
-//! [`ClassicGroup::apply`] applies stored metadata, on load and after an append. Absent: the set of groups, and
+//! Kafka's `Dead` state corresponds to a group that is not in the shard. Upholds invariant I10: a generation has one
+//! protocol and includes all members that have joined, and a request from outside the generation changes nothing. Only
+//! [`ClassicGroup::apply`] applies stored metadata, on load and after an append. Out of scope: the set of groups, and
 //! appending.
 //!
 //! In a rebalance, `join` parks each JoinGroup request, and `rebalance` starts the next generation. `sync` stores the

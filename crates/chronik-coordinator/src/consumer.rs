@@ -1,8 +1,9 @@
 //! A group of the consumer protocol (KIP-848): the coordinator assigns, and members reconcile one by one.
 //!
-//! Keeps I10: a member gets a partition only when no other member has it or is still revoking it. Share groups use the
-//! same code, with their own assignor and records. Their members share partitions, so they adopt their target
-//! assignment immediately. Absent: matching regular expressions, which the server does with the member's ACLs.
+//! Upholds invariant I10: a member gets a partition only when no other member has it or is still revoking it. Share
+//! groups use the same code, with their own assignor and records. Their members share partitions, so they adopt their
+//! target assignment immediately. Out of scope: matching regular expressions, which the server does with the member's
+//! ACLs.
 //!
 //! For each heartbeat, `heartbeat` updates the member on a draft, and `draft` finds the reasons for a new group epoch.
 //! `target` runs the assignor, and `reconcile` moves this member one step towards its target. The members of share

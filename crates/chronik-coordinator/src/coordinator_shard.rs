@@ -1,8 +1,9 @@
 //! The interface between a coordinator's state machine and the server task that runs it (the shell).
 //!
-//! The crate's documentation shows the order of the calls. Keeps I9: [`finish`] replays a decision's records only after
-//! their append, so the state has nothing that is not in the log. The only outputs are records and responses. The
-//! server fetches other work, such as markers to write, with a request that stays parked until there is work.
+//! The crate's documentation shows the order of the calls. Upholds invariant I9: [`finish`] replays a decision's
+//! records only after their append, so the state has nothing that is not in the log. The only outputs are records and
+//! responses. The server fetches other work, such as markers to write, with a request that stays parked until there is
+//! work.
 //!
 //! [`finish`]: CoordinatorShard::finish
 

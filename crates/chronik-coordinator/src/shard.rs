@@ -1,8 +1,8 @@
 //! `GroupShard`: all groups of one partition of `__consumer_offsets`.
 //!
-//! Keeps I9: stored state changes only in `replay`, and a decision's records are replayed only after their append. If
-//! the append fails, the request gets an error, and an assignment is discarded. Each group keeps I10. Absent: the log,
-//! and the high watermark that some responses wait for.
+//! Upholds invariant I9: stored state changes only in `replay`, and a decision's records are replayed only after their
+//! append. If the append fails, the request gets an error, and an assignment is discarded. Each group keeps I10. Out of
+//! scope: the log, and the high watermark that some responses wait for.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! ([`ShareGroup`]). Each load of a snapshot gives the state a new [`ShareOwner`], and the coordinator rejects writes
 //! from all earlier owners.
 //!
-//! Keeps I16: after an acknowledgement or an acquisition, the leader takes a snapshot and responds only once that
-//! snapshot is committed. So a replaced leader cannot deliver records, and the new leader knows of every
+//! Upholds invariant I16: after an acknowledgement or an acquisition, the leader takes a snapshot and responds only
+//! once that snapshot is committed. So a replaced leader cannot deliver records, and the new leader knows of every
 //! acknowledgement that was confirmed to a client.
 //!
 //! A partition that is added to a topic that the group already reads starts at offset 0, so that no record is skipped.

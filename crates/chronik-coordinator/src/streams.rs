@@ -3,7 +3,7 @@
 //!
 //! A heartbeat changes one member and the group epoch. A timer computes the target assignment, and members
 //! reconcile towards it with later heartbeats. The response is built after the records are replayed.
-//! Keeps I10: a task is active on one member at most, and is never twice in one process.
+//! Upholds invariant I10: a task is active on one member at most, and is never twice in one process.
 //! Absent, as in Kafka 4.4: warm-up tasks, and source topics by regular expression.
 
 mod assignor;

@@ -8,7 +8,7 @@
 //!
 //! The prepare record decides the result of a transaction. The markers are sent only after that record is committed,
 //! and every later coordinator sends them again until the log has the complete record (I8). [`TransactionShard`] holds
-//! the state, and [`MarkerQueue`] batches and retries the markers. Absent: two-phase commit (KIP-939).
+//! the state, and [`MarkerQueue`] batches and retries the markers. Out of scope: two-phase commit (KIP-939).
 
 mod eviction;
 mod marker_queue;

@@ -3,8 +3,8 @@
 //! ```text
 //! changed settings ─► each topic's causes ─► counts of records and rows ─► sentences
 //! ```
-//! Keeps: a preview changes nothing, and reports any data that it could not count.
-//! Absent: the restore window, whose preview needs the store (`ShorterWindow`).
+//! Invariant: a preview changes nothing, and reports any data that it could not count.
+//! Out of scope: the restore window, whose preview needs the store (`ShorterWindow`).
 
 mod count;
 mod effects;

@@ -1,4 +1,5 @@
-//! Decides which changes of a topic's settings delete records that the topic would otherwise have kept. Absent: I/O.
+//! Decides which changes of a topic's settings delete records that the topic would otherwise have kept. Out of scope:
+//! I/O.
 
 use std::time::Duration;
 

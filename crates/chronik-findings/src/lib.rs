@@ -3,8 +3,8 @@
 //! ```text
 //! samples ─► groups, faults, disk, nodes ─► findings ─► ledger ─► message
 //! ```
-//! Time is counted in rounds of `chronik.findings.interval.ms`, 30 s by default. Keeps I14: every table has a limit.
-//! Absent: sampling and sending (the server's `diagnostics`), and the rules that read the responses of any Kafka
+//! Time is counted in rounds of `chronik.findings.interval.ms`, 30 s by default. Upholds invariant I14: every table has a limit.
+//! Out of scope: sampling and sending (the server's `diagnostics`), and the rules that read the responses of any Kafka
 //! cluster (the client's `health`), which return the same [`Finding`].
 
 pub mod clients;

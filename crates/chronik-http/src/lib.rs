@@ -3,7 +3,7 @@
 //!
 //! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
 //! query, which may hold a secret.
-//! Absent: connection reuse, compression and credentials in the URL.
+//! Out of scope: connection reuse, compression and credentials in the URL.
 
 mod client;
 mod dialer;

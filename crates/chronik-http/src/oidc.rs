@@ -1,6 +1,6 @@
 //! Requests to an OpenID Connect provider, for the console's login and `chronik login`.
 //!
-//! No error repeats a secret, a code or a token. Absent: verifying tokens, and client assertions.
+//! No error repeats a secret, a code or a token. Out of scope: verifying tokens, and client assertions.
 
 mod dialect;
 

@@ -1,7 +1,7 @@
 //! Writes rows as a Parquet file in memory.
 //!
-//! Keeps: every field has its Iceberg id. Apart from the file itself, the writer holds one row group and no reference
-//! to its input.
+//! Invariant: every field has its Iceberg id. Apart from the file itself, the writer holds one row group and no
+//! reference to its input.
 
 mod column;
 mod layout;

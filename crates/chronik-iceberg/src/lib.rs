@@ -4,7 +4,7 @@
 //! metadata/v<N>.metadata.json ─► manifests/*-list.avro ─► manifests/*-{small,full}.avro ─► data/*.parquet
 //! ```
 //! This crate reads only files that it has written. Decision 0049 explains why the `iceberg` crate is not used.
-//! Absent: partitions, sort orders, delete files, branches and tags.
+//! Out of scope: partitions, sort orders, delete files, branches and tags.
 
 mod avro;
 mod commit;

@@ -1,6 +1,6 @@
 //! One version of a table: its `metadata.json`.
 //!
-//! Keeps: a version's number is at least its last sequence number, and timestamps never decrease.
+//! Invariant: a version's number is at least its last sequence number, and timestamps never decrease.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,7 @@
 //! ```
 //! Invariant: nothing is written unless the source's records since the promotion are a prefix of the target's records
 //! since the promotion. So a second run resumes without any stored state, and writes by other producers are detected.
-//! Absent: resuming after retention or compaction at the target has removed a record that was already copied back.
+//! Out of scope: resuming after retention or compaction at the target has removed a record that was already copied back.
 
 mod deleted;
 mod partition;

@@ -2,8 +2,8 @@
 //! and `status`.
 //!
 //! Invariant: nothing is changed, and anything that could not be compared is reported as a finding too. A blocker is a
-//! finding about something that the target lacks and will not get automatically. Absent: comparing the records, which
-//! `verify` does.
+//! finding about something that the target lacks and will not get automatically. Out of scope: comparing the records,
+//! which `verify` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Checks whether the groups that consume the copied topics are idle, and copies their offsets.
 //!
-//! Keeps: offsets are written only for the topics that are being moved. They replace any offsets left by a trial run,
-//! because reading a record twice does less harm than skipping it.
+//! Invariant: offsets are written only for the topics that are being moved. They replace any offsets left by a trial
+//! run, because reading a record twice does less harm than skipping it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

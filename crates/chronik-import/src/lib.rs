@@ -3,7 +3,7 @@
 //! ```text
 //! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable ─ back ─► source
 //! ```
-//! Keeps: only `back` writes to the source, and all state is in the clusters, so every step can be
+//! Invariant: only `back` writes to the source, and all state is in the clusters, so every step can be
 //! interrupted and run again. Absent from a migration: users, whose passwords no request returns.
 
 mod back;

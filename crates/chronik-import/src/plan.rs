@@ -1,6 +1,6 @@
 //! Estimates the time and disk space for a migration, and reports what would block it or be left behind.
 //!
-//! Keeps: neither cluster is changed. A missing permission is reported as a finding and does not abort the plan.
+//! Invariant: neither cluster is changed. A missing permission is reported as a finding and does not abort the plan.
 
 mod features;
 mod rights;

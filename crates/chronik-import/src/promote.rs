@@ -4,8 +4,8 @@
 //! observe the source ─► copy ─► verify ─► observe again ─► offsets ─► ids ─► promote ─► compare
 //!          ▲────────────── it has changed ──────┘
 //! ```
-//! Keeps: group offsets are written only before a topic's promotion, so a second run rewinds no group.
-//! Absent: fencing the source, which is only read; a write after the last observation is reported.
+//! Invariant: group offsets are written only before a topic's promotion, so a second run rewinds no group.
+//! Out of scope: fencing the source, which is only read; a write after the last observation is reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! ```text
 //! plan ─► ACLs, settings ─► topics ─► records ─► end open transactions ─► group offsets ─► users, quotas ─► promote
 //! ```
-//! Keeps: the store is only read, and a topic takes writes only once it has all its records and offsets. All
+//! Invariant: the store is only read, and a topic takes writes only once it has all its records and offsets. All
 //! state is the target's, so every step can be interrupted and run again.
 
 mod checks;

@@ -1,6 +1,6 @@
 //! Operations that work without the source: the status of the copies, and a forced promotion.
 //!
-//! Absent: a promotion that is atomic across partitions. Each partition ends where its copy had got to, so a
+//! Out of scope: a promotion that is atomic across partitions. Each partition ends where its copy had got to, so a
 //! transaction may be committed in one partition and aborted in another.
 
 use std::collections::{BTreeMap, BTreeSet};

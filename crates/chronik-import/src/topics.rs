@@ -1,6 +1,6 @@
 //! Pairs the source's topics with their copies, and creates the copies that are missing.
 //!
-//! Keeps: nothing is created unless every selected topic can be copied, and a topic of the target that
+//! Invariant: nothing is created unless every selected topic can be copied, and a topic of the target that
 //! is not a copy of this source is never touched.
 
 use std::collections::BTreeMap;

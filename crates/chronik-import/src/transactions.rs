@@ -1,7 +1,7 @@
 //! Copies the source's transactional ids to the target, so that a producer can repeat its last commit there.
 //!
-//! Absent: selecting ids by topic. The source does not report a transaction's topics once it has ended, so all ids are
-//! copied.
+//! Out of scope: selecting ids by topic. The source does not report a transaction's topics once it has ended, so all
+//! ids are copied.
 
 use chronik_client::{ClientError, EndedTransaction, TransactionFilter};
 use chronik_controller::acl::ResourceType;

@@ -1,7 +1,7 @@
 //! A node's environment: disk, clock, randomness, and the exit handler.
 //!
-//! Absent: sockets ([`crate::net`]) and tasks ([`crate::task`]), which belong to the node's runtime and not to a value
-//! that the node holds.
+//! Out of scope: sockets ([`crate::net`]) and tasks ([`crate::task`]), which belong to the node's runtime and not to a
+//! value that the node holds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,6 +1,7 @@
 //! Writes one log line when the process gets a fatal signal, and then lets the signal end it.
 //!
-//! The handler neither allocates nor locks. Absent: a backtrace, which needs both, and SIGKILL, which has no handler.
+//! The handler neither allocates nor locks. Out of scope: a backtrace, which needs both, and SIGKILL, which has no
+//! handler.
 
 #![allow(unsafe_code)]
 

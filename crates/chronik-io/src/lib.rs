@@ -2,8 +2,8 @@
 //!
 //! There are two implementations. The real one uses rustix and tokio. With the feature `sim`, sockets and time come
 //! from turmoil and the disk is an in-memory [`fs::Disk`], so a whole cluster runs in one thread and a seed reproduces
-//! the run. The crates above this one never check which implementation they use. Absent: any knowledge of Kafka, logs
-//! or metadata.
+//! the run. The crates above this one never check which implementation they use. Out of scope: any knowledge of Kafka,
+//! logs or metadata.
 
 pub mod allocator;
 pub mod env;

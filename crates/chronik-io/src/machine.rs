@@ -1,4 +1,4 @@
-//! Facts about the machine: its name and memory. Absent: anything a simulation would vary.
+//! Facts about the machine: its name and memory. Out of scope: anything a simulation would vary.
 
 /// The host name, or `localhost` if it is empty.
 #[must_use]

@@ -1,7 +1,7 @@
 //! Sockets: tokio's, or turmoil's in simulation. Both have the same API.
 //!
 //! Callers may use what both offer: `bind`, `accept`, `connect`, `into_split`, `local_addr`,
-//! `peer_addr`, `set_nodelay`, `peek`, `AsyncRead` and `AsyncWrite`. Absent: socket options beyond
+//! `peer_addr`, `set_nodelay`, `peek`, `AsyncRead` and `AsyncWrite`. Out of scope: socket options beyond
 //! `TCP_NODELAY`, because simulated sockets have none, and TLS.
 
 #[cfg(feature = "sim")]

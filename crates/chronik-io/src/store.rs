@@ -1,6 +1,7 @@
 //! Object stores: immutable objects under keys whose parts are separated by `/`.
 //!
-//! Absent: the clients of buckets (`chronik-buckets`), so that neither the server nor the simulator compiles them.
+//! Out of scope: the clients of buckets (`chronik-buckets`), so that neither the server nor the simulator compiles
+//! them.
 
 mod directory;
 

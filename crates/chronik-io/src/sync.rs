@@ -1,7 +1,7 @@
 //! Locks for shared state. A panic while one is held stops the node: see [`crate::panic`].
 //!
 //! Without that panic hook (in tests, simulation and the command line), the lock is poisoned and the next thread that
-//! takes it panics too. No caller ever continues with half-changed state. Absent: locks that are held across an
+//! takes it panics too. No caller ever continues with half-changed state. Out of scope: locks that are held across an
 //! `await`; use tokio's locks for that.
 
 use std::ops::{Deref, DerefMut};

@@ -1,7 +1,7 @@
 //! Spawns tasks. There is one helper for each kind of task, so that a panic is never silent: see [`crate::panic`].
 //!
-//! Aborting a handle aborts the spawned future itself; no inner task keeps running. Absent: cancellation tokens, and
-//! tracking of running tasks.
+//! Aborting a handle aborts the spawned future itself; no inner task keeps running. Out of scope: cancellation tokens,
+//! and tracking of running tasks.
 
 mod low_priority;
 mod parallel;

@@ -1,8 +1,8 @@
 //! Decodes all text that a user supplies: UTF-8, UTF-16 or UTF-32, with or without a byte order mark.
 //!
 //! [`decode`], [`decode_secret`] and [`decode_config`] take a whole file, and [`Lines`] takes a stream. Errors never
-//! quote the input, which may be a secret. Absent: binary input (payloads, key stores, cluster secrets), whose bytes
-//! are used unchanged.
+//! quote the input, which may be a secret. Out of scope: binary input (payloads, key stores, cluster secrets), whose
+//! bytes are used unchanged.
 
 mod encoding;
 mod lines;

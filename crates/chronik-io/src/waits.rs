@@ -1,7 +1,7 @@
 //! What requests on this node are waiting for, and since when.
 //!
 //! Code that makes a request wait for background work or for another request holds a [`Wait`] meanwhile. The server
-//! reports the waits that last too long. Absent: waits that a client asks for, such as a fetch's maximum wait.
+//! reports the waits that last too long. Out of scope: waits that a client asks for, such as a fetch's maximum wait.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The fields before the attributes are not covered by the CRC, so a leader can assign the offset and epoch without
-//! touching the rest. Absent: validation of records, which happens before a batch gets here.
+//! touching the rest. Out of scope: validation of records, which happens before a batch gets here.
 
 use bytes::{Bytes, BytesMut};
 use chronik_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};

@@ -2,7 +2,7 @@
 //!
 //! A path is a file (`.log`, `.index`, `.timeindex`, `.txnindex`, `.snapshot`, `.journal`, `leader-epoch-checkpoint`,
 //! `cleaner-offset`) or a directory, in which every such file is read. The first corrupt byte of each file is reported,
-//! and the `directory` module detects missing data. Absent: the metadata log, which has its own crate.
+//! and the `directory` module detects missing data. Out of scope: the metadata log, which has its own crate.
 
 mod directory;
 

@@ -10,8 +10,8 @@
 //! - [`scan`]: reads the journal after a crash.
 //!
 //! Maintains I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is corruption, as is an end
-//! before the sync mark; anything else is a torn tail). `docs/format.md` has the byte layout. Absent: the task that
-//! writes the journal, which is in `manager/journal_writer.rs`.
+//! before the sync mark; anything else is a torn tail). `docs/format.md` has the byte layout. Out of scope: the task
+//! that writes the journal, which is in `manager/journal_writer.rs`.
 
 pub(crate) mod file;
 pub(crate) mod files;

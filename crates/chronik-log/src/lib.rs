@@ -6,7 +6,7 @@
 //!
 //! Maintains I1 (nothing acknowledged is lost), I7 (each sequence is stored once), I8 (no aborted or undecided record
 //! for `read_committed`) and I13 (a torn tail is truncated, a hole is reported). File formats: `docs/format.md`.
-//! Absent: replication and high watermarks.
+//! Out of scope: replication and high watermarks.
 
 mod batch;
 mod codec_pool;

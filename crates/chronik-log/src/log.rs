@@ -3,7 +3,7 @@
 //! The log's state is a struct behind a briefly held synchronous lock. `State::check_invariants` checks that log start
 //! <= durable end <= log end. Segments are ordered, and the last one is active. Each change gets an operation number
 //! under the lock, and enters the journal's queue in that order. Maintains I1 (the durable end advances only after a
-//! sync) and I7 (with [`crate::producers`]). Absent: the high watermark and replication.
+//! sync) and I7 (with [`crate::producers`]). Out of scope: the high watermark and replication.
 //!
 //! - `append`: appends on leaders and followers.
 //! - `read`, `time`: reads by offset, and lookups by timestamp.

@@ -1,5 +1,5 @@
-//! The counters of the journal, the checkpoints and the cleaner. Absent: the names and labels of the metrics, which the
-//! server defines.
+//! The counters of the journal, the checkpoints and the cleaner. Out of scope: the names and labels of the metrics,
+//! which the server defines.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

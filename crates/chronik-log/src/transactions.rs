@@ -7,7 +7,7 @@
 //! value  version i16 = 0 | coordinator epoch i32
 //! ```
 //!
-//! Absent: which transactions are open (`producers`), and when the index is used (`log/transactions`).
+//! Out of scope: which transactions are open (`producers`), and when the index is used (`log/transactions`).
 
 mod index;
 

@@ -1,6 +1,6 @@
 //! The values that are read from the node for one request to `/metrics`.
 //!
-//! Callers add metric families; `prometheus-client` encodes them. Absent: the counters that
+//! Callers add metric families; `prometheus-client` encodes them. Out of scope: the counters that
 //! requests update, which the server keeps.
 
 use std::fmt;

@@ -3,8 +3,8 @@
 //! ```text
 //! | version i16 | ConsumerProtocolAssignment in that version |
 //! ```
-//! Keeps I14: any client may join a group and send arbitrary bytes, so the decoder enforces limits.
-//! Absent: computing assignments, which the group leader does.
+//! Upholds invariant I14: any client may join a group and send arbitrary bytes, so the decoder enforces limits.
+//! Out of scope: computing assignments, which the group leader does.
 
 use bytes::Bytes;
 use chronik_types::GroupProtocol;

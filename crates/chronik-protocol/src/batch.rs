@@ -13,7 +13,7 @@
 //! is the delete horizon. A broker changes only bytes 0 to 15, and with log append time the
 //! attributes and the max timestamp.
 //!
-//! Keeps I14. Absent: magic 0 and 1, and checks that depend on a topic's configuration.
+//! Upholds invariant I14. Out of scope: magic 0 and 1, and checks that depend on a topic's configuration.
 
 mod builder;
 mod contents;

@@ -1,7 +1,7 @@
 //! The four codecs of record batches, in the framing that Kafka's clients use.
 //!
-//! Keeps I14: compression and decompression both work on a stream, within the caller's memory limit. Absent:
-//! dictionaries, and lz4 levels; lz4 compresses the same at every level.
+//! Upholds invariant I14: compression and decompression both work on a stream, within the caller's memory limit. Out of
+//! scope: dictionaries, and lz4 levels; lz4 compresses the same at every level.
 
 mod budget;
 mod compressor;

@@ -1,9 +1,10 @@
 //! `Decoder` reads from a frame, and tracks its position and its remaining resource limits.
 //!
-//! Keeps I14. An array is allocated only after its count has passed three checks: the remaining bytes can hold that
-//! many elements of the minimum size, the request's total stays within [`Limits::elements_max`], and the count times
-//! the element's size in memory has been charged to [`Limits::memory_max`]. Strings and bytes are slices of the frame
-//! and are not charged. Absent: recursion deeper than the schema, and unknown tagged fields, which are skipped.
+//! Upholds invariant I14. An array is allocated only after its count has passed three checks: the remaining bytes can
+//! hold that many elements of the minimum size, the request's total stays within [`Limits::elements_max`], and the
+//! count times the element's size in memory has been charged to [`Limits::memory_max`]. Strings and bytes are slices of
+//! the frame and are not charged. Out of scope: recursion deeper than the schema, and unknown tagged fields, which are
+//! skipped.
 
 use std::ops::RangeInclusive;
 

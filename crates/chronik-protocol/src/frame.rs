@@ -1,8 +1,8 @@
 //! Encodes and decodes request and response frames, for both clients and servers. A frame is a size, a header and a
 //! body.
 //!
-//! Keeps I14: reading a header allocates nothing, because it happens before anything is known about the peer. Absent:
-//! the size of an incoming frame, which the connection reads and bounds itself.
+//! Upholds invariant I14: reading a header allocates nothing, because it happens before anything is known about the
+//! peer. Out of scope: the size of an incoming frame, which the connection reads and bounds itself.
 
 use std::fmt;
 

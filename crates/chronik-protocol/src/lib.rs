@@ -1,11 +1,11 @@
 //! Kafka's wire protocol: encodes and decodes messages and the record batches inside them.
 //!
-//! Keeps I14: no input can crash this crate or make it allocate more than its caller allows.
+//! Upholds invariant I14: no input can crash this crate or make it allocate more than its caller allows.
 //! Counts are checked against the bytes left and charged to a budget before anything is
 //! allocated; strings, bytes and records are slices of the frame they came in.
 //!
-//! `cargo xtask codegen` generates the messages in [`generated`] from `schema/messages.txt`. Absent: sockets, clocks,
-//! and the choice of which versions the broker serves.
+//! `cargo xtask codegen` generates the messages in [`generated`] from `schema/messages.txt`. Out of scope: sockets,
+//! clocks, and the choice of which versions the broker serves.
 
 mod assignment;
 mod batch;

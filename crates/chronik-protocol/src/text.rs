@@ -1,7 +1,8 @@
 //! `Str`: text that shares the frame it was read from.
 //!
-//! Keeps I14: decoding a `Str` allocates nothing. The bytes are validated as UTF-8 on construction, and again on every
-//! access as `str`. The second check is cheap, and skipping it would need `unsafe`, which this crate does not use.
+//! Upholds invariant I14: decoding a `Str` allocates nothing. The bytes are validated as UTF-8 on construction, and
+//! again on every access as `str`. The second check is cheap, and skipping it would need `unsafe`, which this crate
+//! does not use.
 
 use std::borrow::Borrow;
 use std::fmt;

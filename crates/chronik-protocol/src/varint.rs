@@ -1,8 +1,8 @@
 //! Variable-length integers with seven bits per byte, least significant first. Signed integers use zigzag encoding.
 //!
-//! Keeps I14: a reader takes a slice and returns the number of bytes that it used, so it cannot read past the end.
-//! Overlong encodings (padded with `0x80 0x00`) are accepted, as in Kafka. Bits that exceed the type are rejected,
-//! whereas Kafka drops them silently.
+//! Upholds invariant I14: a reader takes a slice and returns the number of bytes that it used, so it cannot read past
+//! the end. Overlong encodings (padded with `0x80 0x00`) are accepted, as in Kafka. Bits that exceed the type are
+//! rejected, whereas Kafka drops them silently.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,7 +1,7 @@
 //! The traits for encoding and decoding schema types and messages, and their implementations for the basic types.
 //!
-//! Keeps I14 through [`Decoder`]: nothing here allocates. Absent: the code for the fields of each message, which is
-//! generated.
+//! Upholds invariant I14 through [`Decoder`]: nothing here allocates. Out of scope: the code for the fields of each
+//! message, which is generated.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;

@@ -9,7 +9,7 @@
 //! its sender starts again at offset 0. This happens when a connection broke, or when two leaders send at the same
 //! time. A leader with an earlier term cannot displace the transfer of a leader with a later term.
 //! Maintains I14: the length of an image is limited, and memory is allocated only as chunks arrive.
-//! Absent: writing to disk, which begins once the image is complete.
+//! Out of scope: writing to disk, which begins once the image is complete.
 
 use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};

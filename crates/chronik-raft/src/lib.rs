@@ -3,7 +3,7 @@
 //! [`RaftNode`] stores the log on disk, runs elections, replicates entries, and applies committed entries to the
 //! [`chronik_controller::MetadataImage`] that the rest of the node reads. Maintains I4 (each image is a prefix of one
 //! history, and contains nothing uncommitted) and supports I15 (the fence is checked when an entry is applied). The
-//! interface exposes no type of openraft. Absent: the controller's decisions, sockets (the caller provides a
+//! interface exposes no type of openraft. Out of scope: the controller's decisions, sockets (the caller provides a
 //! [`Transport`]), and the rules for which nodes may join.
 
 mod chunks;

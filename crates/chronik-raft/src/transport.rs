@@ -1,6 +1,6 @@
 //! The transport of Raft's messages, which the server or a simulation provides.
 //!
-//! Absent: the meaning of the bytes. Each request itself names its sender, receiver and cluster, and the receiver
+//! Out of scope: the meaning of the bytes. Each request itself names its sender, receiver and cluster, and the receiver
 //! rejects a request that is not addressed to it.
 
 use std::fmt;

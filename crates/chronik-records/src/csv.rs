@@ -1,6 +1,6 @@
 //! Records as CSV (RFC 4180), for spreadsheets.
 //!
-//! Keeps: no cell is a formula. Text that a spreadsheet would evaluate gets a leading apostrophe, and control
+//! Invariant: no cell is a formula. Text that a spreadsheet would evaluate gets a leading apostrophe, and control
 //! characters are escaped. Unlike a line of JSON, a row therefore does not preserve a record's bytes.
 
 use chronik_types::Decimal;

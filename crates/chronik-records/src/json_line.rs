@@ -1,6 +1,6 @@
 //! The JSON Lines format of records. `consume --json` and the console's export write it, and `produce --json` reads it.
 //!
-//! Keeps: a printed record is read back to the same bytes. A key or value is printed as text if it is UTF-8, and
+//! Invariant: a printed record is read back to the same bytes. A key or value is printed as text if it is UTF-8, and
 //! otherwise as base64 in `key_base64` or `value_base64`. Headers are an object, or a list of objects if a header key
 //! repeats or a header is not text. The timestamp is in milliseconds; RFC 3339 is accepted as input too. If a key or
 //! value is JSON other than a string or null, its JSON text is used byte for byte. `topic`, `offset` and `transaction`

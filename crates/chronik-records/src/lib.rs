@@ -7,7 +7,7 @@
 //!    └─► json_line (the bytes, unchanged, and the Decodings beside them)
 //! ```
 //! Search, filters and columns see a key or value only as [`Decoded`], so a new format needs a new
-//! variant of that enum. Absent: reading and writing topics, and schemas; `chronik-registry-client`
+//! variant of that enum. Out of scope: reading and writing topics, and schemas; `chronik-registry-client`
 //! supplies the [`Decodings`].
 
 mod columns;

@@ -2,8 +2,8 @@
 //!
 //! The search text and the record are compared both literally and in a normal form. The normal form is lower case, has
 //! JSON escapes decoded, drops white space next to JSON punctuation, and collapses other white space to one space.
-//! Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes. Absent: Unicode normalisation,
-//! and regular expressions.
+//! Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes. Out of scope: Unicode
+//! normalisation, and regular expressions.
 
 use std::cmp::Reverse;
 

@@ -1,7 +1,7 @@
 //! Rewrites a regular expression that was written for Kafka or for a JSON Schema in the syntax of the `regex` crate.
 //!
 //! Only constructs whose meaning differs between the syntaxes are changed. Everything else is passed through, even if
-//! it is invalid, so that the `regex` crate reports the error. Absent: look-around and backreferences, which need
+//! it is invalid, so that the `regex` crate reports the error. Out of scope: look-around and backreferences, which need
 //! backtracking.
 
 mod json_schema;

@@ -1,6 +1,6 @@
 //! Decodes keys and values with the schemas that their ids name.
 //!
-//! Keeps: one lookup takes at most [`LOOKUP_TIMEOUT`], and neither a registry that is down nor binary data
+//! Invariant: one lookup takes at most [`LOOKUP_TIMEOUT`], and neither a registry that is down nor binary data
 //! that resembles ids costs a request for each record.
 
 mod cache;

@@ -4,7 +4,7 @@
 //! Transport (HttpTransport, or the console's) ─► Registry ─┬─► Decoder ─► chronik_records::Decodings
 //!                                                          └─► Encoder
 //! ```
-//! Every wait, response and cache has a limit. Absent: rules, such as the encryption of fields.
+//! Every wait, response and cache has a limit. Out of scope: rules, such as the encryption of fields.
 
 mod decoder;
 pub mod diff;

@@ -5,7 +5,7 @@
 //! records are committed. This guarantees that an id is never assigned to a second schema, even across failovers and
 //! compaction.
 //!
-//! Absent: HTTP, authentication, and the parsers, which are in `chronik-schema`.
+//! Out of scope: HTTP, authentication, and the parsers, which are in `chronik-schema`.
 
 mod access;
 mod api;

@@ -16,7 +16,7 @@
 //!                                             `:lost:TOPIC_ID`, the ids skipped for that topic's losses
 //! ```
 //!
-//! Absent: the parsing of schemas. A stored schema need not be valid by today's rules.
+//! Out of scope: the parsing of schemas. A stored schema need not be valid by today's rules.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Decides whether the schema id of a produced record belongs to the subject of its topic.
 //!
-//! A soft-deleted version still belongs to its subject, because consumers can still read it by id. Absent: reading ids
-//! from records, and caching. The broker does both.
+//! A soft-deleted version still belongs to its subject, because consumers can still read it by id. Out of scope:
+//! reading ids from records, and caching. The broker does both.
 
 use chronik_schema::wire::SchemaId;
 use chronik_schema::{Format, Import, Invalid, Schema};

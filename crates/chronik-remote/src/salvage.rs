@@ -3,8 +3,8 @@
 //! Chunks contain only committed records, so any chunk that begins where the previous one ends can be used. Each chunk
 //! is read whole, because a listing has no sizes. Invariant: the leader epochs in the result never decrease.
 //!
-//! Absent: protection against joining the chunks of two generations, which can happen if the damaged manifest is the
-//! first after a loss of records.
+//! Out of scope: protection against joining the chunks of two generations, which can happen if the damaged manifest is
+//! the first after a loss of records.
 
 use std::ops::Range;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants: an object is deleted before the objects that it names, so an interrupted sweep leaves every manifest
 //! complete. Names that do not parse are never deleted. Sweeping a partition needs 17 bytes of memory per chunk, plus a
-//! few manifests. Absent: the decision which node may delete a partition's objects, and when (see `schedule`).
+//! few manifests. Out of scope: the decision which node may delete a partition's objects, and when (see `schedule`).
 
 pub(crate) mod schedule;
 

@@ -12,7 +12,7 @@
 //! these.
 //!
 //! Maintains I18: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches the
-//! cleaner offset, because a shorter manifest would lack keys. Absent: the contents of a manifest (see `draft`).
+//! cleaner offset, because a shorter manifest would lack keys. Out of scope: the contents of a manifest (see `draft`).
 
 mod drafting;
 mod outcomes;

@@ -8,7 +8,7 @@
 //! `quorum-memory` risks only the newest records in a power failure. A replica that has just caught up
 //! holds old records in its page cache too, and other replicas may be deleted as soon as it is in the
 //! ISR. So the leader keeps it out of the ISR until they are synced (I1).
-//! Absent: the log and the clock.
+//! Out of scope: the log and the clock.
 
 use std::time::Duration;
 

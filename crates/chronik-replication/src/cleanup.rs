@@ -8,8 +8,8 @@
 //! ```
 //!
 //! The follower checks each notice before it appends the records that came with it. Safety depends on that check alone.
-//! The leader waits for its followers to compact only so that the check rarely fails. Keeps I8 and I11. Absent:
-//! compaction, and the old log that is kept during a rebuild (`chronik-log`).
+//! The leader waits for its followers to compact only so that the check rarely fails. Upholds invariants I8 and I11.
+//! Out of scope: compaction, and the old log that is kept during a rebuild (`chronik-log`).
 
 use chronik_types::Offset;
 use chronik_variants::BrokenVariant;

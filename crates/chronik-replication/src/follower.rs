@@ -10,8 +10,8 @@
 //! Every call gets the log's current offsets ([`FollowerLog`]), so this state cannot disagree with the log. A response
 //! is ignored unless the log still ends at the request's fetch offset.
 //!
-//! Keeps I2: records below the high watermark are truncated only after an unclean election. Absent: the log, the
-//! network, fetch sessions.
+//! Upholds invariant I2: records below the high watermark are truncated only after an unclean election. Out of scope:
+//! the log, the network, fetch sessions.
 
 mod response_check;
 

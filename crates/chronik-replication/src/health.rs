@@ -6,7 +6,7 @@
 //! wait samples ─► WaitHistory ─┴► each node's report ─► verdict: the fewest nodes common to all stalls
 //!                                                    ─► Supervisor: which brokers are aside, and whether it has helped
 //! ```
-//! Keeps I22. Absent: measuring, and what the controller does with a node that steps aside.
+//! Upholds invariant I22. Out of scope: measuring, and what the controller does with a node that steps aside.
 
 mod backoff;
 mod disk_monitor;

@@ -14,8 +14,9 @@
 //! The caller applies the returned [`LeaderEffects`]: it completes the requests that wait for the high watermark, and
 //! sends the proposal to the controller.
 //!
-//! Keeps I2, I3 and I6. Only the controller changes the ISR; the leader proposes one change at a time
-//! (`leader/isr.rs`). The maximal ISR is the ISR plus the proposed members. Absent: the log, the network, the clock.
+//! Upholds invariants I2, I3 and I6. Only the controller changes the ISR; the leader proposes one change at a time
+//! (`leader/isr.rs`). The maximal ISR is the ISR plus the proposed members. Out of scope: the log, the network, the
+//! clock.
 
 mod isr;
 mod removal;

@@ -25,7 +25,7 @@
 //! | the cleaner's interval ends | `review_removal` | |
 //! | a broker is registered, fenced, unfenced | `check` | |
 //!
-//! Keeps I2 (the high watermark never goes back within an epoch, and nothing below it is
+//! Upholds invariant I2 (the high watermark never goes back within an epoch, and nothing below it is
 //! truncated), I3 (older epochs are fenced) and I6 (the ISR holds everything below the high
 //! watermark).
 

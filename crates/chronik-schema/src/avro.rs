@@ -1,6 +1,6 @@
 //! Avro schemas. Validity, compatibility and the printed text match Avro's Java library 1.12.
 //!
-//! Absent: reading a payload with a schema other than its writer's, and container files.
+//! Out of scope: reading a payload with a schema other than its writer's, and container files.
 
 mod binary;
 mod columns;

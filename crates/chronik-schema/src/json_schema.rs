@@ -1,7 +1,7 @@
 //! JSON Schema, drafts 4 to 2020-12.
 //!
 //! Parsing resolves every `$ref` and yields one graph that no longer depends on the draft. The
-//! compatibility rules and the validator both start from that graph. Absent: meta-schemas and custom
+//! compatibility rules and the validator both start from that graph. Out of scope: meta-schemas and custom
 //! vocabularies; a keyword is checked for its type only, as Confluent's server does.
 
 mod columns;

@@ -2,7 +2,7 @@
 //!
 //! A [`Schema`] is parsed from its text and the texts of the schemas that it refers to. The size,
 //! the depth and the steps of every operation have a limit, and recursive schemas terminate.
-//! Absent: I/O. No import or `$ref` is read from a file or the network.
+//! Out of scope: I/O. No import or `$ref` is read from a file or the network.
 
 mod avro;
 mod columns;

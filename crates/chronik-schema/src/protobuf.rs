@@ -1,7 +1,7 @@
 //! Protobuf schemas, given as text or as a `FileDescriptorProto` in base64.
 //!
 //! Both forms become a [`File`], whose type names are then linked to the file itself, its
-//! references and the built-in files. Absent: editions as text, and any import from a file or the network.
+//! references and the built-in files. Out of scope: editions as text, and any import from a file or the network.
 
 mod builtin;
 mod compatibility;

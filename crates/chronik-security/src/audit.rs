@@ -2,7 +2,8 @@
 //!
 //! Text from clients is truncated and passed as string fields, which both log formats escape. Each kind of event has
 //! its own rate limit, so a flood of one kind does not hide another, and a single client cannot use up a limit. Dropped
-//! events are counted, and the count is logged. Absent: secrets and configuration values. Callers pass names only.
+//! events are counted, and the count is logged. Out of scope: secrets and configuration values. Callers pass names
+//! only.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

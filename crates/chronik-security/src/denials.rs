@@ -1,6 +1,7 @@
 //! The latest denials of the authorizer, for the console.
 //!
-//! Keeps I14: the list is bounded, and the audit log truncates the texts and limits the rate of new entries.
+//! Upholds invariant I14: the list is bounded, and the audit log truncates the texts and limits the rate of new
+//! entries.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;

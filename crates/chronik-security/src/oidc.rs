@@ -1,7 +1,7 @@
 //! The console's client of an OpenID Connect provider: logins, and the refreshes that confirm a session.
 //!
-//! Other kinds of login never wait for the provider. Keeps I14: the number and duration of requests are limited.
-//! Absent: a list of redeemed codes, because the provider must reject a code's second use.
+//! Other kinds of login never wait for the provider. Upholds invariant I14: the number and duration of requests are
+//! limited. Out of scope: a list of redeemed codes, because the provider must reject a code's second use.
 
 pub mod account;
 mod attempt;

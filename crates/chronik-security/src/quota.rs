@@ -1,8 +1,8 @@
 //! Client quotas and connection limits, as this node measures and enforces them.
 //!
 //! The limits come from the metadata image; this module holds the usage, one bucket per user, client
-//! id or address. Keeps I14: buckets are bounded and expire.
-//! Absent: replication, which has its own throttles, and usage on other nodes.
+//! id or address. Upholds invariant I14: buckets are bounded and expire.
+//! Out of scope: replication, which has its own throttles, and usage on other nodes.
 
 mod buckets;
 mod connections;

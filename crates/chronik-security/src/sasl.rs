@@ -1,7 +1,7 @@
 //! SASL: the mechanisms, and the state that a node's logins share.
 //!
 //! `scram`, `plain`, `oauthbearer`, `jwt` and `keys` are pure. No secret reaches `Debug`, an error or
-//! a metric. Absent: the order of steps (`broker::authentication`), framing
+//! a metric. Out of scope: the order of steps (`broker::authentication`), framing
 //! (`listener::kafka::login`), and Kerberos.
 
 pub mod download;

@@ -1,7 +1,7 @@
 //! The console sessions that this node holds: those created by its own logins, and replicas from two other nodes. A
 //! node that stores a session is called a holder.
 //!
-//! Keeps I14: the table is bounded. Absent: the messages between nodes (`listener/sessions.rs`).
+//! Upholds invariant I14: the table is bounded. Out of scope: the messages between nodes (`listener/sessions.rs`).
 
 mod confirmation;
 

@@ -1,6 +1,6 @@
 //! TLS of a node's listeners: loads their stores, and reports rejected files and expiry.
 //!
-//! Absent: connections, which `chronik-tls` encrypts, and the decision about a changed file, which
+//! Out of scope: connections, which `chronik-tls` encrypts, and the decision about a changed file, which
 //! `tasks::tls_renewal` makes.
 
 mod principal_mapping;

@@ -5,7 +5,7 @@
 //!                                                                         ─► accounting ─► response
 //! ```
 //! The advertised versions come from the handlers themselves, so nothing can be advertised that
-//! does not exist. Absent: the APIs between nodes, which have their own listener (`listener::peer`).
+//! does not exist. Out of scope: the APIs between nodes, which have their own listener (`listener::peer`).
 //!
 //! A handler resolves topics and groups through `access`, and submits changes through `admin_changes`, which writes the
 //! audit log (decision 0020).

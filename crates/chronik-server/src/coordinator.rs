@@ -2,7 +2,7 @@
 //!
 //! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. A
 //! task loads the log, and then owns the state (`shard`) until another node becomes the leader. Followers keep their
-//! own state up to date (`warm`). Keeps I9: other nodes return NOT_COORDINATOR, and a loading shard returns
+//! own state up to date (`warm`). Upholds invariant I9: other nodes return NOT_COORDINATOR, and a loading shard returns
 //! COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range is loaded again after the range is repaired
 //! or salvaged.
 //!

@@ -3,7 +3,7 @@
 //! In each round, a node checks its own groups, clients and disk (`checks`, `groups`), and merges the other nodes'
 //! ledgers of findings into its own. One node, the watcher, then reads the cluster's status and updates the ledger
 //! (`watcher`), and sends alerts for the changes (`sender`). Requests to other nodes go through an internal client.
-//! Absent: the rules (`chronik-findings`), and ACLs (`api`).
+//! Out of scope: the rules (`chronik-findings`), and ACLs (`api`).
 
 mod checks;
 mod groups;

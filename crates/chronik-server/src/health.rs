@@ -10,8 +10,8 @@
 //! | `remedy` | on the controller, writes the assessment to the metadata |
 //! | `findings` | feeds the status and the metrics |
 //!
-//! Absent: the decisions (`chronik-replication`), the choice of the controller's successor (`metadata/successor.rs`),
-//! and redirecting clients to other nodes (`api/steering.rs`).
+//! Out of scope: the decisions (`chronik-replication`), the choice of the controller's successor
+//! (`metadata/successor.rs`), and redirecting clients to other nodes (`api/steering.rs`).
 
 mod commits;
 mod disk;

@@ -1,7 +1,7 @@
 //! The node: listeners, the APIs, partitions on this node, the controller, start-up and shutdown.
 //!
 //! This crate is a thin I/O layer around the pure crates. `node/construct.rs` constructs everything in dependency
-//! order, and no stage waits for consensus. Absent: flags and environment variables, which the binary handles.
+//! order, and no stage waits for consensus. Out of scope: flags and environment variables, which the binary handles.
 
 mod api;
 mod append;

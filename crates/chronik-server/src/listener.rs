@@ -1,7 +1,7 @@
 //! A node's three kinds of listeners: for Kafka clients, for other nodes, and for HTTP. They accept connections and
 //! dispatch requests.
 //!
-//! Absent: any decision about data.
+//! Out of scope: any decision about data.
 
 pub(crate) mod forwarded;
 pub(crate) mod http;

@@ -1,7 +1,7 @@
 //! The controller and its quorum: forming a cluster, membership, broker sessions, and requests to
 //! the active controller.
 //!
-//! Absent: partitions and their logs.
+//! Out of scope: partitions and their logs.
 
 pub(crate) mod broker_sessions;
 pub(crate) mod change_log;

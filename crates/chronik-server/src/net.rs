@@ -1,6 +1,6 @@
 //! Client sockets: binding, reading request frames, writing responses.
 //!
-//! Absent: request handling (`api`) and storage.
+//! Out of scope: request handling (`api`) and storage.
 
 pub(crate) mod bind;
 pub(crate) mod frame_reader;

@@ -1,8 +1,8 @@
 //! Handles a user's request to the schema registry: checks ACLs, routes it to the leader of `_schemas`, and writes the
 //! audit log.
 //!
-//! Keeps I12: a request waits for a leader only until its deadline, and then gets a 5xx response.
-//! Keeps I17: a 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
+//! Upholds invariant I12: a request waits for a leader only until its deadline, and then gets a 5xx response. Upholds
+//! invariant I17: a 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
 //!
 //! On the leader of `_schemas`, `coordinator/registry.rs` takes a committed snapshot, on which `chronik-registry`
 //! decides. The shard appends the records if the log has not grown meanwhile, and the response waits for their commit.

@@ -8,9 +8,9 @@
 //! - `flush`: runs a backup round on request.
 //! - `status`: the state that operators see.
 //!
-//! Keeps: no partition waits for another partition's request, except to get a free slot (`lane`). Only three other
+//! Invariant: no partition waits for another partition's request, except to get a free slot (`lane`). Only three other
 //! things wait for the store: reads of evicted records, the removal of tombstones (for a limited time), and any
-//! deletion from tiered topics. Absent: the decision logic (`chronik-remote`).
+//! deletion from tiered topics. Out of scope: the decision logic (`chronik-remote`).
 //!
 //! Backup: `supervisor` begins a round, `chronik-remote` decides on each step, and `upload/chunks.rs` reads the log
 //! below the last stable offset. After the restore window, `sweep` deletes the chunk.

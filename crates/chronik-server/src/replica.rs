@@ -1,6 +1,6 @@
 //! The partitions on this node: batch validation, appends, reads, and replication to followers.
 //!
-//! Absent: calls to the controller. ISR changes are queued here and sent by `tasks::alter_partition`.
+//! Out of scope: calls to the controller. ISR changes are queued here and sent by `tasks::alter_partition`.
 
 pub(crate) mod error_code;
 pub(crate) mod high_watermark_checkpoint;

@@ -1,6 +1,6 @@
 //! The node's limited resources: memory, disk space, its data directory and read bandwidth.
 //!
-//! Absent: partitions and requests.
+//! Out of scope: partitions and requests.
 
 pub(crate) mod client_budgets;
 pub(crate) mod cold_read_throttle;

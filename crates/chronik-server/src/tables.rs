@@ -1,7 +1,7 @@
 //! The node's role in Iceberg tables: which tables it writes, and what it reports about them.
 //!
-//! Keeps: assignments only spread the work, so it is safe if two nodes write the same table for a while. Absent: the
-//! writer and the catalog, which the binary supplies; the simulation runs without them.
+//! Invariant: assignments only spread the work, so it is safe if two nodes write the same table for a while. Out of
+//! scope: the writer and the catalog, which the binary supplies; the simulation runs without them.
 //!
 //! The path of a row: `chronik-tables` fetches records through `listener/internal_client.rs`, which admits the request
 //! with the writer's principal. It converts them to rows, has `chronik-iceberg` write the data files, and commits the

@@ -1,6 +1,6 @@
 //! The background loops of a broker.
 //!
-//! Absent: request handling (`api`).
+//! Out of scope: request handling (`api`).
 
 pub(crate) mod alter_partition;
 pub(crate) mod cleanup;

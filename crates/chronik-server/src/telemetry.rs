@@ -1,6 +1,6 @@
 //! Metrics, health and log levels.
 //!
-//! Absent: node state. Callers pass the values in.
+//! Out of scope: node state. Callers pass the values in.
 
 pub(crate) mod client_metrics;
 pub(crate) mod clients;

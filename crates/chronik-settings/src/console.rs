@@ -1,6 +1,6 @@
 //! The settings of the external schema registry that the console uses.
 //!
-//! Absent: reading the password file and the trust store, which the console does for each use.
+//! Out of scope: reading the password file and the trust store, which the console does for each use.
 
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,8 @@
 //! Every setting of a node in one table: Kafka's name, flag, default, kind and meaning.
 //!
 //! The command line, the environment, the TOML file, `chronik config reference` and DescribeConfigs are all derived
-//! from [`SETTINGS`]; nothing else names a setting. Absent: reading the environment or files (the binary does that),
-//! and topic settings (see the controller's `topic_config`).
+//! from [`SETTINGS`]; nothing else names a setting. Out of scope: reading the environment or files (the binary does
+//! that), and topic settings (see the controller's `topic_config`).
 
 mod access;
 pub mod advertised;

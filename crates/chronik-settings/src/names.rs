@@ -1,7 +1,7 @@
 //! Diagnoses setting names: why a setting has no effect in Chronik, what it is called instead, or which name was
 //! probably meant.
 //!
-//! Absent: the names themselves, which are in [`crate::table::SETTINGS`] and in Kafka's tables.
+//! Out of scope: the names themselves, which are in [`crate::table::SETTINGS`] and in Kafka's tables.
 
 use chronik_controller::broker_config::{BROKER_CONFIGS, broker_effect};
 use chronik_controller::group_config::group_effect;

@@ -1,6 +1,6 @@
 //! The settings of single sign-on with OpenID Connect.
 //!
-//! Absent: reading the secret's file and the trust store.
+//! Out of scope: reading the secret's file and the trust store.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Normalizes the ways in which people write values: with units, in any case, and with spaces.
 //!
-//! A node stores and reports only the plain form, which Kafka's tools can parse. Absent: the bare units `K`, `M` and
-//! `G`, because they are powers of 1024 in Java and powers of 1000 in Kubernetes.
+//! A node stores and reports only the plain form, which Kafka's tools can parse. Out of scope: the bare units `K`, `M`
+//! and `G`, because they are powers of 1024 in Java and powers of 1000 in Kubernetes.
 
 use crate::setting::{Kind, Setting};
 

@@ -1,8 +1,8 @@
 //! Finds the security weaknesses of a node's settings and their files. They are reported at startup, by `chronik config
 //! check` and by `chronik security check`.
 //!
-//! Absent: the problems that keep a node from starting (see `unenforced`), and the expiry of certificates, which the
-//! node adds.
+//! Out of scope: the problems that keep a node from starting (see `unenforced`), and the expiry of certificates, which
+//! the node adds.
 
 use crate::table::oidc;
 use std::collections::BTreeSet;

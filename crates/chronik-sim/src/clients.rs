@@ -3,7 +3,7 @@
 //!
 //! Values are unique and determine their record's bytes, so that a reader can detect corruption. A writer is either
 //! idempotent and retries, or plain and never retries, because a plain writer that retries may write a duplicate, as in
-//! Kafka. Absent: the evaluation of the history, which the checker does.
+//! Kafka. Out of scope: the evaluation of the history, which the checker does.
 
 mod auto_create;
 mod backup;

@@ -1,6 +1,6 @@
 //! The events of a run, in virtual time. Two runs of the same seed must produce identical text.
 //!
-//! Absent: addresses, paths of the machine and real durations, which would differ between runs.
+//! Out of scope: addresses, paths of the machine and real durations, which would differ between runs.
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;

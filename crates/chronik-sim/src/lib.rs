@@ -14,7 +14,7 @@
 //! - [`liveness`]: a minority of the nodes has permanent faults.
 //! - [`steered`]: a test controls the nodes step by step.
 //!
-//! Absent: threads, sendfile, HTTP and TLS.
+//! Out of scope: threads, sendfile, HTTP and TLS.
 
 #![cfg(feature = "sim")]
 

@@ -5,7 +5,7 @@
 //! clients work ─► in some seeds, faults on any nodes ─► only a minority's faults stay ─► bound ─► observation
 //! ```
 //! The first seeds reproduce known outages, and the other seeds draw random faults. Every topic has a replica on each
-//! node, so that the majority satisfies `min.insync.replicas`. Absent: faults between clients and nodes.
+//! node, so that the majority satisfies `min.insync.replicas`. Out of scope: faults between clients and nodes.
 
 pub mod comparison;
 mod node_faults;

@@ -1,6 +1,6 @@
 //! Copies the log lines of the simulated nodes into the run's event log.
 //!
-//! turmoil runs each host within a span that carries the host's name. Absent: all other spans.
+//! turmoil runs each host within a span that carries the host's name. Out of scope: all other spans.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};

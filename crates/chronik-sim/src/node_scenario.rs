@@ -11,7 +11,7 @@
 //! - the node exits only if its disk fails, and always restarts with intact logs (I13);
 //! - nothing panics, and everything finishes within a bounded time after the last fault.
 //!
-//! Absent: other nodes, static members, transactions, retention and bit rot.
+//! Out of scope: other nodes, static members, transactions, retention and bit rot.
 
 use std::time::Duration;
 

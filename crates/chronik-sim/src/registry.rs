@@ -6,7 +6,7 @@
 //! GET       ─► all ids and names, one per line
 //! record: the name as key, the id as value
 //! ```
-//! Absent: deletion, compatibility and validation.
+//! Out of scope: deletion, compatibility and validation.
 
 mod clients;
 

@@ -2,8 +2,8 @@
 //!
 //! No node runs until the test starts it, and a killed node stays down until the test restarts it. The checks that run
 //! after every step of a scenario also run here. A failed check becomes a violation in the [`Report`], and so does a
-//! failed assertion of the test. Absent: faults drawn from the seed. The seed determines only the settings, the disks,
-//! the network and the test's own random numbers.
+//! failed assertion of the test. Out of scope: faults drawn from the seed. The seed determines only the settings, the
+//! disks, the network and the test's own random numbers.
 
 use std::cell::RefCell;
 use std::rc::Rc;

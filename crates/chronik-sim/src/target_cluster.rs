@@ -1,7 +1,7 @@
 //! The target cluster of a migration. One node at a time is killed or loses power.
 //!
-//! Absent: the checks of `watch` on these nodes, and disk and link faults. The `backup` scenario tests restores under
-//! those faults.
+//! Out of scope: the checks of `watch` on these nodes, and disk and link faults. The `backup` scenario tests restores
+//! under those faults.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! ordinary seeds.
 //!
 //! A finding is an anomaly from the history checker, or else the violation of a numbered invariant, on a seed that
-//! passes without the variant. A run that only hangs, or panics for another reason, does not count. Absent: the bugs
-//! themselves (`chronik-variants`).
+//! passes without the variant. A run that only hangs, or panics for another reason, does not count. Out of scope: the
+//! bugs themselves (`chronik-variants`).
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};

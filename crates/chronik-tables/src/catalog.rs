@@ -1,7 +1,7 @@
 //! A read-only Iceberg REST catalog, as a function of the request and its user. All tables are in one namespace.
 //!
-//! Keeps: the catalog has no state, so every node can serve it. A table that the user may not describe is reported as
-//! nonexistent. Absent: credentials for the bucket. Only the bucket's policy protects the files.
+//! Invariant: the catalog has no state, so every node can serve it. A table that the user may not describe is reported
+//! as nonexistent. Out of scope: credentials for the bucket. Only the bucket's policy protects the files.
 
 mod inspect;
 

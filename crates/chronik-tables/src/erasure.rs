@@ -1,6 +1,6 @@
 //! The requests to erase the rows of some keys from one table. No I/O.
 //!
-//! Keeps: a key is never stored or logged. A new writer therefore knows of no erasure until the client repeats its
+//! Invariant: a key is never stored or logged. A new writer therefore knows of no erasure until the client repeats its
 //! request.
 
 mod keys;

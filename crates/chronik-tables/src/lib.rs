@@ -6,7 +6,7 @@
 //! ```
 //! The table itself holds the next offset of every partition, and the cluster stores nothing. Any number of writers
 //! may therefore serve a table, and may crash at any time.
-//! Absent: upserts.
+//! Out of scope: upserts.
 
 pub mod catalog;
 mod erasure;

@@ -1,8 +1,8 @@
 //! The limits that the tables of a node share: turns (permits) for reading records, and memory for files that are being
 //! uploaded.
 //!
-//! Keeps: neither limit makes a table wait long for another table's request. A round releases its turn when its source
-//! stalls, and writes a smaller file when hanging uploads hold the memory.
+//! Invariant: neither limit makes a table wait long for another table's request. A round releases its turn when its
+//! source stalls, and writes a smaller file when hanging uploads hold the memory.
 
 use std::time::Duration;
 

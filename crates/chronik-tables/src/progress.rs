@@ -1,9 +1,9 @@
 //! A table's progress, as stored in its properties: which topic the table holds, and the offsets at which the next
 //! round continues.
 //!
-//! Keeps: a position moves back only when a leader with a later epoch reports a shorter log. A former leader that was
-//! paused reports a stale log end offset, and moving back to that offset would copy records twice. Absent: detecting a
-//! truncated log that has grown past the position again between two rounds.
+//! Invariant: a position moves back only when a leader with a later epoch reports a shorter log. A former leader that
+//! was paused reports a stale log end offset, and moving back to that offset would copy records twice. Out of scope:
+//! detecting a truncated log that has grown past the position again between two rounds.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Reads a topic's committed records into one data file.
 //!
-//! Keeps I21: the file has exactly the records between the previous positions and the new ones, except for erased
-//! records. This also holds after an error. A round that waits long for a request holds neither a turn nor rows, unless
-//! no other table is waiting.
+//! Upholds invariant I21: the file has exactly the records between the previous positions and the new ones, except for
+//! erased records. This also holds after an error. A round that waits long for a request holds neither a turn nor rows,
+//! unless no other table is waiting.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,6 +1,6 @@
 //! The columns that every table has, and the conversion of a record to a row.
 //!
-//! Keeps: every record has a row. A key or value that is not completely decoded is also stored as raw bytes.
+//! Invariant: every record has a row. A key or value that is not completely decoded is also stored as raw bytes.
 
 use std::borrow::Cow;
 use std::sync::Arc;

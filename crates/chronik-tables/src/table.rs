@@ -1,9 +1,9 @@
 //! A table in its store: reading the newest version, and committing the next.
 //!
-//! Keeps I21: a version is created only if it does not exist yet, and only after all its files. A failed commit deletes
-//! nothing, because it may still take effect. Every commit begins with [`Table::load`] instead of a cached version:
-//! once a sweep has deleted an old version, a paused writer can create it again, and the recreated version is not part
-//! of the table.
+//! Upholds invariant I21: a version is created only if it does not exist yet, and only after all its files. A failed
+//! commit deletes nothing, because it may still take effect. Every commit begins with [`Table::load`] instead of a
+//! cached version: once a sweep has deleted an old version, a paused writer can create it again, and the recreated
+//! version is not part of the table.
 
 mod erased;
 mod sweep;

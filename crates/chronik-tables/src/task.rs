@@ -1,8 +1,8 @@
 //! The task that writes one table: it runs a round in each interval, a merge after each commit, and maintenance when it
 //! is due.
 //!
-//! Keeps: an idle table makes no request to the store until rows expire. The task's in-memory state decides only when
-//! it loads the table, and never what it commits.
+//! Invariant: an idle table makes no request to the store until rows expire. The task's in-memory state decides only
+//! when it loads the table, and never what it commits.
 
 mod backlog;
 mod erase;

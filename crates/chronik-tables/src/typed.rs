@@ -1,6 +1,6 @@
 //! Decodes keys and values with their schemas, for one round.
 //!
-//! Keeps: an unavailable registry delays the record; only a definite response from the registry makes it a bad row.
+//! Invariant: an unavailable registry delays the record; only a definite response from the registry makes it a bad row.
 //! Nothing is cached beyond the round, so the next round finds a schema that was registered late. If the columns lack
 //! any part of a key or value, the row contains the original and the reason.
 

@@ -1,7 +1,7 @@
 //! Three nodes as processes. Each node keeps its addresses and data directory across restarts. It also has its own
 //! launcher, which a test may change between restarts.
 //!
-//! Absent: anything that needs the Kafka protocol, such as waiting for a full ISR.
+//! Out of scope: anything that needs the Kafka protocol, such as waiting for a full ISR.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! An HTTP client for a node's pages, console and schema registry.
 //!
-//! Absent: TLS, redirects and chunked bodies. A node sends none of them.
+//! Out of scope: TLS, redirects and chunked bodies. A node sends none of them.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -3,7 +3,7 @@
 //! A [`Launcher`] starts one [`Node`] as a child process, a [`Cluster`] starts three. [`Metrics`]
 //! parses `/metrics`, and [`stats`] has percentiles. Every call blocks.
 //!
-//! Absent: the Kafka protocol and an async runtime. Workloads and their history are in
+//! Out of scope: the Kafka protocol and an async runtime. Workloads and their history are in
 //! `chronik-verify`.
 
 #[cfg(feature = "launcher")]

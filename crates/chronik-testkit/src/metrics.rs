@@ -3,7 +3,7 @@
 //! Series are looked up by a selector in PromQL's syntax, `name` or `name{label="value"}`, which
 //! matches every series that has at least those labels. The order of series and labels is ignored.
 //!
-//! Absent: timestamps and exemplars are skipped, and selectors have no operator but `=`.
+//! Out of scope: timestamps and exemplars are skipped, and selectors have no operator but `=`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -5,7 +5,7 @@
 //! ```
 //! The reader keeps the encoded form of each element. It accepts two things that occur in real stores and that the
 //! `der` crate rejects: object identifiers of any length, and every string type.
-//! Absent: BER's indefinite lengths, and tags of more than one byte.
+//! Out of scope: BER's indefinite lengths, and tags of more than one byte.
 
 use crate::error::StoreError;
 

@@ -7,7 +7,7 @@
 //! certificate: type text (version 2 only), DER bytes
 //! text, bytes: a length of u16 or u32, and the content
 //! ```
-//! Absent: aliases, and JCEKS stores.
+//! Out of scope: aliases, and JCEKS stores.
 
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 

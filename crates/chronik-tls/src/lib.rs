@@ -1,7 +1,7 @@
 //! TLS for nodes and clients: Kafka's `ssl.*` settings as rustls configurations, and a node's connections.
 //!
 //! Key stores and trust stores are PEM, PKCS#12 or JKS; the format is detected from the content. No error and no
-//! `Debug` output contains a key or a password. Absent: JCEKS stores, revocation lists and session resumption.
+//! `Debug` output contains a key or a password. Out of scope: JCEKS stores, revocation lists and session resumption.
 
 mod certificate;
 mod config;

@@ -6,7 +6,7 @@
 //! - a signature is RSASSA-PSS with other parameters than webpki's.
 //!
 //! A path without one of these forms is never accepted here; the search then only reports what is wrong with it.
-//! Absent: name constraints. A path through a CA with name constraints is never valid here.
+//! Out of scope: name constraints. A path through a CA with name constraints is never valid here.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! ```text
 //! PFX: version, [ content: plain or encrypted [ bag: key, encrypted key or certificate ] ], MAC
 //! ```
-//! Absent: aliases, secret keys, and stores that are protected by a public key.
+//! Out of scope: aliases, secret keys, and stores that are protected by a public key.
 
 use ring::hmac;
 

@@ -1,7 +1,7 @@
 //! The signature algorithms for certificates and handshakes. In addition to those of `ring`, it supports these that
 //! Java accepts: ECDSA with SHA-512 or on P-521, and RSASSA-PSS with any salt length or with a PSS-only key.
 //!
-//! Absent: SHA-1, SHA-224, SHA-3, RSA keys below 2,048 bits, DSA, Ed448 and other curves.
+//! Out of scope: SHA-1, SHA-224, SHA-3, RSA keys below 2,048 bits, DSA, Ed448 and other curves.
 
 use std::sync::LazyLock;
 

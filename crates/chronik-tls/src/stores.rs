@@ -1,8 +1,8 @@
 //! One version of a listener's key store and trust store, and the checks to run before it replaces the previous
 //! version.
 //!
-//! No error message contains the current time, so a repeated check gives the same text. Absent: checking whether other
-//! nodes accept a certificate, which the server does.
+//! No error message contains the current time, so a repeated check gives the same text. Out of scope: checking whether
+//! other nodes accept a certificate, which the server does.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! A rate limit in bytes per second. It tracks the time at which the bytes counted so far are within the limit, or
 //! "paid for".
 //!
-//! Absent: waiting for that time, which each caller implements itself.
+//! Out of scope: waiting for that time, which each caller implements itself.
 
 use crate::Instant;
 

@@ -2,7 +2,8 @@
 //!
 //! A variant is one `is_active` condition in the real code path. Without the `sim` feature that condition is the
 //! constant `false`, and no code can activate it. With the feature, a variant is activated per thread, because a
-//! simulation runs in one thread. Absent: the seeds that must detect each variant (`variants.rs` of `chronik-sim`).
+//! simulation runs in one thread. Out of scope: the seeds that must detect each variant (`variants.rs` of
+//! `chronik-sim`).
 
 /// One deliberate bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -23,7 +23,7 @@
 //! is the order of its sends guaranteed. Records are deleted only where the history says so. A send with acks=1 to a
 //! replicated partition is recorded as unknown, because it is not guaranteed to survive a failover.
 //!
-//! Absent: detecting dependency cycles between transactions, I/O and clocks.
+//! Out of scope: detecting dependency cycles between transactions, I/O and clocks.
 
 mod anomaly;
 mod assignments;

@@ -2,8 +2,8 @@
 //!
 //! A member either consumes a [`Workload`] and records its reads and commits, or only counts. A counting member
 //! increments and commits its position in each partition without reading. A [`Processor`] is a member that commits in
-//! transactions. Keeps I9: a member fails if it does not find the last acknowledged commit of a newly assigned
-//! partition.
+//! transactions. Upholds invariant I9: a member fails if it does not find the last acknowledged commit of a newly
+//! assigned partition.
 
 mod membership;
 mod processor;

@@ -9,7 +9,7 @@
 //! of a [`group`] and the clients of [`transactions`] feed it. [`run`] puts them together for
 //! `chronik verify`.
 //!
-//! Absent: processes, files and faults. The caller starts the nodes and injects the faults.
+//! Out of scope: processes, files and faults. The caller starts the nodes and injects the faults.
 
 pub mod checker;
 pub mod content;

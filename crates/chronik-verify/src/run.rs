@@ -5,7 +5,7 @@
 //!       duration         └──────────── each step within the recovery timeout ───────────┘
 //! ```
 //! Producers are idempotent and use acks=all. A run that cannot finish its steps does not pass.
-//! Absent: log end queries during faults, which a deposed leader may answer with a stale offset.
+//! Out of scope: log end queries during faults, which a deposed leader may answer with a stale offset.
 
 mod transactions;
 mod verdict;

@@ -3,7 +3,7 @@
 //! ```text
 //! writers ─ transactions over several partitions ─► input ─► processors ─ outputs and offsets ─► output
 //! ```
-//! Every reader uses read_committed. Absent: faults of the cluster, and starting the clients.
+//! Every reader uses read_committed. Out of scope: faults of the cluster, and starting the clients.
 
 mod producer;
 

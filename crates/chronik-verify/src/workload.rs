@@ -1,7 +1,7 @@
 //! Producers and readers on one topic that record every send and every record read.
 //!
-//! Each value is derived from its process and a sequence number, so readers can verify every byte. Absent: timeouts and
-//! faults. The caller chooses the clients' options and bounds every wait.
+//! Each value is derived from its process and a sequence number, so readers can verify every byte. Out of scope:
+//! timeouts and faults. The caller chooses the clients' options and bounds every wait.
 
 mod reader;
 

@@ -2,7 +2,7 @@
 //! decoder.
 //!
 //! The server's private modules are included by path, which keeps the server out of this build.
-//! Absent: the handshake and Raft's own messages, which have their own targets.
+//! Out of scope: the handshake and Raft's own messages, which have their own targets.
 
 #![no_main]
 

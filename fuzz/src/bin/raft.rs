@@ -1,8 +1,8 @@
 //! Fuzzes the Raft messages of the metadata log. The first byte selects the message type. A message that decodes must
 //! survive an encode and decode round trip unchanged.
 //!
-//! Private modules are included by path, which keeps the Raft node out of this build. Absent: openraft's handling of a
-//! message, because openraft trusts its peers. The simulation covers that.
+//! Private modules are included by path, which keeps the Raft node out of this build. Out of scope: openraft's handling
+//! of a message, because openraft trusts its peers. The simulation covers that.
 
 #![no_main]
 #![allow(dead_code, reason = "only the codecs are fuzzed")]

@@ -1,6 +1,6 @@
 //! Parses the schema table. The table's header explains the notation.
 //!
-//! Absent: anything specific to Rust, which belongs in `emit`.
+//! Out of scope: anything specific to Rust, which belongs in `emit`.
 
 use std::ops::RangeInclusive;
 

@@ -1,6 +1,6 @@
 //! Collects the licences of the third-party code in the binary into one text file, which every package includes.
 //!
-//! Absent: the console's libraries, whose licences are at the top of its script.
+//! Out of scope: the console's libraries, whose licences are at the top of its script.
 
 use super::{failed, output};
 use crate::process::{cargo, command, root};

@@ -1,6 +1,6 @@
 //! Every link from one page to another leads to a page and a heading that exist.
 //!
-//! Absent: links to other sites, and to files that are not Markdown.
+//! Out of scope: links to other sites, and to files that are not Markdown.
 
 use super::{Finding, SourceFile};
 use std::collections::{BTreeMap, BTreeSet};

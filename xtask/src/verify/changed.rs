@@ -1,8 +1,8 @@
 //! The stages of `verify --quick` that build, run and lint the tests of the crates with changed files.
 //!
 //! These stages build through `cargo t`, which shares all compiled units with a plain `verify`. That alias also selects
-//! `chronik` and `xtask`, so the test targets are named one by one. Absent: doc tests, and the crates that only depend
-//! on a changed crate.
+//! `chronik` and `xtask`, so the test targets are named one by one. Out of scope: doc tests, and the crates that only
+//! depend on a changed crate.
 
 use super::messages;
 use super::stages::{Run, all, append, for_tests, sim, sim_tests};

@@ -1,7 +1,7 @@
 //! The stages of `cargo xtask test`: the tests of the core, and each main feature once on real processes.
 //!
-//! The tests link the libraries that `cargo b` has built, and need neither root nor other programs. Absent: most unit
-//! tests, which would compile their crates a second time. `cargo xtask verify` runs those.
+//! The tests link the libraries that `cargo b` has built, and need neither root nor other programs. Out of scope: most
+//! unit tests, which would compile their crates a second time. `cargo xtask verify` runs those.
 
 use std::process::Command;
 

@@ -7,7 +7,7 @@
 //! The inputs are the numbers from 0. At the end every application is restarted once more, which would
 //! repeat outputs whose offsets were not committed, and a new observer reads all outputs again.
 //!
-//! Checks I7, I8 and I9. Absent: network partitions, disk faults and delayed requests, which the
+//! Checks I7, I8 and I9. Out of scope: network partitions, disk faults and delayed requests, which the
 //! simulation has.
 
 mod program;

@@ -1,8 +1,8 @@
 //! Checks whether a change of ACLs could lock out the caller.
 //!
 //! The caller must keep the right to alter ACLs, with which it can undo any ACL change, and the rights to read the
-//! resources that the files list. Absent: the check of the read rights for a caller whose principal is unknown, or
-//! whose rights depend on its address or its groups.
+//! resources that the files list. Out of scope: the check of the read rights for a caller whose principal is unknown,
+//! or whose rights depend on its address or its groups.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;

@@ -1,6 +1,6 @@
 //! The options for S3, from the variables and profiles of the AWS command line.
 //!
-//! Keeps: an unusable profile is an error, and never causes a fallback to another identity.
+//! Invariant: an unusable profile is an error, and never causes a fallback to another identity.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,7 @@
 //! Gets credentials from the `credential_process` command of an AWS profile, and runs the command again before the
 //! credentials expire.
 //!
-//! Keeps: no error contains the command's arguments or its standard output.
+//! Invariant: no error contains the command's arguments or its standard output.
 
 use std::io::{self, Read};
 use std::process::{Child, Command, Stdio};

@@ -2,7 +2,7 @@
 //!
 //! The order of precedence is `--bootstrap`, `CHRONIK_BOOTSTRAP`, a profile, a node's configuration file, and the
 //! default. An empty address is an error, because it usually comes from an unset shell variable and is not meant as
-//! this machine. Absent: ports that the operating system chose, which appear only in the node's log.
+//! this machine. Out of scope: ports that the operating system chose, which appear only in the node's log.
 
 use std::convert::Infallible;
 

@@ -1,6 +1,6 @@
 //! The parts that all commands that submit an operation share: their options, the output of the plan, and `--wait`.
 //!
-//! Absent: checks of the operation. The controller refuses unsafe operations.
+//! Out of scope: checks of the operation. The controller refuses unsafe operations.
 
 mod goal;
 pub(super) mod plan;

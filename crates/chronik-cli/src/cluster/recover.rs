@@ -2,7 +2,7 @@
 //! quorum.
 //!
 //! The command connects to one node and sends no Metadata request, because that node may never have become ready.
-//! Absent: checks in the command itself; the broker refuses an unsafe recovery.
+//! Out of scope: checks in the command itself; the broker refuses an unsafe recovery.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! `chronik cluster recreate-partitions`: gives up the records of partitions that have no replica left.
 //!
-//! Absent: checks in the command itself; the controller refuses the operation if a named node is running.
+//! Out of scope: checks in the command itself; the controller refuses the operation if a named node is running.
 
 use chronik_client::{Client, ClientOptions, Operation};
 use chronik_types::{ChronikVersion, NodeId};

@@ -1,7 +1,7 @@
 //! `chronik cluster status`: shows the nodes, the metadata quorum and the unhealthy partitions.
 //!
-//! The command fails if the cluster is not healthy, so that scripts can wait for a healthy cluster. Absent: details of
-//! topics (`chronik topic describe`).
+//! The command fails if the cluster is not healthy, so that scripts can wait for a healthy cluster. Out of scope:
+//! details of topics (`chronik topic describe`).
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

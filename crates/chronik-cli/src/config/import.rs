@@ -2,7 +2,7 @@
 //!
 //! Prints the TOML on standard output, and one line for every skipped or changed setting on standard error. Security
 //! settings are copied unchanged, including passwords. The result is validated as in `chronik start`; if that fails, no
-//! TOML is printed. Absent: dynamic cluster-wide settings, which `chronik config set` stores.
+//! TOML is printed. Out of scope: dynamic cluster-wide settings, which `chronik config set` stores.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The summary that `chronik config check` prints: how a node would start with its settings.
 //!
-//! Absent: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
+//! Out of scope: the metadata of an existing cluster, which takes precedence over `chronik.voters`.
 
 use chronik_settings::{InternalTls, NodeConfig, Voter};
 use chronik_types::SecurityProtocol;

@@ -1,6 +1,6 @@
 //! Detects data directories inside a directory that the system empties, such as Kafka's default `log.dirs` in /tmp.
 //!
-//! Absent: temporary directories in other places, which a systemd unit or a `tmpfiles.d` file defines.
+//! Out of scope: temporary directories in other places, which a systemd unit or a `tmpfiles.d` file defines.
 
 use std::path::{Path, PathBuf};
 

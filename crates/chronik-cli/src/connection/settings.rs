@@ -104,8 +104,8 @@ enum Kind {
     Secret,
 }
 
-/// The name, environment variable, kind and help text of each setting. Absent: `--bootstrap`, and the settings that
-/// only a client.properties can set.
+/// The name, environment variable, kind and help text of each setting. Out of scope: `--bootstrap`, and the settings
+/// that only a client.properties can set.
 #[rustfmt::skip]
 const TABLE: [(&str, &str, Kind, &str); 35] = [
     (COMMAND_CONFIG, "CHRONIK_COMMAND_CONFIG", Kind::File, "A Kafka client.properties, for the Java client or \

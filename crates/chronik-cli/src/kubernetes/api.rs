@@ -1,6 +1,6 @@
 //! Requests to the Kubernetes API from inside a pod, as the pod's service account.
 //!
-//! Absent: kubeconfig files, watches and retries. The kubelet or the Job repeats a failed command.
+//! Out of scope: kubeconfig files, watches and retries. The kubelet or the Job repeats a failed command.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! `chronik kubernetes grow-volumes`: raises the size that `PersistentVolumeClaim`s request.
 //!
 //! A `StatefulSet` cannot do this, because its template for claims is immutable.
-//! Absent: waiting for the storage driver, whose progress is in the claim's events.
+//! Out of scope: waiting for the storage driver, whose progress is in the claim's events.
 
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;

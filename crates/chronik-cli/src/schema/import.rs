@@ -1,8 +1,8 @@
 //! `chronik schema import`: copies another registry, with the same ids and version numbers.
 //!
 //! Invariants: the source is only read; conflicts are found before the first change; a second run continues an
-//! interrupted one; and if the command leaves a scope in the mode IMPORT, it reports that. Absent: deleting schemas
-//! that only the target has.
+//! interrupted one; and if the command leaves a scope in the mode IMPORT, it reports that. Out of scope: deleting
+//! schemas that only the target has.
 
 mod plan;
 mod snapshot;

@@ -1,6 +1,6 @@
 //! ACLs: DescribeAcls, CreateAcls and DeleteAcls.
 //!
-//! Absent: filters. The caller lists all ACLs and names those to delete, so that it can show them first.
+//! Out of scope: filters. The caller lists all ACLs and names those to delete, so that it can show them first.
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::{ApiKey, generated as m};

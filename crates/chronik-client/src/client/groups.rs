@@ -1,6 +1,7 @@
 //! Admin calls for consumer groups: listing the groups, their members and their offsets.
 //!
-//! Every call goes to the group's coordinator, which is looked up again if it has moved. Absent: group membership.
+//! Every call goes to the group's coordinator, which is looked up again if it has moved. Out of scope: group
+//! membership.
 
 use std::collections::BTreeMap;
 

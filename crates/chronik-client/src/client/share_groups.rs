@@ -1,6 +1,6 @@
 //! Share groups (KIP-932) as an administrator sees them: their start offsets and their lag.
 //!
-//! Absent: group membership, which [`crate::ShareConsumer`] implements.
+//! Out of scope: group membership, which [`crate::ShareConsumer`] implements.
 
 use std::collections::BTreeMap;
 

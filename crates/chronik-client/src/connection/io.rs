@@ -1,6 +1,6 @@
 //! The read loop and the write loop of a connection. Each loop returns the reason why it ended.
 //!
-//! Keeps I14: memory grows with the bytes that have arrived, never with the size that a frame announces.
+//! Upholds invariant I14: memory grows with the bytes that have arrived, never with the size that a frame announces.
 
 use std::io::ErrorKind;
 

@@ -2,7 +2,7 @@
 //!
 //! A broker closes the connection if another request arrives in the middle of a SASL exchange, so
 //! other requests are held back for that time and then sent in their order.
-//! Absent: brokers older than Kafka 1.0, which lack SaslAuthenticate.
+//! Out of scope: brokers older than Kafka 1.0, which lack SaslAuthenticate.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The response bodies that are assembled from several parts. Later releases add keys and never remove any.
 //!
-//! Absent: responses that are a single `json!` literal, because their keys are already in one place.
+//! Out of scope: responses that are a single `json!` literal, because their keys are already in one place.
 
 use std::ops::Range;
 

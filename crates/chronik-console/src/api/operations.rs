@@ -1,6 +1,6 @@
 //! Drain, maintenance, rebalance and cancelling moves, each also as a dry run.
 //!
-//! Absent: safety checks of an operation. The controller refuses unsafe operations.
+//! Out of scope: safety checks of an operation. The controller refuses unsafe operations.
 
 use std::collections::BTreeMap;
 

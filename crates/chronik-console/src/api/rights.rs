@@ -1,6 +1,6 @@
 //! Reports which of the console's actions the user may take, so that the pages can disable the forbidden ones.
 //!
-//! Absent: enforcement. Each node checks the request itself.
+//! Out of scope: enforcement. Each node checks the request itself.
 
 use chronik_controller::acl::{AclOperation, Resource};
 use serde_json::{Value, json};

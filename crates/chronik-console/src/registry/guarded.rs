@@ -1,8 +1,9 @@
 //! Applies the built-in registry's access rules to an external registry, which all users reach through one shared
 //! login.
 //!
-//! Keeps: a request that is not listed here is refused, and a schema is returned only if the user may read a subject
-//! that has it. Absent: filtering of name lists, because that would break their paging; the handlers filter them.
+//! Invariant: a request that is not listed here is refused, and a schema is returned only if the user may read a
+//! subject that has it. Out of scope: filtering of name lists, because that would break their paging; the handlers
+//! filter them.
 
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{Request, Response, Transport, escape};

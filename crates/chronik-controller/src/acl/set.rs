@@ -1,6 +1,6 @@
 //! All ACLs of a cluster, indexed so that a lookup visits only those that apply.
 //!
-//! A lookup is a few tree and binary searches and allocates nothing. Keeps I14: the controller
+//! A lookup is a few tree and binary searches and allocates nothing. Upholds invariant I14: the controller
 //! limits the number of ACLs and the size of their texts.
 
 mod groups;

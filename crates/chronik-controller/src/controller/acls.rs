@@ -1,6 +1,6 @@
 //! Creates and deletes ACLs. Both are idempotent.
 //!
-//! Keeps I14: the number of ACLs, their size and the work of one request have limits.
+//! Upholds invariant I14: the number of ACLs, their size and the work of one request have limits.
 
 use chronik_types::{ErrorCode, Principal};
 

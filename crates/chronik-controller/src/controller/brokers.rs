@@ -1,7 +1,7 @@
 //! Brokers: registration, fencing, unfencing, shutdown, full disks, removal.
 //!
-//! Keeps I5 and I3. A restarted broker registers as fenced, and its partitions get a new leader epoch before it can
-//! lead again, because its logs may have become shorter.
+//! Upholds invariants I5 and I3. A restarted broker registers as fenced, and its partitions get a new leader epoch
+//! before it can lead again, because its logs may have become shorter.
 
 use std::collections::BTreeSet;
 

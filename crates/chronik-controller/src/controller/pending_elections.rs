@@ -1,6 +1,6 @@
 //! Lists the elections that wait for log ends, and completes them.
 //!
-//! Absent: collecting the log ends, which the server does, and comparing them (`log_ends/choice.rs`).
+//! Out of scope: collecting the log ends, which the server does, and comparing them (`log_ends/choice.rs`).
 
 use chronik_types::{NodeId, PartitionId};
 

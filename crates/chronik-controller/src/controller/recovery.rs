@@ -3,7 +3,7 @@
 //! The lost voters may have committed entries that no survivor has. Epochs and producer ids therefore
 //! skip ahead of anything that those entries can have handed out, which keeps I3. Brokers that did not
 //! respond are fenced (I5), and the replicas of lost voters count as empty.
-//! Absent: finding the survivors, and changing the voters.
+//! Out of scope: finding the survivors, and changing the voters.
 
 use std::collections::BTreeSet;
 

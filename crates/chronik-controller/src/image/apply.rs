@@ -1,7 +1,7 @@
 //! Applies log entries to the image. This never fails and never makes a decision.
 //!
-//! Keeps I15: an entry that was decided on a different state changes only the applied index, in the same way on every
-//! node. A record about something that does not exist changes nothing; the controller never writes one.
+//! Upholds invariant I15: an entry that was decided on a different state changes only the applied index, in the same
+//! way on every node. A record about something that does not exist changes nothing; the controller never writes one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 //!
 //! After all replicas have restarted, a disk that has lost its last synced records cannot be distinguished from a disk
 //! whose last write was torn. Only a comparison with another replica shows the difference, so the replica with the
-//! longest log becomes the leader. Keeps I1: an ineligible replica is elected only if its log contains the log of the
-//! best eligible replica. Absent: electing an ineligible replica that has also missed the last deletion of records,
-//! even though the eligible replica may have lost its tail.
+//! longest log becomes the leader. Upholds invariant I1: an ineligible replica is elected only if its log contains the
+//! log of the best eligible replica. Out of scope: electing an ineligible replica that has also missed the last
+//! deletion of records, even though the eligible replica may have lost its tail.
 //!
 //! ```text
 //! log tail:      log end, log start i64, is intact bool, list of (leader epoch i32, its end i64)

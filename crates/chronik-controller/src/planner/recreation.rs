@@ -1,6 +1,6 @@
 //! Assigns new, empty replicas to partitions that have lost all their replicas.
 //!
-//! Keeps I3: the leader epoch is incremented and marked as unclean.
+//! Upholds invariant I3: the leader epoch is incremented and marked as unclean.
 
 use chronik_types::NodeId;
 

@@ -3,7 +3,7 @@
 //! ```text
 //! request: list of (entity, list of (key u8, value option f64)), validate only bool
 //! ```
-//! Absent: host names for the `ip` entity, which would need DNS and could differ between nodes.
+//! Out of scope: host names for the `ip` entity, which would need DNS and could differ between nodes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -3,8 +3,8 @@
 //! ```text
 //! request: kind u8, version u8, body (the fields in the order of their declaration)
 //! ```
-//! Keeps I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
-//! Absent: a length and a checksum, which belong to the enclosing message.
+//! Upholds invariant I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
+//! Out of scope: a length and a checksum, which belong to the enclosing message.
 
 #[cfg(test)]
 mod tests;

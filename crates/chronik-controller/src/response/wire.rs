@@ -4,8 +4,8 @@
 //! response: kind u8 (the same as its request), version u8, body
 //! result:   ok bool, then the value, or an error: code i16, message option string
 //! ```
-//! Keeps I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
-//! Absent: a length and a checksum, which belong to the enclosing message; and a partition's ongoing reassignment,
+//! Upholds invariant I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
+//! Out of scope: a length and a checksum, which belong to the enclosing message; and a partition's ongoing reassignment,
 //! which
 //! the leader does not need because it serves all assigned replicas.
 

@@ -8,7 +8,7 @@
 //!   waiting ◄──────────────────────────────────────── a step from the newest target
 //! ```
 //!
-//! Keeps I10: a member gets only partitions that no other member holds. Partitions that stay with
+//! Upholds invariant I10: a member gets only partitions that no other member holds. Partitions that stay with
 //! their member are never revoked.
 
 use chronik_protocol::Str;

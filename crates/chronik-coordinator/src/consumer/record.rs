@@ -9,7 +9,7 @@
 //! | 8 | group, member | the member's epoch and current assignment |
 //! | 16 | group, regular expression | the topics that it matched |
 //!
-//! Absent: type 4, which only Kafka before 4.1 wrote.
+//! Out of scope: type 4, which only Kafka before 4.1 wrote.
 
 use bytes::Bytes;
 use chronik_protocol::generated::consumer_group_current_member_assignment_value::TopicPartitions;

@@ -1,8 +1,8 @@
 //! Offsets that open transactions have written. They are pending until the transaction's marker.
 //!
-//! Keeps I9: of all committed records of a key, the last in the log wins. Compaction keeps that record, so a replay
-//! gives the same offsets before and after compaction. A pending offset is therefore dropped as soon as a later record
-//! of its key is committed.
+//! Upholds invariant I9: of all committed records of a key, the last in the log wins. Compaction keeps that record, so
+//! a replay gives the same offsets before and after compaction. A pending offset is therefore dropped as soon as a
+//! later record of its key is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Which members may commit and fetch offsets.
 //!
-//! Keeps I10: a commit with an older member epoch is accepted only for partitions that the member has
+//! Upholds invariant I10: a commit with an older member epoch is accepted only for partitions that the member has
 //! consumed without interruption since that epoch (KIP-1251).
 
 use chronik_protocol::Str;

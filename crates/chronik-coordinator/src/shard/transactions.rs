@@ -6,8 +6,8 @@
 //!                             └─ abort marker, or a later committed record of the key ─► dropped
 //! ```
 //!
-//! Keeps I9: OffsetFetch never returns a pending offset. With `require_stable`, it also withholds a committed offset
-//! that a pending offset may replace.
+//! Upholds invariant I9: OffsetFetch never returns a pending offset. With `require_stable`, it also withholds a
+//! committed offset that a pending offset may replace.
 
 use bytes::Bytes;
 use chronik_protocol::Str;

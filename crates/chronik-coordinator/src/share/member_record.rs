@@ -8,7 +8,7 @@
 //! | 13 | group, member | the member's target assignment |
 //! | 14 | group, member | the member's epoch and current assignment |
 //!
-//! Absent: type 15, which Kafka uses to track the state in its separate share coordinator.
+//! Out of scope: type 15, which Kafka uses to track the state in its separate share coordinator.
 
 use bytes::Bytes;
 use chronik_protocol::generated::share_group_current_member_assignment_value::TopicPartitions;

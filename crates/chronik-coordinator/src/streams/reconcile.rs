@@ -1,9 +1,10 @@
 //! Reconciliation: one step of a member towards its target assignment, as in a consumer group.
 //!
-//! Keeps I10: a member gets an active task only when no other member has it as active. It gets a task in any role only
-//! when no other member of its process has that task, because they share a state directory. A task whose role changes
-//! stays with its member, so that the client keeps its stores open. A task that is promoted remains a standby until the
-//! active task is free, and a task that is demoted is assigned as a standby while its active role is being revoked.
+//! Upholds invariant I10: a member gets an active task only when no other member has it as active. It gets a task in
+//! any role only when no other member of its process has that task, because they share a state directory. A task whose
+//! role changes stays with its member, so that the client keeps its stores open. A task that is promoted remains a
+//! standby until the active task is free, and a task that is demoted is assigned as a standby while its active role is
+//! being revoked.
 
 use chronik_protocol::Str;
 

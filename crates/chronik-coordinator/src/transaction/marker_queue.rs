@@ -8,8 +8,8 @@
 //!
 //! A marker is retried until it is written (I8), and never has two attempts in flight. Each destination has its own
 //! limit of batches in flight, with a separate limit for retries, so an unresponsive node does not delay the markers
-//! for other nodes. A batch completes only when its slowest partition does. Absent: sending the batches, which the
-//! caller does.
+//! for other nodes. A batch completes only when its slowest partition does. Out of scope: sending the batches, which
+//! the caller does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //!
 //! A request for an id whose transaction is in a prepare state waits for the markers instead of failing with
 //! CONCURRENT_TRANSACTIONS. It is decided once the complete record is appended, without waiting for that record's
-//! commit. Absent: the rules for each request, which are in `transitions`.
+//! commit. Out of scope: the rules for each request, which are in `transitions`.
 
 mod eviction;
 mod markers;

@@ -2,8 +2,8 @@
 //!
 //! Columns are only ever added, so a stored column has the same levels as in the current schema. A column that the file
 //! lacks is null wherever its nearest stored ancestor is present. The levels of any stored column under that ancestor
-//! show where that is. Absent: a bound on the memory of one row with a huge list whose items have gained hundreds of
-//! fields.
+//! show where that is. Out of scope: a bound on the memory of one row with a huge list whose items have gained hundreds
+//! of fields.
 
 use std::collections::BTreeMap;
 

@@ -9,7 +9,7 @@
 //! after
 //! the source was quiet for the idle time, and this module sends no offset later than [`OFFSET_AGE_MAX`] after reading
 //! it.
-//! Absent: fencing a commit that was sent in time, but is stuck in the target during a whole promotion.
+//! Out of scope: fencing a commit that was sent in time, but is stuck in the target during a whole promotion.
 
 mod deleted;
 mod recorded;

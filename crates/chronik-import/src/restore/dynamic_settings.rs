@@ -1,6 +1,6 @@
 //! Restores the dynamic settings of the cluster, its groups and its client metrics subscriptions.
 //!
-//! Keeps: no value that is set at the target is replaced, and no restored default deletes records of another topic.
+//! Invariant: no value that is set at the target is replaced, and no restored default deletes records of another topic.
 //! Each skipped setting is reported in a warning, with its value.
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Restores the groups' offsets for the restored topics.
 //!
-//! Keeps: no offset lies outside the restored records, because a consumer would reset such an offset. No offset is set
-//! after a topic's promotion.
+//! Invariant: no offset lies outside the restored records, because a consumer would reset such an offset. No offset is
+//! set after a topic's promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

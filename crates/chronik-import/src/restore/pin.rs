@@ -1,9 +1,9 @@
 //! The pin, which records in a topic the manifests that its restore reads, so that a resumed run reads the same ones.
 //! No I/O.
 //!
-//! The pin is stored in `chronik.import.source`, after `backup/<cluster id>/<topic id>/`. Absent: fingerprints for more
-//! than 3,200 partitions, because they do not fit in the value. Without them, a manifest that is uploaded late makes
-//! the restore fail.
+//! The pin is stored in `chronik.import.source`, after `backup/<cluster id>/<topic id>/`. Out of scope: fingerprints
+//! for more than 3,200 partitions, because they do not fit in the value. Without them, a manifest that is uploaded late
+//! makes the restore fail.
 
 use chronik_remote::{Choice, Fingerprint, PartitionPoint};
 use chronik_types::Timestamp;

@@ -1,7 +1,7 @@
 //! Decides which manifests a restore reads, and what the target already has. Changes nothing.
 //!
-//! Keeps: a resumed restore reads the manifests that it began with, even if the cluster has written newer ones. A newer
-//! manifest may continue from different records, or lack the tombstones for values that were already imported.
+//! Invariant: a resumed restore reads the manifests that it began with, even if the cluster has written newer ones. A
+//! newer manifest may continue from different records, or lack the tombstones for values that were already imported.
 
 use std::collections::{BTreeMap, BTreeSet};
 

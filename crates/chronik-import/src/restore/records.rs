@@ -1,7 +1,7 @@
 //! Imports each partition's chunks, starting at the target's log end offset.
 //!
-//! Keeps: a chunk that cannot be read stops its partition, unless damage is to be skipped. Each offset that is skipped
-//! is reported.
+//! Invariant: a chunk that cannot be read stops its partition, unless damage is to be skipped. Each offset that is
+//! skipped is reported.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,7 +1,7 @@
 //! Hands a restored `_schemas` topic over to the schema registry.
 //!
-//! Keeps: a schema id that was assigned after the backup is not assigned again, because records of other topics and the
-//! caches of clients may still use it.
+//! Invariant: a schema id that was assigned after the backup is not assigned again, because records of other topics and
+//! the caches of clients may still use it.
 
 use std::collections::BTreeMap;
 

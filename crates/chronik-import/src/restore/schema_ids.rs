@@ -1,6 +1,6 @@
 //! Refuses to restore records that the target's registry would decode with other schemas.
 //!
-//! Absent: a check for a topic that is selected by name and whose subjects do not begin with that name, and for a
+//! Out of scope: a check for a topic that is selected by name and whose subjects do not begin with that name, and for a
 //! registry whose topic is not `_schemas`.
 
 use std::collections::{BTreeMap, BTreeSet};

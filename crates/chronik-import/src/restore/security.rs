@@ -1,6 +1,6 @@
 //! Restores the users, ACLs and quotas from the catalog's metadata image.
 //!
-//! Keeps: nothing that the target has is changed, and the ACLs exist before any record does.
+//! Invariant: nothing that the target has is changed, and the ACLs exist before any record does.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Ends the transactions whose markers are missing from a restore, using the outcomes in the chunks' footers.
 //!
-//! Keeps: if the marker of an aborted transaction was among the lost offsets, the transaction does not stay open past
-//! them, so a later commit cannot make it visible. Absent: if fewer offsets are lost than transactions are open, a
-//! committed transaction may stay open. If its producer's next transaction then aborts, the committed records are
-//! hidden too.
+//! Invariant: if the marker of an aborted transaction was among the lost offsets, the transaction does not stay open
+//! past them, so a later commit cannot make it visible. Out of scope: if fewer offsets are lost than transactions are
+//! open, a committed transaction may stay open. If its producer's next transaction then aborts, the committed records
+//! are hidden too.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -3,8 +3,8 @@
 //! A commit (a group commit of the journal or the Raft log, which clients wait for) is never queued behind background
 //! work: commits are taken first, and [`COMMIT_THREADS`] threads are reserved for them. A job is queued when it is
 //! submitted, whether or not its future is polled. The queue needs no bound, because every job except a hint has a
-//! caller that waits for it, and hints are dropped when the queue is long. Absent: cancellation. The threads exit when
-//! the disk and its files have been dropped.
+//! caller that waits for it, and hints are dropped when the queue is long. Out of scope: cancellation. The threads exit
+//! when the disk and its files have been dropped.
 
 use std::collections::VecDeque;
 use std::io;

@@ -4,8 +4,8 @@
 //! [`Pool`]. Every call is retried on EINTR, and a short write is continued until all bytes are written. Files are
 //! created with mode 0640 and directories with 0750, subject to the umask. A large number of files on one local
 //! filesystem is made durable by a single `syncfs`. That also writes unrelated dirty data, so it is only worthwhile if
-//! it replaces hundreds of device flushes. Absent: io_uring. macOS is best effort: `F_FULLFSYNC` replaces `fdatasync`,
-//! writeback is not started early, and it is never known whether a page is in the page cache.
+//! it replaces hundreds of device flushes. Out of scope: io_uring. macOS is best effort: `F_FULLFSYNC` replaces
+//! `fdatasync`, writeback is not started early, and it is never known whether a page is in the page cache.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;

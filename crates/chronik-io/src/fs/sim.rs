@@ -8,7 +8,7 @@
 //! A sync covers the data written before it was called. That data is durable once the future is ready; a future that is
 //! dropped earlier guarantees nothing. The modules `content` and `tree` define what survives a crash. The behaviour
 //! depends only on the calls, the seed and tokio's clock: there are no threads, no real time and no hash-dependent
-//! order. Absent: permissions, hard links, symbolic links.
+//! order. Out of scope: permissions, hard links, symbolic links.
 
 mod content;
 mod fault;

@@ -1,8 +1,8 @@
 //! Simulated sockets with limited bandwidth; turmoil itself only adds latency.
 //!
 //! The receiver is paced: after each read of a few KiB, it waits for the time that the link needs to carry those bytes.
-//! All limited connections from one host to another take turns on the same link. Absent: backpressure on the sender
-//! before turmoil's buffer is full, and pacing before `into_split`, so the handshake is not paced.
+//! All limited connections from one host to another take turns on the same link. Out of scope: backpressure on the
+//! sender before turmoil's buffer is full, and pacing before `into_split`, so the handshake is not paced.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

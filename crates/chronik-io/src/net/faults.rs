@@ -1,7 +1,7 @@
 //! Simulated link and resolver faults that turmoil lacks. Link faults affect the connections to one port.
 //!
 //! As with TCP, a dropped segment holds up all that follow it, and is sent again after a timeout that doubles.
-//! Absent: congestion control, and connections that time out.
+//! Out of scope: congestion control, and connections that time out.
 
 use std::cell::RefCell;
 use std::io;

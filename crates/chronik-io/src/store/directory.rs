@@ -2,7 +2,7 @@
 //!
 //! Each request runs on its own thread, so a hung mount does not block a thread pool. A request that gets no response
 //! times out, but its thread keeps running. The number of such abandoned threads is limited here, and the callers limit
-//! the number of other requests. Absent: retries.
+//! the number of other requests. Out of scope: retries.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};

@@ -8,7 +8,7 @@
 //! lost, cleaning starts over. `removal` decides which tombstones and markers may be removed.
 //!
 //! Maintains I11. The cleaner offset is never ahead of the data that was cleaned, because a truncation below it lowers
-//! it. Absent: scheduling, which is in `manager/cleaner`.
+//! it. Out of scope: scheduling, which is in `manager/cleaner`.
 
 mod build;
 mod filter;

@@ -1,7 +1,7 @@
 //! The corrupt ranges of a log: finding them, remembering them, and reading around them.
 //!
-//! Keeps I2: a follower is sent only verified batches, so corruption does not spread. The known corrupt ranges
-//! (findings) are kept only in memory; after a restart, a read or the scrub finds them again.
+//! Upholds invariant I2: a follower is sent only verified batches, so corruption does not spread. The known corrupt
+//! ranges (findings) are kept only in memory; after a restart, a read or the scrub finds them again.
 //!
 //! - `repair`: replaces a corrupt range with another replica's batches.
 //! - `refill`: does the same for a range at the end of a closed segment, such as a missing segment.

@@ -1,6 +1,6 @@
 //! Which records of a tiered log exceed its local retention.
 //!
-//! Absent: checking that the store has these records. The leader moves the log's start once it knows that, and
+//! Out of scope: checking that the store has these records. The leader moves the log's start once it knows that, and
 //! `retention` then frees the segments.
 
 use std::ops::{Range, RangeInclusive};

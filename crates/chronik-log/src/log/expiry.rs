@@ -1,8 +1,8 @@
 //! Expires the producers that have not written for `producer.id.expiration.ms`.
 //!
 //! The time of a producer's last write survives a restart in the snapshot, and the node's downtime counts towards the
-//! expiration. Keeps I7: after a start, a producer has one `producer.id.expiration.check.interval.ms` to retry,
-//! whatever the snapshot says.
+//! expiration. Upholds invariant I7: after a start, a producer has one `producer.id.expiration.check.interval.ms` to
+//! retry, whatever the snapshot says.
 
 use std::sync::Arc;
 

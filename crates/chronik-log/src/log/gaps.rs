@@ -12,7 +12,7 @@
 //! or
 //! empty, because whatever removed the file may have removed segments too. Below feature level 21, the log may have
 //! been
-//! compacted before the file existed, so a start lists its gaps as valid. Absent: the gaps are also accepted if the
+//! compacted before the file existed, so a start lists its gaps as valid. Out of scope: the gaps are also accepted if the
 //! file is
 //! corrupt, as a crash can leave it. A truncation into a gap, followed by a roll, counts as a corrupt range until
 //! another

@@ -2,7 +2,7 @@
 //!
 //! The batches may leave gaps. An empty batch is written at the start of two kinds of gap: a gap that begins an import,
 //! because a follower learns where a leader epoch starts from the batches alone, and a gap that is too long for a
-//! segment's index. Absent: checks of the records and of their producers, which the caller makes.
+//! segment's index. Out of scope: checks of the records and of their producers, which the caller makes.
 
 use std::sync::Arc;
 

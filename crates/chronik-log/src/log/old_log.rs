@@ -16,7 +16,7 @@
 //! <checksum>                                         the CRC-32C of the lines above, in hexadecimal
 //! ```
 //!
-//! Keeps I1: either log may turn out to be the last replica of its records. Absent: when to rebuild
+//! Upholds invariant I1: either log may turn out to be the last replica of its records. Out of scope: when to rebuild
 //! (`chronik-replication`).
 
 use std::collections::{BTreeMap, BTreeSet};

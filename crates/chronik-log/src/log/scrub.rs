@@ -1,6 +1,6 @@
 //! Scrubs one segment: verifies its batches on the device, and rebuilds its indexes if they are wrong.
 //!
-//! Absent: when to scrub and how fast, which the server decides.
+//! Out of scope: when to scrub and how fast, which the server decides.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! When a log writes producer snapshots, and which of them it keeps. Keeps I7.
+//! When a log writes producer snapshots, and which of them it keeps. Upholds invariant I7.
 //!
 //! A small snapshot is written under the log's lock: at each roll, and with the indexes at checkpoints. A large one is
 //! written only by the housekeeper's checkpoints, without the lock (`large`), and only once [`AMORTIZATION`] times its

@@ -1,8 +1,8 @@
 //! The transactions of a log: markers, the last stable offset, and the search for aborted ones.
 //!
-//! Keeps I8. A reader takes a [`StableView`], reads records below its last stable offset, and then searches for the
-//! aborted transactions among them. Any removal of index entries changes the version that views are checked against, so
-//! records and aborted transactions always come from one state of the log.
+//! Upholds invariant I8. A reader takes a [`StableView`], reads records below its last stable offset, and then searches
+//! for the aborted transactions among them. Any removal of index entries changes the version that views are checked
+//! against, so records and aborted transactions always come from one state of the log.
 //!
 //! - `rebuild`: derives the indexes and the open transactions from the batches.
 

@@ -3,7 +3,7 @@
 //! The CRC of a batch covers neither its base offset nor its leader epoch. The base offset is checked
 //! against the neighbouring batches and the segment's bounds, the epoch against the log's epochs.
 //! Runs without the log's lock: the caller checks afterwards that the log has not changed.
-//! Absent: a base offset that moved within a gap left by compaction cannot be detected.
+//! Out of scope: a base offset that moved within a gap left by compaction cannot be detected.
 
 use std::ops::Range;
 use std::path::PathBuf;

@@ -10,7 +10,7 @@
 //! While writeback is deferred, appends start no writeback, large appends bypass the journal only on a saturated
 //! device, and the journal's size triggers no checkpoint, because each of these would force the writeback. After a load
 //! has outlasted the deferral, writeback is deferred again only once that load has paused for a second. A checkpoint
-//! that is needed for another reason is never delayed. Absent: I/O, which is in `bursts`.
+//! that is needed for another reason is never delayed. Out of scope: I/O, which is in `bursts`.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! tools can read the directory. Their lines are `0`, the number of entries, and `<topic> <partition> <offset>` for
 //! each entry.
 //!
-//! Absent: reading the files, except for the clean shutdown marker. The journal is the source of truth.
+//! Out of scope: reading the files, except for the clean shutdown marker. The journal is the source of truth.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Spreads a checkpoint of many logs over time, so that commits do not queue behind thousands of writes.
 //!
 //! The schedule follows the journal: all logs are due once half of the next checkpoint interval has been journaled. If
-//! the disk falls behind, the steps become larger, which costs less per log. Absent: I/O, which is in `housekeeper`.
+//! the disk falls behind, the steps become larger, which costs less per log. Out of scope: I/O, which is in
+//! `housekeeper`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Hands corrupt logs and scrub requests to the server, and reports their counters.
 //!
-//! Absent: the tasks that scrub and repair, which the server runs.
+//! Out of scope: the tasks that scrub and repair, which the server runs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

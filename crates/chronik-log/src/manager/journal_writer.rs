@@ -7,8 +7,8 @@
 //!   └─ idle for a while after a commit ─► one empty frame that records it as durable ─► wait
 //! ```
 //!
-//! Keeps I1: nothing is durable before its sync. Truncations, resets and deletions touch files only in `apply`, after
-//! their record is durable. A failed write or sync ends the process.
+//! Upholds invariant I1: nothing is durable before its sync. Truncations, resets and deletions touch files only in
+//! `apply`, after their record is durable. A failed write or sync ends the process.
 //!
 //! The end of the last free file is reserved for checkpoint records, because only they can free another file. An append
 //! that fits into no file is not journaled. It is durable once a checkpoint has synced its segment, so a batch of any

@@ -3,7 +3,7 @@
 //! Everything that is kept is written again: the segments' tails from the journal into the page cache, and the
 //! journal's own tail into a new file. The new file's header is written only after the file is synced. That header is
 //! the single durable marker that supersedes the old files, so after an earlier crash, recovery starts over from them.
-//! Keeps I1 and I13.
+//! Upholds invariants I1 and I13.
 //!
 //! If the disk has no space for a new file, recovery takes a second path, which needs none: the logs are synced as in a
 //! checkpoint, and only their states are written, to an unused journal file. It also takes that path if there is more

@@ -3,7 +3,7 @@
 //! A new log may have the same name as a deleted log. It then waits until the old directory is renamed.
 //!
 //! overlayfs refuses to rename a directory that comes from a container image. Such a directory is deleted in place, or
-//! else moved file by file. Absent: a crash during that move leaves the files in two directories.
+//! else moved file by file. Out of scope: a crash during that move leaves the files in two directories.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

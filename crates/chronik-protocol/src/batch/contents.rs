@@ -1,6 +1,6 @@
 //! Exposes the keys, values and selected headers of a batch's records to the caller while the batch is validated.
 //!
-//! Keeps I14: only a record that spans two decompressed chunks is copied, within the memory limit.
+//! Upholds invariant I14: only a record that spans two decompressed chunks is copied, within the memory limit.
 
 use std::ops::Range;
 

@@ -1,9 +1,9 @@
 //! Parses the records of a batch with their keys, values and headers. Clients and coordinators use this module.
 //!
 //! A record consists of its length, attributes (unused), timestamp delta, offset delta, key, value and headers. All
-//! integers except the attributes are zigzag varints, and a length of -1 means null. Keeps I14: a compressed batch is
-//! decompressed up to a budget, and records are slices of the result. Absent: reading in constant memory, which
-//! `stream` does for the broker.
+//! integers except the attributes are zigzag varints, and a length of -1 means null. Upholds invariant I14: a
+//! compressed batch is decompressed up to a budget, and records are slices of the result. Out of scope: reading in
+//! constant memory, which `stream` does for the broker.
 
 use std::ops::Range;
 

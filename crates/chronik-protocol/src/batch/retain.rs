@@ -2,8 +2,8 @@
 //!
 //! A retained record keeps its offset, timestamp, key, value and headers. The batch keeps its base offset, last offset,
 //! producer, sequence, leader epoch and codec. The missing records are therefore the only change that is visible to
-//! consumers and to the producer state. Keeps I14: the records are read as a stream. Absent: deciding which records to
-//! retain, and checking the input's CRC, which the caller has done.
+//! consumers and to the producer state. Upholds invariant I14: the records are read as a stream. Out of scope: deciding
+//! which records to retain, and checking the input's CRC, which the caller has done.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,7 +1,7 @@
 //! Writes a new batch from the records of another, one piece at a time.
 //!
-//! Keeps I14: the decompressor, the compressor and the output together stay within the caller's
-//! limits. Absent: which records are copied, which is decided in `recompress` and `retain`.
+//! Upholds invariant I14: the decompressor, the compressor and the output together stay within the caller's
+//! limits. Out of scope: which records are copied, which is decided in `recompress` and `retain`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,7 +1,7 @@
 //! Reads the records of a batch field by field while they are decompressed.
 //!
-//! Keeps I14: values and headers are skipped or copied in chunks, so memory does not grow with the size of a record or
-//! of the batch. Only the fields that the caller requests are buffered.
+//! Upholds invariant I14: values and headers are skipped or copied in chunks, so memory does not grow with the size of
+//! a record or of the batch. Only the fields that the caller requests are buffered.
 //!
 //! ```text
 //! begin ─┬─► key ─► value_length ─┬─► skip_rest ─► begin, or end after the last record

@@ -1,8 +1,8 @@
 //! The checks that every produced batch must pass before it is stored.
 //!
-//! Keeps I14: nothing is allocated for an uncompressed batch, and a compressed one is read as a stream. Absent: checks
-//! that depend on the topic (keys, limits on timestamps and sizes, codecs), and rejecting control batches, because
-//! replicas accept them.
+//! Upholds invariant I14: nothing is allocated for an uncompressed batch, and a compressed one is read as a stream. Out
+//! of scope: checks that depend on the topic (keys, limits on timestamps and sizes, codecs), and rejecting control
+//! batches, because replicas accept them.
 
 use super::header::{ATTRIBUTES_AT, LENGTH_AT, OVERHEAD};
 use super::stream::RecordStream;

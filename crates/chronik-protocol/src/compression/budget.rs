@@ -1,6 +1,6 @@
 //! The estimated resource needs of decompression and compression, and the limits that the caller sets for them.
 //!
-//! Keeps I14. A demand is estimated from headers that a client wrote, so nothing relies on it: the
+//! Upholds invariant I14. A demand is estimated from headers that a client wrote, so nothing relies on it: the
 //! codecs enforce the limits themselves.
 
 /// The resource limits for one operation on a batch. An operation that exceeds them fails with

@@ -1,6 +1,7 @@
 //! Streaming compression, which accepts the records in pieces of any size.
 //!
-//! Keeps I14: at any level, [`Compressor::state_memory`] bounds the memory that a codec uses in addition to its output.
+//! Upholds invariant I14: at any level, [`Compressor::state_memory`] bounds the memory that a codec uses in addition to
+//! its output.
 
 use std::io::Write;
 

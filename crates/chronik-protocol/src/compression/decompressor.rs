@@ -1,6 +1,6 @@
 //! Streaming decompression, which returns the records one chunk at a time.
 //!
-//! Keeps I14: the limits are checked before a buffer grows, and after every chunk. Bytes after the
+//! Upholds invariant I14: the limits are checked before a buffer grows, and after every chunk. Bytes after the
 //! compressed stream are ignored where Kafka ignores them (gzip, lz4).
 
 use std::io::Read;

@@ -2,7 +2,7 @@
 //!
 //! openraft reports a member's matched index and its last response. For each member, the watcher also remembers the
 //! leader's log end at one earlier time. A member that reaches that log end counts as caught up at that time. So a
-//! member that keeps up under load always counts as recently caught up, unlike a member that has stopped. Absent:
+//! member that keeps up under load always counts as recently caught up, unlike a member that has stopped. Out of scope:
 //! timers; callers pass the time.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! copy of its disk.
 //!
 //! Such nodes accept no entry, snapshot or vote from each other, so neither deletes entries that only it has. A node
-//! whose history differs from that of a leader with a majority exits. Guards I4 (decision 0016).
+//! whose history differs from that of a leader with a majority exits. Upholds invariant I4 (decision 0016).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -3,7 +3,7 @@
 //! The node builds a snapshot itself and installs it, as if a leader of a much later term had sent it. That is one
 //! durable step: after a crash the node has either its old log or the recovered one. The other survivors get the
 //! snapshot through ordinary replication. This breaks I4 for the entries that only the lost voters have, so the caller
-//! must keep those voters out. Absent: deciding whether the majority is lost.
+//! must keep those voters out. Out of scope: deciding whether the majority is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 

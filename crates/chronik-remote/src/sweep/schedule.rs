@@ -9,8 +9,8 @@
 //! leader that cannot store a manifest deletes only the objects that were already dropped from the manifest that it
 //! continues.
 //!
-//! Absent: protection for a manifest that reaches the store after a higher version. It may name deleted chunks. Only a
-//! restore to a time between the two versions reads it, and that restore fails.
+//! Out of scope: protection for a manifest that reaches the store after a higher version. It may name deleted chunks.
+//! Only a restore to a time between the two versions reads it, and that restore fails.
 
 use std::time::Duration;
 

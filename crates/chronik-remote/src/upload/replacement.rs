@@ -6,7 +6,7 @@
 //! replacement  ├─ from the compacted log ──┤ upto
 //! ```
 //! Maintains I18: the removal offset is held at the replacement's position, and the joined list of chunks is published
-//! only once it reaches the last stable offset. Absent: progress that survives a change of leader.
+//! only once it reaches the last stable offset. Out of scope: progress that survives a change of leader.
 
 use std::collections::BTreeSet;
 

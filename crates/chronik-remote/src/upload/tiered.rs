@@ -1,8 +1,9 @@
 //! What the upload does differently for a tiered partition, whose manifest may have the only copy of records.
 //!
-//! Keeps I20: the manifest extends to the log start offset, and only retention and DeleteRecords advance the manifest's
-//! own start. The manifest permits eviction only once its chunks have no record that compaction has removed from the
-//! log. If the store has lost evicted records, the upload stops, so that an operator can put them back.
+//! Upholds invariant I20: the manifest extends to the log start offset, and only retention and DeleteRecords advance
+//! the manifest's own start. The manifest permits eviction only once its chunks have no record that compaction has
+//! removed from the log. If the store has lost evicted records, the upload stops, so that an operator can put them
+//! back.
 //!
 //! Limit: one replica may have deleted records just before the topic got its store, while the other replicas kept them.
 //! If that replica becomes the leader before the manifest extends to its log start offset, it reports these records as

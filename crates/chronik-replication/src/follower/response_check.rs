@@ -14,8 +14,8 @@
 //!
 //! A gap cannot be rejected permanently, because an import also leaves gaps and no replica records that a log was
 //! imported. A repeated response is trusted because the leader verifies its log on the first read of a stream, and a
-//! bit flip in transit does not recur. Absent: detecting a wrong log start offset or high watermark that lies within
-//! the follower's log, which takes a checksum.
+//! bit flip in transit does not recur. Out of scope: detecting a wrong log start offset or high watermark that lies
+//! within the follower's log, which takes a checksum.
 
 use std::ops::Range;
 

@@ -5,7 +5,7 @@
 //! faulty ─── no failure, and below 4 times their latency, for three seconds ─────────────► healthy
 //! ```
 //! A low percentile of this disk's samples is compared with a high percentile of the peers' samples, so that disks that
-//! slow down together are never faulty. Absent: measuring, and whether the node steps aside.
+//! slow down together are never faulty. Out of scope: measuring, and whether the node steps aside.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Loads the subschemas that are reachable from the root into a [`Graph`], using a work queue.
 //!
-//! A keyword of another draft is ignored like any unknown keyword. Absent: checks of definitions that nothing refers
-//! to.
+//! A keyword of another draft is ignored like any unknown keyword. Out of scope: checks of definitions that nothing
+//! refers to.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! A schema as a graph of nodes with one constraint each, the same for every draft.
 //!
 //! A subschema with keywords of several kinds, such as `type` and `enum`, is a conjunction of one node per kind, and a
-//! list of types is a disjunction. Confluent's compatibility rules are defined on that form. Absent: annotations,
+//! list of types is a disjunction. Confluent's compatibility rules are defined on that form. Out of scope: annotations,
 //! except the `format` of dates and times.
 
 use std::collections::{BTreeMap, BTreeSet};

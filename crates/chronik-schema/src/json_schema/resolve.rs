@@ -1,6 +1,6 @@
 //! Finds the target of a `$ref` in the schema and its declared references.
 //!
-//! Absent: any other source of schemas. A URI is only used as a name and is never fetched.
+//! Out of scope: any other source of schemas. A URI is only used as a name and is never fetched.
 
 use std::collections::BTreeMap;
 

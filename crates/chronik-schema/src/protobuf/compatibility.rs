@@ -2,7 +2,7 @@
 //!
 //! Messages are matched by name, and fields by number and encoding. Each pair of messages is
 //! compared once, from a queue, so recursive and long chains of messages need no stack. The rules
-//! have the names that Confluent's registry gives them. Absent: enum values, options, services and
+//! have the names that Confluent's registry gives them. Out of scope: enum values, options, services and
 //! extensions, which do not change how a record is read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

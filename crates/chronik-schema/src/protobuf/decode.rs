@@ -1,5 +1,5 @@
 //! Reads a `FileDescriptorProto` in base64, as the serializers for Python, .NET and JavaScript send it. `prost` limits
-//! its nesting. Absent: validation, which the caller does on the printed text.
+//! its nesting. Out of scope: validation, which the caller does on the printed text.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //! needed because the registry stores text, and clients parse that text without support for editions. Records keep
 //! their meaning.
 //!
-//! Absent: delimited message fields, which only a group can express.
+//! Out of scope: delimited message fields, which only a group can express.
 
 use std::collections::BTreeSet;
 

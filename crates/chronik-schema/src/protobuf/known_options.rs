@@ -1,5 +1,5 @@
 //! The options that survive conversion between text and descriptors: the standard options and those of
-//! `confluent/meta.proto`. Absent: other custom options, which Confluent's registry drops too.
+//! `confluent/meta.proto`. Out of scope: other custom options, which Confluent's registry drops too.
 
 use prost::encoding::{self, DecodeContext, WireType};
 

@@ -1,5 +1,5 @@
 //! A `.proto` file as a tree, with what a descriptor would lose: option text, labels as they were
-//! written, and the grouping of statements. Absent: comments.
+//! written, and the grouping of statements. Out of scope: comments.
 
 use prost_types::field_descriptor_proto::{Label, Type as WireType};
 

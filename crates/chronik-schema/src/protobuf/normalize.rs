@@ -1,8 +1,8 @@
 //! Rewrites a linked file so that different spellings of one schema become equal.
 //!
 //! [`resolve`] qualifies names, turns entry messages back into maps, and merges and sorts options. [`sort`] then orders
-//! fields and enum values by number. Absent: any reordering of messages, because records identify their message by
-//! index.
+//! fields and enum values by number. Out of scope: any reordering of messages, because records identify their message
+//! by index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;

@@ -1,5 +1,5 @@
 //! Reads options from the text of a file. Their values are in Protobuf's text format, which
-//! `protox-parse` leaves uninterpreted. Absent: any check against an option's declaration.
+//! `protox-parse` leaves uninterpreted. Out of scope: any check against an option's declaration.
 
 use indexmap::IndexMap;
 

@@ -1,5 +1,5 @@
 //! Prints a file in the layout of Confluent's registry. The output must match byte for byte, because ids and GUIDs
-//! depend on it. Absent: sorting, which `normalize` does on the tree.
+//! depend on it. Out of scope: sorting, which `normalize` does on the tree.
 
 use prost_types::field_descriptor_proto::Label;
 

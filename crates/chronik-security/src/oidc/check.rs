@@ -1,7 +1,7 @@
 //! The findings of `chronik security check` about single sign-on: settings that cannot work, and ways in which a person
 //! can evade a DENY.
 //!
-//! Absent: detecting errors that a provider shows only on a page with status 200, or only after a login.
+//! Out of scope: detecting errors that a provider shows only on a page with status 200, or only after a login.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@
 //! max.connections                           the listener waits until a connection ends
 //! ```
 //! An address is checked first, so that a rejected client uses nothing that other clients share.
-//! Absent: the memory budget's limit, and connections of other nodes and of HTTP.
+//! Out of scope: the memory budget's limit, and connections of other nodes and of HTTP.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -2,7 +2,7 @@
 //!
 //! Only asymmetric algorithms are accepted, and each only with a key of its type, so `none` and HMAC
 //! with a public key fail. Keys and key URLs in a token's header are ignored.
-//! Absent: encrypted tokens, ES512 and RSA keys below 2048 bits.
+//! Out of scope: encrypted tokens, ES512 and RSA keys below 2048 bits.
 
 pub mod groups;
 #[cfg(test)]

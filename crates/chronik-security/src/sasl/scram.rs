@@ -4,7 +4,7 @@
 //! client first ─► ClientFirst ─(credential, nonce)─► Challenge ─(client final)─► server final
 //! ```
 //! The extension `tokenauth=true` says that the name is a delegation token's id (KIP-48).
-//! Absent: channel binding, which Kafka lacks too.
+//! Out of scope: channel binding, which Kafka lacks too.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

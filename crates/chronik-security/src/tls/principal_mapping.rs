@@ -3,7 +3,7 @@
 //! ```text
 //! RULE:PATTERN/REPLACEMENT/[L|U], ..., DEFAULT
 //! ```
-//! The first rule whose pattern matches the whole subject applies. Absent: the look-around and
+//! The first rule whose pattern matches the whole subject applies. Out of scope: the look-around and
 //! backreferences of Java's patterns, which are refused.
 
 use chronik_regex::{Dialect, translate};

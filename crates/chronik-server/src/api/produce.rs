@@ -1,11 +1,11 @@
 //! Produce: v3-v13 (advertised from 0, see `api_versions`).
 //!
 //! Batches are validated and appended in request order; the response follows when the acks are met. An error in one
-//! partition never fails the others. Keeps I1: success is returned only after the promised durability. A client may
-//! learn of a new topic or leader before this node does, so partitions that are unknown or not led here are retried
-//! once after a metadata read barrier. Version notes: v5 log start offset; v7 zstd; v8 record errors and messages
-//! (KIP-467); v10 leader hints (KIP-951); v11 TRANSACTION_ABORTABLE and v12 implicitly added partitions (KIP-890, see
-//! `verification`); v13 topic ids (KIP-516).
+//! partition never fails the others. Upholds invariant I1: success is returned only after the promised durability. A
+//! client may learn of a new topic or leader before this node does, so partitions that are unknown or not led here are
+//! retried once after a metadata read barrier. Version notes: v5 log start offset; v7 zstd; v8 record errors and
+//! messages (KIP-467); v10 leader hints (KIP-951); v11 TRANSACTION_ABORTABLE and v12 implicitly added partitions
+//! (KIP-890, see `verification`); v13 topic ids (KIP-516).
 
 mod verification;
 

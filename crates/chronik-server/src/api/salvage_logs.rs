@@ -1,9 +1,9 @@
 //! SalvageLogs: v0, Chronik's own. Lists the corrupt ranges of this node's replicas, and drops the named ones.
 //!
 //! Behaviour: the request needs Alter on the cluster, and a range's bytes are returned only with Read on its topic. It
-//! reads the logs with known damage, or with `VerifyAll` all logs of the named topics. Keeps I1: a range is dropped
-//! only if every other complete replica and the store have responded that they lack it, and only up to the first offset
-//! that is intact in the store.
+//! reads the logs with known damage, or with `VerifyAll` all logs of the named topics. Upholds invariant I1: a range is
+//! dropped only if every other complete replica and the store have responded that they lack it, and only up to the
+//! first offset that is intact in the store.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

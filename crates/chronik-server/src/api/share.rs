@@ -1,6 +1,6 @@
 //! The APIs that members of share groups use to fetch and acknowledge records, and their shared helpers.
 //!
-//! Keeps I16: nothing is reported as acknowledged or acquired before [`Exchange::save`] has succeeded.
+//! Upholds invariant I16: nothing is reported as acknowledged or acquired before [`Exchange::save`] has succeeded.
 
 pub(super) mod acknowledge;
 pub(super) mod delivery;

@@ -1,7 +1,8 @@
 //! Steers clients to other brokers while this node is cut off from the controller, by applying the steering rules to
 //! their requests (decision 0059).
 //!
-//! Absent: the rules themselves, and the needs of each client library (`health/steering.rs` of `chronik-replication`).
+//! Out of scope: the rules themselves, and the needs of each client library (`health/steering.rs` of
+//! `chronik-replication`).
 
 use std::time::Duration;
 

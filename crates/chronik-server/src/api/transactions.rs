@@ -1,6 +1,6 @@
 //! The APIs of the transaction coordinator, one per file, and their shared helpers.
 //!
-//! Absent: InitProducerId and FindCoordinator, which also serve other clients, and the APIs that
+//! Out of scope: InitProducerId and FindCoordinator, which also serve other clients, and the APIs that
 //! partitions and the group coordinator serve.
 
 pub(super) mod add_offsets_to_txn;

@@ -2,7 +2,7 @@
 //!
 //! Clients treat SASL_AUTHENTICATION_FAILED as fatal, so a login waits for a read barrier before it reads the stored
 //! credentials. A node that cannot confirm that its credentials are current accepts a correct password, but reports a
-//! wrong one as [`Failure::Unavailable`]. Absent: framing, deadlines and the delay of failures
+//! wrong one as [`Failure::Unavailable`]. Out of scope: framing, deadlines and the delay of failures
 //! (`listener::kafka::login`).
 
 use std::net::{IpAddr, SocketAddr};

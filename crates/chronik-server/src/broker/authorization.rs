@@ -1,7 +1,7 @@
 //! Applies this node's authorizer settings and the ACLs of its image to a client.
 //!
 //! Every decision reads the current image, so a changed ACL applies to open connections. Until the image has reached
-//! this process's own registration it may lack ACLs, and only super users are allowed. Absent: the matching rules
+//! this process's own registration it may lack ACLs, and only super users are allowed. Out of scope: the matching rules
 //! (`chronik_controller::acl`), and the permissions that each request needs (`api/access.rs`).
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Reports a node's usage of its long-lived resource budgets, for `chronik cluster status`, the console and `/metrics`.
 //!
-//! Absent: the memory for requests, responses and codecs, which is used up whenever clients are faster than the node. A
-//! long wait for that memory is reported as a stall (`telemetry::stalls`).
+//! Out of scope: the memory for requests, responses and codecs, which is used up whenever clients are faster than the
+//! node. A long wait for that memory is reported as a stall (`telemetry::stalls`).
 
 use std::time::Duration;
 

@@ -6,8 +6,9 @@
 //! id n, epoch e ─► if e is the session's epoch: request and response list only changes, next epoch e + 1
 //! ```
 //!
-//! Keeps I14: the number of sessions is limited, and a session's memory is charged to a budget. If no slot or memory is
-//! free, the client gets session id 0, which is always legal. Absent: a session's partitions (`fetch_set`).
+//! Upholds invariant I14: the number of sessions is limited, and a session's memory is charged to a budget. If no slot
+//! or memory is free, the client gets session id 0, which is always legal. Out of scope: a session's partitions
+//! (`fetch_set`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 //! A visit rechecks a partition's errors, offsets and backlog. A set belongs to a fetch session, or to the connection
 //! of a
 //! client without one. A partition that is not due costs nothing in an incremental fetch, and one comparison in a full
-//! fetch. Absent: visits and reads (`api/fetch`).
+//! fetch. Out of scope: visits and reads (`api/fetch`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -5,7 +5,7 @@
 //! response: version u8, list of log ends in the order of the request
 //! ```
 //! Requests are sent only while all running nodes support level 6 of `chronik.version`.
-//! Absent: the choice among the replicas (`chronik-controller`).
+//! Out of scope: the choice among the replicas (`chronik-controller`).
 
 use std::sync::Arc;
 use std::time::Duration;

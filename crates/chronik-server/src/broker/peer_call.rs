@@ -1,6 +1,6 @@
 //! A request to another node on behalf of a client.
 //!
-//! Keeps I12: every call has a deadline, and fails at once if the other node is down or fenced.
+//! Upholds invariant I12: every call has a deadline, and fails at once if the other node is down or fenced.
 
 use std::time::Duration;
 

@@ -1,14 +1,14 @@
 //! The batches of idempotent producers that this node has just refused with a retriable error.
 //!
-//! Keeps I7. A log accepts any first sequence from a producer for which it has no state. If the producer's first batch
-//! is refused for a transient reason, the next batch in flight could be stored first, and the retry would then fail
-//! permanently. To prevent that, the later batch gets the same error.
+//! Upholds invariant I7. A log accepts any first sequence from a producer for which it has no state. If the producer's
+//! first batch is refused for a transient reason, the next batch in flight could be stored first, and the retry would
+//! then fail permanently. To prevent that, the later batch gets the same error.
 //!
 //! ```text
 //! none ── a batch is refused ──► pending ── it is refused again ──► pending, timer restarted
 //! pending ── it is stored or finally rejected, `IN_FLIGHT_MAX` passes, or it is evicted ──► none
 //! ```
-//! Absent: whether the log has state for the producer, which the caller checks.
+//! Out of scope: whether the log has state for the producer, which the caller checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -5,7 +5,7 @@
 //! - `markers`: the coordinator has the leaders append the markers that end the transaction.
 //! - `wire`: the peer messages for both requests.
 //!
-//! Absent: retries after a failed call. Clients retry their writes, and the coordinator resends its markers.
+//! Out of scope: retries after a failed call. Clients retry their writes, and the coordinator resends its markers.
 
 mod markers;
 mod verification;

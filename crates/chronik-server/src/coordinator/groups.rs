@@ -1,6 +1,6 @@
 //! The group coordinator: groups of all protocols, served by the runtime from `__consumer_offsets`.
 //!
-//! Absent: the group state machines (`chronik-coordinator`), and the request handlers (`api/groups`).
+//! Out of scope: the group state machines (`chronik-coordinator`), and the request handlers (`api/groups`).
 
 mod backup;
 mod cluster_view;

@@ -4,7 +4,7 @@
 //! permit ─► committed snapshot ─► decide on a blocking thread ─► append, if the log has not grown ─► commit
 //! ```
 //! One write runs at a time. Nothing is loaded unless the registry owns the topic.
-//! Absent: the REST API (`chronik-registry`), HTTP (`listener/http/registry`) and forwarding (`registry`).
+//! Out of scope: the REST API (`chronik-registry`), HTTP (`listener/http/registry`) and forwarding (`registry`).
 
 pub(crate) mod interface;
 mod shard;

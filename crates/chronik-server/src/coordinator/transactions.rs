@@ -1,7 +1,7 @@
 //! The transaction coordinator: transactional ids, served by the runtime from `__transaction_state`.
 //!
-//! Absent: the state machine (`chronik-coordinator`), the request handlers (`api/transactions`), and the sending of
-//! markers (`tasks/transaction_markers`).
+//! Out of scope: the state machine (`chronik-coordinator`), the request handlers (`api/transactions`), and the sending
+//! of markers (`tasks/transaction_markers`).
 //!
 //! The response to EndTxn is sent once the prepare record is committed. `tasks/transaction_markers.rs` then takes the
 //! markers to each partition's leader, after which the shard appends the complete record and serves the requests that

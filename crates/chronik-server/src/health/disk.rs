@@ -5,8 +5,8 @@
 //! - `wire`: the peers' latencies.
 //! - `removal`: stops a node whose files were removed.
 //!
-//! Absent: deciding whether the disk is faulty (`chronik-replication`), a full volume (`resources/disk_space.rs`), and
-//! the fencing of a node whose writes hang (`tasks/lifecycle/heartbeats.rs`).
+//! Out of scope: deciding whether the disk is faulty (`chronik-replication`), a full volume
+//! (`resources/disk_space.rs`), and the fencing of a node whose writes hang (`tasks/lifecycle/heartbeats.rs`).
 
 mod evidence;
 mod probe;

@@ -6,8 +6,9 @@
 //! ```
 //!
 //! A pipelined request (Produce) is admitted while earlier responses are pending. Any other request waits until the
-//! queue is empty. Keeps I14: a client's memory use is covered by its frames' reservations, and a client that does not
-//! read its responses is disconnected when other clients need that memory. Absent: the request handlers.
+//! queue is empty. Upholds invariant I14: a client's memory use is covered by its frames' reservations, and a client
+//! that does not read its responses is disconnected when other clients need that memory. Out of scope: the request
+//! handlers.
 
 mod login;
 mod overflow;

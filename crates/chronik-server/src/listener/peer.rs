@@ -4,7 +4,7 @@
 //! Entries and snapshots of the metadata log are served in order. Raft heartbeats and votes, control requests and
 //! transaction requests are served concurrently, at most [`IN_FLIGHT`] per connection, so that a request that waits for
 //! the disk delays no other. They are cancelled when the connection ends. Replica fetches have their own loop
-//! (`follower_session`). Absent: a memory budget, because a caller either knows the cluster secret or is on this
+//! (`follower_session`). Out of scope: a memory budget, because a caller either knows the cluster secret or is on this
 //! machine.
 
 mod admission;

@@ -4,7 +4,7 @@
 //! holders still has the session and finds its credential valid. A logout removes the session from so
 //! many holders that no majority is left, so a holder that missed the logout cannot revive it.
 //! Only nodes that have registered with support for level 6 of `chronik.version` are sent requests.
-//! Absent: any cache or stored state.
+//! Out of scope: any cache or stored state.
 
 pub(crate) mod refresh;
 mod token;

@@ -7,7 +7,7 @@
 //! A session belongs to one broker epoch. An unfenced broker that has sent no heartbeat yet gets a full
 //! session, and so do all brokers after this process was paused or cut off from the quorum. The session
 //! of the previous controller counts from its last Raft heartbeat, so that an election adds no delay.
-//! Absent: fencing, which is the controller's decision, and connecting to suspects.
+//! Out of scope: fencing, which is the controller's decision, and connecting to suspects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,7 +7,7 @@
 //! The clock is trusted while it is close to the voters' median, for any time that the unresponsive voters might have.
 //! The last reading of a voter still counts while that voter is down. The request goes only to voters that have
 //! registered with support for level 6 of `chronik.version`. Older voters count as agreeing.
-//! Absent: the suspension itself, which affects everything that reads [`Clock::trusted_wall`].
+//! Out of scope: the suspension itself, which affects everything that reads [`Clock::trusted_wall`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,8 +6,8 @@
 //!        └───────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Keeps I15. The task starts deciding once its own barrier entry of this term is applied. Each batch names the
-//! decision that it is based on, and after any rejection the task restarts with a new barrier. A response without
+//! Upholds invariant I15. The task starts deciding once its own barrier entry of this term is applied. Each batch names
+//! the decision that it is based on, and after any rejection the task restarts with a new barrier. A response without
 //! records also waits for the batch or a read barrier, because it may depend on an uncommitted record. Requests that
 //! have not reached the log are decided again after the next barrier, or sent to the next leader.
 //!
@@ -16,7 +16,7 @@
 //! hands over its role instead. In that case its own listener is the likely fault, because the controller opens the
 //! Raft connections, whereas the brokers open the heartbeat connections.
 //!
-//! Absent: the decisions (`chronik-controller`), and waiting for this node's own image.
+//! Out of scope: the decisions (`chronik-controller`), and waiting for this node's own image.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! The other process may have just died, in which case this process gets the id once the other's session expires. If
 //! the other process is alive, this process would take the id at the other's next restart, and the data in the other
-//! directory would count as lost. So this process exits after a timeout, as a Kafka broker does. Absent: a time limit
-//! for a process that is refused for another reason, or that finds no cluster.
+//! directory would count as lost. So this process exits after a timeout, as a Kafka broker does. Out of scope: a time
+//! limit for a process that is refused for another reason, or that finds no cluster.
 
 use std::time::Duration;
 

@@ -12,10 +12,10 @@
 //! - it drops its own proposal for the proposal of a lower node id, unless it has begun its own cluster;
 //! - it drops another voter's proposal once the proposing directory belongs to a different cluster.
 //!
-//! Keeps I4: any two majorities of a voter list share a voter, which can have accepted only one of their clusters. A
-//! directory that has any part of a metadata log never forms a cluster. An empty directory that finds such a node
-//! adopts its cluster id and requests membership, as does a node that was started with `--join`. A single node takes
-//! the same path with a list of one voter. Absent: later changes of the voters (`membership`).
+//! Upholds invariant I4: any two majorities of a voter list share a voter, which can have accepted only one of their
+//! clusters. A directory that has any part of a metadata log never forms a cluster. An empty directory that finds such
+//! a node adopts its cluster id and requests membership, as does a node that was started with `--join`. A single node
+//! takes the same path with a list of one voter. Out of scope: later changes of the voters (`membership`).
 
 mod messages;
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Sends a broker's heartbeats to the controller.
 //!
 //! The sender has its own thread and connections, so a heartbeat waits neither for a large request nor for a worker
-//! thread that applies metadata or blocks on the disk. Absent: the broker's health check, which the caller runs on the
-//! worker threads.
+//! thread that applies metadata or blocks on the disk. Out of scope: the broker's health check, which the caller runs
+//! on the worker threads.
 
 use std::sync::Arc;
 use std::time::Duration;

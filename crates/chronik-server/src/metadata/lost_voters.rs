@@ -3,7 +3,7 @@
 //!
 //! A recovered node responds to every request of a lost voter with [`LOST_VOTER`]. The voter then writes a marker file
 //! to its data directory and exits. It refuses to start with that file, so the old voters cannot form a second cluster
-//! later while the recovered nodes are unreachable. Keeps I4 after a recovery.
+//! later while the recovered nodes are unreachable. Upholds invariant I4 after a recovery.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@
 //!     its node id votes under another directory? ─► the new directory takes over that vote
 //! ```
 //! The leader makes one change at a time, and then checks again. A change that an earlier leader began is
-//! finished first, because two majorities are needed until then. Keeps I4: a wiped disk is a new member,
+//! finished first, because two majorities are needed until then. Upholds invariant I4: a wiped disk is a new member,
 //! so it never votes on behalf of the old directory, whose log it lacks.
 //! `voters` adds the changes that operators request.
 

@@ -7,7 +7,7 @@
 //! ```
 //! The new voters are this node and the surviving voters. The reservation keeps two
 //! survivors from running a recovery at the same time.
-//! Absent: the metadata changes (`chronik-controller`), and keeping the old voters out (`lost_voters`).
+//! Out of scope: the metadata changes (`chronik-controller`), and keeping the old voters out (`lost_voters`).
 
 mod survey;
 

@@ -1,7 +1,7 @@
 //! Chooses the voter that takes over from this controller, whatever the reason for the handover.
 //!
 //! The successor must respond to this node and reach a majority, or it would lose the election. The healthiest such
-//! voter is chosen. Absent: when to hand over, and the health assessment (`health`).
+//! voter is chosen. Out of scope: when to hand over, and the health assessment (`health`).
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
 //!
-//! Keeps I14: a declared size alone reserves no memory. The buffer grows in steps, each to at most [`GROWTH`] times the
-//! bytes received so far, or twice the size of the connection's previous frame. The connection is closed if a frame
-//! stalls, or if it arrives slowly while other clients wait for memory or for a connection slot. Cancel-safe: dropping
-//! [`FrameReader::next`] loses no byte.
+//! Upholds invariant I14: a declared size alone reserves no memory. The buffer grows in steps, each to at most
+//! [`GROWTH`] times the bytes received so far, or twice the size of the connection's previous frame. The connection is
+//! closed if a frame stalls, or if it arrives slowly while other clients wait for memory or for a connection slot.
+//! Cancel-safe: dropping [`FrameReader::next`] loses no byte.
 
 use std::fmt;
 use std::io;

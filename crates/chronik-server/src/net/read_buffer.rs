@@ -1,7 +1,7 @@
 //! Buffers the bytes that were read from a client's socket ahead of its current frame.
 //!
-//! A producer's pipelined requests are read with one system call, into a large buffer. Keeps I14: that buffer is
-//! charged to the budget, is taken only from spare memory, and is held only while it is not empty.
+//! A producer's pipelined requests are read with one system call, into a large buffer. Upholds invariant I14: that
+//! buffer is charged to the budget, is taken only from spare memory, and is held only while it is not empty.
 
 use std::cell::Cell;
 use std::future::poll_fn;

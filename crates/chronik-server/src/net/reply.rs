@@ -2,7 +2,7 @@
 //!
 //! Records go from the page cache to the socket with `sendfile`. If their pages have left the page cache, as for a slow
 //! client, they are read and verified on a blocking thread. With TLS they are read in chunks, together with the bytes
-//! between them, and encrypted. Absent: timeouts (`reply_writer`).
+//! between them, and encrypted. Out of scope: timeouts (`reply_writer`).
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

@@ -1,10 +1,10 @@
 //! Writes responses to a socket, and disconnects a client that does not read them.
 //!
-//! Keeps I14: a response that does not fit into the socket buffer is charged to a memory pool. A Fetch response keeps
-//! its reservation. Any other response is charged to the connections' pool; if that pool is full, the connection is
-//! closed, because waiting would keep the response in memory without a charge. A client may stop reading for
-//! `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if it reads less than [`PROGRESS_BYTES_MIN`]
-//! in a [`STEP`] and holds memory that other clients need. Absent: the order of responses.
+//! Upholds invariant I14: a response that does not fit into the socket buffer is charged to a memory pool. A Fetch
+//! response keeps its reservation. Any other response is charged to the connections' pool; if that pool is full, the
+//! connection is closed, because waiting would keep the response in memory without a charge. A client may stop reading
+//! for `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if it reads less than
+//! [`PROGRESS_BYTES_MIN`] in a [`STEP`] and holds memory that other clients need. Out of scope: the order of responses.
 
 use std::fmt;
 use std::io;

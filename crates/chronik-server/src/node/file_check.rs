@@ -1,6 +1,6 @@
 //! Checks a configuration's TLS and single sign-on files without a running node, for `chronik config check`.
 //!
-//! Absent: the trust stores of clients and of other nodes. This node's trust store is used in place of the other
+//! Out of scope: the trust stores of clients and of other nodes. This node's trust store is used in place of the other
 //! nodes'.
 
 use crate::diagnostics::Receivers;

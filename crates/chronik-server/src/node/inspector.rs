@@ -1,6 +1,6 @@
 //! A read-only view of a running node from inside its process, for tests and for the simulation, which compares nodes.
 //!
-//! The view does not keep the node alive. Absent: any way to change the node's state.
+//! The view does not keep the node alive. Out of scope: any way to change the node's state.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -2,7 +2,7 @@
 //!
 //! Each source address gets a few slots for unauthenticated connections, so that a silent client cannot lock out the
 //! nodes. An authenticated node may have a few connections per channel, and beyond that its oldest is closed: a node
-//! reconnects when the network has silently dropped a connection, which this side never notices. Keeps I14.
+//! reconnects when the network has silently dropped a connection, which this side never notices. Upholds invariant I14.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,7 +1,7 @@
 //! Counts the messages that arrive corrupt, by the node that has sent them.
 //!
 //! A single corrupt message is logged and sent again. Several within a few minutes count as a fault of the link, which
-//! the cluster status reports. Absent: corrupt handshakes, whose sender is unknown.
+//! the cluster status reports. Out of scope: corrupt handshakes, whose sender is unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

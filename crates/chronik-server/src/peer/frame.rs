@@ -13,8 +13,8 @@
 //! of large
 //! record batches, whose own CRC the follower verifies. A second pass over them would make bulk replication slower.
 //!
-//! Keeps I14: a length is checked before anything is allocated. The head has its own checksum, because the reader would
-//! otherwise wait for the bytes of a corrupt length.
+//! Upholds invariant I14: a length is checked before anything is allocated. The head has its own checksum, because the
+//! reader would otherwise wait for the bytes of a corrupt length.
 
 use std::io;
 use std::ops::Range;

@@ -1,7 +1,7 @@
 //! The schema ids that the leader of `_schemas` has accepted for this node's topics.
 //!
 //! All entries belong to one [`Generation`], and are dropped when it changes. A refusal is never cached, because the id
-//! may be registered a moment later. Keeps I14: when the cache is full, the oldest entries are evicted.
+//! may be registered a moment later. Upholds invariant I14: when the cache is full, the oldest entries are evicted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

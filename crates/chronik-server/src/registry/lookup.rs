@@ -3,7 +3,7 @@
 //! ```text
 //! cache age:  below 1 s ─► use    up to 2 s ─► use, and check in the background    older ─► check first
 //! ```
-//! Keeps I12: a lookup is one attempt with a deadline. A refusal comes only from a leader that has confirmed
+//! Upholds invariant I12: a lookup is one attempt with a deadline. A refusal comes only from a leader that has confirmed
 //! its leadership, because producers take it as final. Lookups run in their own tasks, because a connection
 //! does not poll its request while it writes to a slow client.
 

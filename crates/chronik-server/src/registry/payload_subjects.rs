@@ -2,7 +2,7 @@
 //! if the schema cannot be used to validate payloads. The broker refuses to enable payload validation while the subject
 //! has such a schema.
 //!
-//! Absent: the record name strategies, whose subjects belong to no topic.
+//! Out of scope: the record name strategies, whose subjects belong to no topic.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 //! ids, from the validator ─► cache or lookup ─┬─ all accepted, no payload validation ─► append
 //!                                             └─► second pass: decode payloads, list the bad records
 //! ```
-//! The request waits here, so no later batch of its connection overtakes it. Keeps I14: the second pass has
+//! The request waits here, so no later batch of its connection overtakes it. Upholds invariant I14: the second pass has
 //! its own threads and codec memory. Beyond a limit, requests are refused instead of waiting, so that the
 //! request memory stays available to other topics.
 

@@ -1,5 +1,5 @@
-//! Verifies that records due for eviction are in the store, and then advances the start of the local log. Absent: when
-//! and how far to evict (`chronik-remote`: `eviction`), and freeing the segments (`tasks/retention.rs`).
+//! Verifies that records due for eviction are in the store, and then advances the start of the local log. Out of scope:
+//! when and how far to evict (`chronik-remote`: `eviction`), and freeing the segments (`tasks/retention.rs`).
 
 pub(super) mod pressure;
 

@@ -1,4 +1,4 @@
-//! Writes this node's index to the backup. Absent: when to write it (`chronik-remote`: `rounds`).
+//! Writes this node's index to the backup. Out of scope: when to write it (`chronik-remote`: `rounds`).
 
 use chronik_remote::{ArchiveError, Folder, IndexedPartition, NodeIndex, Version};
 use chronik_types::{Instant, LeaderEpoch, PartitionId, Timestamp};

@@ -1,8 +1,9 @@
 //! Serves consumers' reads from the log or from the store. A read never waits for the store: it starts a background
 //! load, which wakes the parked fetches when it ends.
 //!
-//! Keeps I20: evicted records and their aborted transactions come from the same verified chunk, and unreadable records
-//! cause a retriable error. Absent: which parts of chunks stay cached (`chronik-remote`: `cache`).
+//! Upholds invariant I20: evicted records and their aborted transactions come from the same verified chunk, and
+//! unreadable records cause a retriable error. Out of scope: which parts of chunks stay cached (`chronik-remote`:
+//! `cache`).
 
 mod lists;
 mod load;

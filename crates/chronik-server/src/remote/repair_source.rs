@@ -1,9 +1,9 @@
 //! Repairs a log from the store, as an alternative to the other replicas (decision 0016).
 //!
-//! Keeps I2: batches are returned only if the store and the log have the same leader epoch at an offset at or after the
-//! batches' end, which proves that their histories match. Keeps I11: a compacted log never gets back a value whose
-//! tombstone it has removed, unless that tombstone is damaged in the store. Absent: the store's earlier generations,
-//! which are histories that an unclean election has ended.
+//! Upholds invariant I2: batches are returned only if the store and the log have the same leader epoch at an offset at
+//! or after the batches' end, which proves that their histories match. Upholds invariant I11: a compacted log never
+//! gets back a value whose tombstone it has removed, unless that tombstone is damaged in the store. Out of scope: the
+//! store's earlier generations, which are histories that an unclean election has ended.
 
 use std::ops::Range;
 

@@ -3,8 +3,8 @@
 //! This runs at startup, before any of these logs can lead, so that no new record gets the offset of an uploaded one.
 //! If the store is unavailable, the startup waits. A damaged block of the store becomes an empty batch, so that later
 //! records keep their offsets. That block may have contained transaction markers, so the transactions that are open
-//! before it are ended there, with the outcome from the store's index. Absent: a log whose history differs from the
-//! store's, which is left unchanged.
+//! before it are ended there, with the outcome from the store's index. Out of scope: a log whose history differs from
+//! the store's, which is left unchanged.
 
 use std::ops::Range;
 use std::path::Path;

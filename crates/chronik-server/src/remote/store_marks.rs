@@ -1,9 +1,9 @@
 //! Runs on the controller, and marks each topic that has `remote.storage.enable=true` with the id of the store. A topic
 //! may evict records only after that.
 //!
-//! Keeps I20: a topic is marked only when every partition has a manifest, so a missing manifest later means that it was
-//! lost. No manifest may be from an earlier period of tiering, whose evicted records were deleted when tiering was
-//! turned off.
+//! Upholds invariant I20: a topic is marked only when every partition has a manifest, so a missing manifest later means
+//! that it was lost. No manifest may be from an earlier period of tiering, whose evicted records were deleted when
+//! tiering was turned off.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

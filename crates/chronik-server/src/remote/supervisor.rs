@@ -2,7 +2,7 @@
 //! are due.
 //!
 //! The checks between rounds upload full chunks while they are still in the page cache, pick up partitions that this
-//! node has begun to lead, and find records to evict. Keeps: the supervisor's own loop never waits for the store.
+//! node has begun to lead, and find records to evict. Invariant: the supervisor's own loop never waits for the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

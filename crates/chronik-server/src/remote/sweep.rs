@@ -5,7 +5,7 @@
 //! accepts neither that mark nor a catalog, so a node whose writes are refused deletes without them. Until they are
 //! stored, restoring deleted data fails with a missing object, instead of with an error about the restore window.
 //!
-//! Absent: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
+//! Out of scope: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
 
 use std::future::ready;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Sends the store requests of a partition's upload. Absent: the choice of the next request (`chronik-remote`:
+//! Sends the store requests of a partition's upload. Out of scope: the choice of the next request (`chronik-remote`:
 //! `upload`).
 
 mod chunks;

@@ -1,7 +1,7 @@
 //! The only mapping from Chronik's errors to Kafka's error codes.
 //!
-//! Exhaustive matches give every error a code, no error maps to `NONE`, and a test prints the whole table. Absent: the
-//! code for success.
+//! Exhaustive matches give every error a code, no error maps to `NONE`, and a test prints the whole table. Out of
+//! scope: the code for success.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

@@ -1,15 +1,15 @@
 //! The replica manager: the partitions on this node.
 //!
 //! Creates, leads, follows and deletes partitions according to the metadata image, and passes the journal's durable
-//! offsets to them. Keeps I3: a partition gets a role only after this process has registered, because a role from
-//! before the restart may depend on records that the restart has lost.
+//! offsets to them. Upholds invariant I3: a partition gets a role only after this process has registered, because a
+//! role from before the restart may depend on records that the restart has lost.
 //!
 //! - `roles`: opens logs, and leads or follows.
 //! - `configs`: applies topic and broker configurations.
 //! - `deletions`: removes deleted, reassigned and damaged logs.
 //! - `markers`: ends transactions.
 //!
-//! Absent: fetching from leaders (`replication`), and the wire protocol.
+//! Out of scope: fetching from leaders (`replication`), and the wire protocol.
 
 mod configs;
 mod deletions;

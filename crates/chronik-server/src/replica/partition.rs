@@ -1,8 +1,8 @@
 //! One partition on this node: its log, its replica state, and the requests that wait for it.
 //!
 //! A partition is a struct behind a briefly held lock, not a task. Appends, durable offsets and waiters all change
-//! under that lock, so no wake-up is lost. Keeps I2 and I3 by consulting `chronik-replication` before and after every
-//! append.
+//! under that lock, so no wake-up is lost. Upholds invariants I2 and I3 by consulting `chronik-replication` before and
+//! after every append.
 //!
 //! - `leader`: serving followers and changing the ISR.
 //! - `follower`: appending and truncating as the leader says.
@@ -17,7 +17,7 @@
 //! - `transactions`: verification guards and markers.
 //! - `watch`: waking parked fetches.
 //!
-//! Absent: which partitions exist (`manager`), and the wire protocol.
+//! Out of scope: which partitions exist (`manager`), and the wire protocol.
 
 mod catch_up;
 mod cleanup;

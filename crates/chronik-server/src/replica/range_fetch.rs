@@ -8,9 +8,9 @@
 //! ```
 //!
 //! The response has every record that the replica holds from `from` up to the next offset. A response without a next
-//! offset means that the replica cannot supply the start of the range. Keeps I2: two logs that have the same leader
-//! epoch at an offset have the same history up to that offset, and a replica responds with batches only if its history
-//! matches in this way.
+//! offset means that the replica cannot supply the start of the range. Upholds invariant I2: two logs that have the
+//! same leader epoch at an offset have the same history up to that offset, and a replica responds with batches only if
+//! its history matches in this way.
 
 use std::ops::Range;
 use std::sync::Arc;

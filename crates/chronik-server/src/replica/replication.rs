@@ -10,8 +10,8 @@
 //!
 //! One connection from a follower's node to a leader's node carries all partitions (`wire`), each as a stream. It is
 //! also the fetch session: the leader remembers each stream's next offset, and both sides send only changes, so an idle
-//! partition costs nothing. `chronik-replication` decides on the ISR and the high watermark. Absent: which partitions
-//! are replicated (`manager`).
+//! partition costs nothing. `chronik-replication` decides on the ISR and the high watermark. Out of scope: which
+//! partitions are replicated (`manager`).
 
 mod bulk;
 mod deadlines;

@@ -1,9 +1,10 @@
 //! Validates and repairs a produced batch before it is appended, as Kafka's `LogValidator` does.
 //!
 //! Every record of every batch is read, whatever its codec. A wrong max timestamp or timestamp type is corrected in the
-//! header. A batch with wrong offset deltas, or with a codec other than the topic's, is rebuilt. Keeps I14: codecs run
-//! on a stream, within the node's `CodecPool`. Absent: `LogAppendTime` and the producer's sequence, which the log
-//! handles under its lock, and checking that the collected schema ids are registered (`registry/validation`).
+//! header. A batch with wrong offset deltas, or with a codec other than the topic's, is rebuilt. Upholds invariant I14:
+//! codecs run on a stream, within the node's `CodecPool`. Out of scope: `LogAppendTime` and the producer's sequence,
+//! which the log handles under its lock, and checking that the collected schema ids are registered
+//! (`registry/validation`).
 
 mod allowance;
 mod imported;

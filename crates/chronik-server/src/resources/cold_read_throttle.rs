@@ -6,7 +6,7 @@
 //! leave. Reads from the page cache never take turns. A rate that the operator has set applies to all cold reads while
 //! producers write.
 //!
-//! A caller waits here before it reserves memory. Absent: deciding which reads are cold, which the log does.
+//! A caller waits here before it reserves memory. Out of scope: deciding which reads are cold, which the log does.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! `meta.properties` and its directory entry are durable before the first socket opens. A directory is refused, with
 //! advice on what to do, if it belongs to another node or to Kafka, has a newer format, or is locked by another
 //! process. A single node writes its cluster id at once; otherwise the id is written when the cluster forms
-//! ([`DataDir::join`]). Absent: the directory's contents other than the identity.
+//! ([`DataDir::join`]). Out of scope: the directory's contents other than the identity.
 
 use std::collections::BTreeMap;
 use std::fmt;

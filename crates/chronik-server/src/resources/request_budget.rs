@@ -1,7 +1,7 @@
 //! The part of the memory budget for requests. A request is charged as its bytes arrive.
 //!
-//! Keeps I14. The rules that decide which request may grow are in [`ledger`].
-//! Absent: disconnecting slow senders while others wait, which `net::frame_reader` does.
+//! Upholds invariant I14. The rules that decide which request may grow are in [`ledger`].
+//! Out of scope: disconnecting slow senders while others wait, which `net::frame_reader` does.
 
 mod ledger;
 

@@ -1,6 +1,6 @@
 //! Loads and saves the state of a share group's partitions through the group's coordinator.
 //!
-//! Keeps I16: a save succeeds only if a snapshot that was taken after the call began is committed under
+//! Upholds invariant I16: a save succeeds only if a snapshot that was taken after the call began is committed under
 //! this node's ownership. All partitions of a request go into one batch of `__consumer_offsets`.
 
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! On the controller: collects the log end offsets of partitions whose ISR is empty, and requests the election of their
 //! leaders.
 //!
-//! Keeps I12: a replica that is down or does not respond delays an election by at most [`REPLICA_WAIT`] and one
-//! request. Absent: choosing the leader (`chronik-controller`).
+//! Upholds invariant I12: a replica that is down or does not respond delays an election by at most [`REPLICA_WAIT`] and
+//! one request. Out of scope: choosing the leader (`chronik-controller`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

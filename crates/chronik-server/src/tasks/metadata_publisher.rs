@@ -1,7 +1,7 @@
 //! Applies metadata changes to this node's partitions, then publishes the new image to request handlers.
 //!
-//! The order matters: a request that sees a topic in the image finds its partition here. Keeps I4: images are published
-//! in the order of the metadata log.
+//! The order matters: a request that sees a topic in the image finds its partition here. Upholds invariant I4: images
+//! are published in the order of the metadata log.
 
 use std::sync::Arc;
 use std::time::Duration;

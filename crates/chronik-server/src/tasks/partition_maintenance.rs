@@ -3,7 +3,7 @@
 //!
 //! The node that leads the metadata log sends the requests to its controller. Each request makes only a small change,
 //! so it is repeated until nothing is left. A request to add replicas is repeated when the image changes, because the
-//! next replica can be added once the previous one is in sync. Absent: the rules, which are in the controller.
+//! next replica can be added once the previous one is in sync. Out of scope: the rules, which are in the controller.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Repairs corrupt ranges of this node's logs with batches from other replicas, or else from the store (decision 0016).
 //!
-//! A leader that finds damage also hands over its leadership, once. Keeps I1: nothing is deleted, and a range that
-//! neither a replica nor the store can supply stays as it is and is retried. Absent: finding damage, which reads and
-//! the scrub do.
+//! A leader that finds damage also hands over its leadership, once. Upholds invariant I1: nothing is deleted, and a
+//! range that neither a replica nor the store can supply stays as it is and is retried. Out of scope: finding damage,
+//! which reads and the scrub do.
 //!
 //! The batches come through `replica/range_fetch.rs` or `remote/repair_source.rs`. If neither has the range,
 //! `api/salvage_logs.rs` drops it on request.

@@ -1,7 +1,7 @@
 //! Retention: checks every partition periodically, and deletes the segments that exceed its time or size limit.
 //! Producer ids expire in the same way.
 //!
-//! Absent: deciding which segments may be deleted, which the log does (`chronik-log`).
+//! Out of scope: deciding which segments may be deleted, which the log does (`chronik-log`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The scrub: one task that verifies all segments and indexes of the node at a limited rate.
 //!
 //! Segments that a read, a compaction or start-up suspects of damage come first, even while the periodic scrub is off.
-//! Absent: the checks (`chronik-log`), and repairs (`repair`).
+//! Out of scope: the checks (`chronik-log`), and repairs (`repair`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! The trust store is checked first and the key store separately afterwards, so that a new CA and a certificate that it
 //! has signed may arrive together. For the internal listener, the other brokers verify the certificates. If a broker
-//! does not respond, this node's own stores are used in its place. Absent: the trust stores of clients, which a node
-//! cannot know.
+//! does not respond, this node's own stores are used in its place. Out of scope: the trust stores of clients, which a
+//! node cannot know.
 
 use std::sync::Arc;
 

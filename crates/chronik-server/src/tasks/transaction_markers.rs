@@ -6,8 +6,8 @@
 //!   └───────────────────── every partition has its marker ◄────────────────────┘
 //! ```
 //!
-//! Keeps I8: a marker is abandoned only if its partition was deleted, or if a newer coordinator or producer epoch has
-//! taken over. Absent: batching and backoff, which the queue does.
+//! Upholds invariant I8: a marker is abandoned only if its partition was deleted, or if a newer coordinator or producer
+//! epoch has taken over. Out of scope: batching and backoff, which the queue does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

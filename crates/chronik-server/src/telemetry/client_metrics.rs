@@ -1,8 +1,8 @@
 //! The metrics that clients push to this node (KIP-714): the latest payload of each client instance.
 //!
-//! Keeps I14: the instances share a memory limit, at which the least recently active one is evicted.
+//! Upholds invariant I14: the instances share a memory limit, at which the least recently active one is evicted.
 //! A client without a subscription has no entry.
-//! Absent: decoding, which the console does, and a timer: each request and report removes expired entries.
+//! Out of scope: decoding, which the console does, and a timer: each request and report removes expired entries.
 
 mod instance;
 mod subscriptions;

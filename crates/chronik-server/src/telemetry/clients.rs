@@ -1,7 +1,7 @@
 //! Tracks the clients of a node: their open connections, the usage of their closed connections, and their faults.
 //!
-//! A request updates only its own connection's entry, under a lock that it shares only with reports. Keeps I14: the
-//! size of an entry is bounded, and so is the size of the table of departed clients.
+//! A request updates only its own connection's entry, under a lock that it shares only with reports. Upholds invariant
+//! I14: the size of an entry is bounded, and so is the size of the table of departed clients.
 
 mod departed;
 mod report;

@@ -1,7 +1,7 @@
 //! The last hour of this node's traffic and of its groups' lag, for the console's charts.
 //!
-//! Keeps I14: both histories have a fixed size limit. Times are monotonic, and are reported as ages, so that the nodes'
-//! clocks need not agree. Absent: sampling (`tasks/history.rs`), and storage on disk.
+//! Upholds invariant I14: both histories have a fixed size limit. Times are monotonic, and are reported as ages, so
+//! that the nodes' clocks need not agree. Out of scope: sampling (`tasks/history.rs`), and storage on disk.
 
 mod groups;
 mod traffic;

@@ -1,7 +1,7 @@
 //! Counts ISR changes and leader elections, from the difference between two metadata images.
 //!
 //! Each change is counted by the node that leads the partition afterwards, so the sum over all nodes is the cluster's
-//! count. Absent: changes that cancel each other out between two consecutive images of a slow node.
+//! count. Out of scope: changes that cancel each other out between two consecutive images of a slow node.
 
 use chronik_controller::{MetadataDelta, MetadataImage, PartitionRegistration};
 use chronik_io::sync::Mutex;

@@ -1,8 +1,8 @@
 //! The produce and fetch traffic of each topic on this node.
 //!
 //! A topic's counters only grow. They last as long as the topic, even if its leaders change or a damaged log is
-//! replicated again. Each partition holds a reference to them, so that requests need no lookup. Absent: replication
-//! between nodes, which is not client traffic.
+//! replicated again. Each partition holds a reference to them, so that requests need no lookup. Out of scope:
+//! replication between nodes, which is not client traffic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

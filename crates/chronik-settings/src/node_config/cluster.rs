@@ -3,8 +3,8 @@
 //!
 //! Settings that could never work are rejected here, where a one-line error can still explain why: addresses that other
 //! nodes could not reach, or a missing secret although other machines could connect. A voter list may omit this node if
-//! the node sets its own internal address; its data directory then decides whether it may start. Absent: reading the
-//! secret's file, which the binary does; and the membership of an existing cluster, which is in its metadata log.
+//! the node sets its own internal address; its data directory then decides whether it may start. Out of scope: reading
+//! the secret's file, which the binary does; and the membership of an existing cluster, which is in its metadata log.
 
 use std::path::{Path, PathBuf};
 

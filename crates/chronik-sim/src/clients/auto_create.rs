@@ -2,7 +2,7 @@
 //! do before their first record, and write to it immediately.
 //!
 //! These topics are never deleted, so once one node has reported a topic, all nodes must report the same id and
-//! partition count. Absent: large numbers of such topics, because their replicas remain for the whole run.
+//! partition count. Out of scope: large numbers of such topics, because their replicas remain for the whole run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

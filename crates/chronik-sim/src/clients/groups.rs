@@ -2,7 +2,7 @@
 //!
 //! The members of classic groups, which other scenarios use too, are in `classic`.
 //! Members misbehave until the scenario stops the clients. After that they follow the protocol, until each
-//! group has been checked. Absent: static members, regular expressions, standby tasks and dead letters.
+//! group has been checked. Out of scope: static members, regular expressions, standby tasks and dead letters.
 
 mod classic;
 mod deliveries;

@@ -1,7 +1,8 @@
 //! A client that writes new versions and tombstones of a few keys to a compacted topic.
 //!
 //! Compaction removes all but the last record of a key. That record must be the last acknowledged one or a later one,
-//! so this module keeps the acknowledgements for the final check of the replicas. Absent: a consumer of the topic.
+//! so this module keeps the acknowledgements for the final check of the replicas. Out of scope: a consumer of the
+//! topic.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
 //! The client that requests cluster operations. It takes its jobs from the scenario driver, runs them concurrently, and
 //! sends each request to a random node in service.
 //!
-//! Absent: the choice of operations and the checks of their effects (`cluster_scenario`).
+//! Out of scope: the choice of operations and the checks of their effects (`cluster_scenario`).
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! A topic that undergoes every kind of change at once, during all faults. It is compacted, loses its oldest records,
 //! changes its durability, moves between nodes and allows unclean elections.
 //!
-//! Each of these features has its own tests, but bugs appear where two of them interact with replication. Absent: a
-//! consumer of the topic. Its replicas are compared at the end.
+//! Each of these features has its own tests, but bugs appear where two of them interact with replication. Out of scope:
+//! a consumer of the topic. Its replicas are compared at the end.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

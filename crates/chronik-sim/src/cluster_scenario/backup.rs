@@ -7,7 +7,7 @@
 //!      backed-up records ─► the store's faults end
 //!      ─► the clocks jump beyond all windows ─► uploads and sweeps end ─► a last restore ─► the checker
 //! ```
-//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Absent: quorum recoveries, and the restore of groups and
+//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Out of scope: quorum recoveries, and the restore of groups and
 //! users.
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 //! ```
 //! Checked: a partition has one owner and a stable group owns all partitions (I10), the share group neither repeats
 //! nor skips a record (I16) and finishes all records (I12), and the replicas are equal (I2).
-//! Absent: cluster operations, and faults that destroy data.
+//! Out of scope: cluster operations, and faults that destroy data.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

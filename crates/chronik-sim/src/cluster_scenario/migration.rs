@@ -5,7 +5,7 @@
 //!                                              └─ at any time ─────► force ───┘
 //! ```
 //! A promotion crashes after its first step, is run again and crashes after its second, and so on. Every third seed
-//! forces the promotion. Checked: I19 (`crate::clients::MigrationClients`). Absent: cluster operations, and `migrate
+//! forces the promotion. Checked: I19 (`crate::clients::MigrationClients`). Out of scope: cluster operations, and `migrate
 //! back`.
 
 use tracing::Level;

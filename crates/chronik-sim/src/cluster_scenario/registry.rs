@@ -6,7 +6,7 @@
 //! ```
 //! Checked: an acknowledged id is never lost, given to another schema or reported as missing (I17),
 //! registrations succeed again (I12), and the replicas are equal (I2).
-//! Absent: cluster operations, and faults that destroy data.
+//! Out of scope: cluster operations, and faults that destroy data.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@
 //! ```
 //! If an operation stalls by design, the schedule follows the documentation's advice for operators: it starts a dead
 //! node that has the only complete replica, and cancels a drain for which too few nodes remain.
-//! Absent: two versions of the program; a cluster at level 1 runs the same code.
+//! Out of scope: two versions of the program; a cluster at level 1 runs the same code.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,7 +6,7 @@
 //!      ─► last stable offsets catch up ─► everything is read ─► replicas are compared ─► the checker
 //! ```
 //! Checked in addition to the history (I8, I9): no replica keeps an open transaction, and all replicas have the
-//! same batches and the same aborted transactions. Absent: the removal of markers (`absences`).
+//! same batches and the same aborted transactions. Out of scope: the removal of markers (`absences`).
 
 mod faults;
 mod stalls;

@@ -2,8 +2,8 @@
 //!
 //! Like an eavesdropper, such a peer knows the cluster's metadata but not its secret. Its requests must have no effect.
 //! The checks in `watch` detect whether it has changed a high watermark, an ISR or a follower. This module reports a
-//! violation if the peer gets a response that it must not get. Absent: a node of another cluster that has the same
-//! secret.
+//! violation if the peer gets a response that it must not get. Out of scope: a node of another cluster that has the
+//! same secret.
 
 mod claims;
 

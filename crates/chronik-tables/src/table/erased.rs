@@ -6,8 +6,8 @@
 //! Release 0.6.0 wrote no erasure id. The topic's `chronik.table.erasures` names the topic's earlier folders and its
 //! last erasure.
 //!
-//! Keeps: a list contains no record keys, and is stored before its rows are erased. Absent: removing a list once no
-//! backup has its records.
+//! Invariant: a list contains no record keys, and is stored before its rows are erased. Out of scope: removing a list
+//! once no backup has its records.
 
 use chronik_controller::table::TableSettings;
 use chronik_iceberg::{Invalid, Metadata};

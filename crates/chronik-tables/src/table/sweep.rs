@@ -1,6 +1,6 @@
 //! Deletes old versions, and the files that the newest version does not reference.
 //!
-//! Keeps: a file is deleted only if its version number is at most that of the newest version. Every later version
+//! Invariant: a file is deleted only if its version number is at most that of the newest version. Every later version
 //! derives from the newest one, so none can reference a deleted file. Files that Chronik did not name are kept, and
 //! nothing is deleted if a manifest cannot be read.
 

@@ -1,7 +1,7 @@
 //! Carries out erasures, in steps between the table's rounds.
 //!
-//! Keeps: an erasure ends only when it has checked every file of the newest version, including files that a merge has
-//! created meanwhile.
+//! Invariant: an erasure ends only when it has checked every file of the newest version, including files that a merge
+//! has created meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

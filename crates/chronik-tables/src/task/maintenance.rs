@@ -1,7 +1,7 @@
 //! Table maintenance: merges small files, removes expired rows, and sweeps superseded snapshots.
 //!
-//! Keeps: nothing is removed on the basis of a clock that may be far off. A table that changes is swept regularly, and
-//! an idle table is swept until only its current snapshot is left.
+//! Invariant: nothing is removed on the basis of a clock that may be far off. A table that changes is swept regularly,
+//! and an idle table is swept until only its current snapshot is left.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! A table's typed columns: finds the column of each field of a schema, or adds one.
 //!
-//! Keeps: columns are only ever added, at the end of their struct. A field keeps its column as long as it keeps its
+//! Invariant: columns are only ever added, at the end of their struct. A field keeps its column as long as it keeps its
 //! type, even if it is renamed. A field whose type changes gets a second column.
 
 use std::collections::BTreeSet;

@@ -13,7 +13,7 @@
 //! | stuck last stable offset | a transaction is open long after its timeout |
 //!
 //! A commit with an unknown outcome may take effect, even if a later abort is acknowledged.
-//! Absent: order between transactions. They may interleave, and become visible partition by partition.
+//! Out of scope: order between transactions. They may interleave, and become visible partition by partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Wraps [`chronik_client::Membership`] for a [`Group`], and classifies its errors for the checker.
 //!
-//! Absent: retries, and the processing of a member's partitions.
+//! Out of scope: retries, and the processing of a member's partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

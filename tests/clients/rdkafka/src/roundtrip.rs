@@ -1,7 +1,7 @@
 //! The client suite of the `rdkafka` crate: it produces records and checks that they are read back byte for byte.
 //!
 //! The suite prints one line per test and a summary in the format of `cargo test`, so that the task runner can count
-//! the tests. Every test creates its own topic. Absent: groups and transactions.
+//! the tests. Every test creates its own topic. Out of scope: groups and transactions.
 
 use crate::args::Args;
 use crate::client::{OPERATION_TIMEOUT, Topic, config, consumer_config, text};

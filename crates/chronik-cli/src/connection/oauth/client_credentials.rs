@@ -1,7 +1,7 @@
 //! Fetches access tokens with the client credentials grant (RFC 6749, section 4.4).
 //!
 //! All connections of a command share one token. The token is replaced after half of its lifetime, which is before a
-//! session re-authenticates. If the endpoint fails then, the old token is used until it expires. Absent: client
+//! session re-authenticates. If the endpoint fails then, the old token is used until it expires. Out of scope: client
 //! assertions, client certificates, SASL extensions and proxies.
 
 use std::fmt;

@@ -2,7 +2,7 @@
 //!
 //! Repeated messages stay encoded, and are decoded one at a time, so that a payload of many empty messages
 //! does not become a large tree. Text is bytes, because a client may send invalid UTF-8.
-//! Absent: histograms, summaries, exemplars and timestamps.
+//! Out of scope: histograms, summaries, exemplars and timestamps.
 
 use bytes::Bytes;
 use prost::Message;

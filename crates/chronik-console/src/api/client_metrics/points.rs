@@ -1,6 +1,6 @@
 //! The data points in a client's payload, as rows of name, labels and value.
 //!
-//! Keeps I14: the number of rows, their labels and their text are limited.
+//! Upholds invariant I14: the number of rows, their labels and their text are limited.
 
 use std::collections::BTreeMap;
 

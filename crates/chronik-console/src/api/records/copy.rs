@@ -1,6 +1,6 @@
 //! Produces one page of a scan's matches to a topic, with their bytes unchanged and each partition's order preserved.
 //!
-//! Keeps: every range has an end, so a copy to the source topic never reads its own records. Each match
+//! Invariant: every range has an end, so a copy to the source topic never reads its own records. Each match
 //! in the scanned offsets is counted as sent or skipped, or is listed as failed.
 
 use std::collections::{BTreeMap, BTreeSet};

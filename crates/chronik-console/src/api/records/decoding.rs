@@ -1,7 +1,7 @@
 //! Decodes the records of one scan with their schemas, and finds the subjects that the record list links to.
 //!
-//! Keeps: all lookups of a scan together take at most [`LOOKUPS_TIME_MAX`], so that the records can still be shown as
-//! bytes when the registry hangs.
+//! Invariant: all lookups of a scan together take at most [`LOOKUPS_TIME_MAX`], so that the records can still be shown
+//! as bytes when the registry hangs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

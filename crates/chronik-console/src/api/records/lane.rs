@@ -4,7 +4,7 @@
 //! forward:   start ├── scanned ──┤ edge ── remaining ──┤ end
 //! backward:  start ├── remaining ── edge ├── scanned ──┤ end
 //! ```
-//! Keeps: every match in the range that is reported as scanned is in the response. A match that does
+//! Invariant: every match in the range that is reported as scanned is in the response. A match that does
 //! not fit moves the edge back, so the next scan finds it.
 
 use std::collections::VecDeque;

@@ -1,7 +1,7 @@
 //! Reads the lanes of a scan in rounds, until it has enough matches or has used its budget.
 //!
 //! Windows begin small and grow according to the record size seen so far, so that reading the newest records of a large
-//! or busy topic is cheap. Keeps I14: fetches, decompression and matches are bounded.
+//! or busy topic is cheap. Upholds invariant I14: fetches, decompression and matches are bounded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Evicts the idle transactional ids of one shard before they expire. Absent: choosing the ids, which is in
+//! Evicts the idle transactional ids of one shard before they expire. Out of scope: choosing the ids, which is in
 //! `transaction/eviction`.
 
 use std::time::Duration;

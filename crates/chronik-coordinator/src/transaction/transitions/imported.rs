@@ -1,8 +1,8 @@
 //! The rules for a transactional id that was imported from another cluster.
 //!
 //! A stream processor that resumes from a snapshot repeats EndTxn for its last transaction, with the producer id from
-//! the source cluster. Keeps: this EndTxn succeeds if and only if it would succeed in the source cluster, and it never
-//! ends a transaction of this cluster.
+//! the source cluster. Invariant: this EndTxn succeeds if and only if it would succeed in the source cluster, and it
+//! never ends a transaction of this cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! Records in each topic's configuration which groups were copied, so that a later run can distinguish them from the
 //! target's own groups.
 //!
-//! The value of `chronik.import.groups` is `1;<checksum of a group name>;...`, where 1 is the format version. Absent:
-//! share groups, and a topic's groups beyond [`GROUPS_MAX`]. The deletion of such a group is copied only if it happens
-//! while a copy runs.
+//! The value of `chronik.import.groups` is `1;<checksum of a group name>;...`, where 1 is the format version. Out of
+//! scope: share groups, and a topic's groups beyond [`GROUPS_MAX`]. The deletion of such a group is copied only if it
+//! happens while a copy runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

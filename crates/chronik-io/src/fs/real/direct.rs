@@ -1,7 +1,7 @@
 //! Writes with `O_DIRECT`, which neither use nor fill the page cache.
 //!
-//! Linux drops the cached pages that a direct write covers, so buffered reads see the new data. Absent: `O_DSYNC`. The
-//! caller runs `fdatasync`, which also covers the file's earlier buffered writes.
+//! Linux drops the cached pages that a direct write covers, so buffered reads see the new data. Out of scope:
+//! `O_DSYNC`. The caller runs `fdatasync`, which also covers the file's earlier buffered writes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};

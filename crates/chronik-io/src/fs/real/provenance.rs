@@ -2,7 +2,7 @@
 //!
 //! The kernel only reports whether a page is cached now. So every read through the writer's descriptor first checks the
 //! cache, and records a miss. That descriptor does not update the access time, so a changed access time reveals a read
-//! through another descriptor. Tracking is impossible on a volume mounted with `noatime`. Absent: detection of a
+//! through another descriptor. Tracking is impossible on a volume mounted with `noatime`. Out of scope: detection of a
 //! program that reads with `O_NOATIME`.
 
 use std::os::fd::OwnedFd;

@@ -4,7 +4,7 @@
 //! it was called. A crash decides for each change and 512-byte sector whether it became durable. A sector is written
 //! atomically, so if a change survives in a sector, all older changes to that sector survive too. A sector therefore
 //! always holds a version that the page cache held at some moment. Length changes are metadata, and a prefix of them
-//! survives. Absent: names, faults, time.
+//! survives. Out of scope: names, faults, time.
 
 use std::collections::{BTreeMap, VecDeque};
 

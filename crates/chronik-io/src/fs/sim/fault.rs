@@ -1,7 +1,7 @@
 //! The faults that can be injected into a simulated disk, the paths that they apply to, and the I/O counters.
 //!
-//! Absent: the effects of the faults. [`SimDisk`](super::SimDisk) looks up the active faults at each operation and
-//! applies them.
+//! Out of scope: the effects of the faults. [`SimDisk`](super::SimDisk) looks up the active faults at each operation
+//! and applies them.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! An open file of a simulated disk.
 //!
 //! Invariants: a handle from before a crash or kill can neither read nor change anything, and a sync covers the data
-//! written before it was called. Absent: the file's contents (see `content`) and the ways in which a write fails (the
-//! disk's state has the faults and the free space).
+//! written before it was called. Out of scope: the file's contents (see `content`) and the ways in which a write fails
+//! (the disk's state has the faults and the free space).
 
 use std::io;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! Syncing a directory makes its changes durable; a crash keeps a prefix of them, which is chosen independently for
 //! each directory. A rename is one change. A rename between two directories is a change in both, and survives in both
 //! or in neither. An inode exists as long as a directory entry, a change that may be undone, or an open handle refers
-//! to it. Absent: contents, faults, time.
+//! to it. Out of scope: contents, faults, time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,7 +1,7 @@
 //! Distinguishes a journal that has lost synced frames at its end from one whose last write was torn (I13).
 //!
-//! The evidence is the sync mark, the size of the newest file, and the frames of files without a valid header. Absent:
-//! detecting that frames from the last second were overwritten, which looks like a torn write. In that case the
+//! The evidence is the sync mark, the size of the newest file, and the frames of files without a valid header. Out of
+//! scope: detecting that frames from the last second were overwritten, which looks like a torn write. In that case the
 //! replicas' log end offsets decide.
 
 use chronik_io::fs::read_up_to;

@@ -10,7 +10,7 @@
 //!   (I7), the first of a leader epoch (I2), or ends where this round ends. Such a batch is kept as an
 //!   empty batch, and reads for consumers omit it.
 //!
-//! Keeps I11: the order of batches and every offset stay as they are.
+//! Upholds invariant I11: the order of batches and every offset stay as they are.
 
 use std::collections::BTreeSet;
 

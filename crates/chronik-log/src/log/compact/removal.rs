@@ -12,7 +12,7 @@
 //! <checksum>                 the CRC-32C of the lines above, in hexadecimal
 //! ```
 //!
-//! Keeps I8 and I11 across replicas. Absent: what replicas exchange (`chronik-replication`).
+//! Upholds invariants I8 and I11 across replicas. Out of scope: what replicas exchange (`chronik-replication`).
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Finds the transactions whose markers were in a corrupt range, and their outcomes.
 //!
-//! Without its marker, a transaction would take the outcome of its producer's next transaction. Keeps I8: the
-//! transaction indexes show which transactions were aborted, and a transaction whose outcome they cannot show is
+//! Without its marker, a transaction would take the outcome of its producer's next transaction. Upholds invariant I8:
+//! the transaction indexes show which transactions were aborted, and a transaction whose outcome they cannot show is
 //! aborted.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! Batches that fit overwrite the corrupt bytes, so a crash meanwhile harms nothing that was intact.
 //! If they do not fit, as between replicas that were compacted differently, the segment is rewritten
-//! (`compact/splice`). Keeps I1: no intact batch is removed.
+//! (`compact/splice`). Upholds invariant I1: no intact batch is removed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
 //! Drops a corrupt range that no replica can supply, on an operator's request (decision 0016).
 //!
 //! The range is filled with empty batches, which clients know from compaction, and with the markers that it held. So
-//! every other record keeps its offset, and the other replicas repair themselves from this one. Absent: after a crash
-//! right after the repair, an index may still list an aborted transaction that lay wholly in the range. A
+//! every other record keeps its offset, and the other replicas repair themselves from this one. Out of scope: after a
+//! crash right after the repair, an index may still list an aborted transaction that lay wholly in the range. A
 //! `read_committed` fetch across the range then skips that producer's later records.
 
 use std::ops::Range;

@@ -3,7 +3,7 @@
 //! Compaction stays below the last durable recovery point, so a torn tail cannot cause this; it means that the journal
 //! has lost synced frames. The recovery point's byte position is meaningless in a rewritten segment, and a truncation
 //! at its offset would remove the records that superseded earlier ones. Rewritten segments were synced and committed,
-//! so the recovery point moves to their end. Keeps I11 and I13.
+//! so the recovery point moves to their end. Upholds invariants I11 and I13.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::{Offset, Timestamp};

@@ -1,8 +1,8 @@
 //! Loads a log's leader epochs at recovery.
 //!
-//! Keeps I2: a follower finds where it diverges by these epochs. So the checkpoint file is used only if it agrees with
-//! the log's first and last batch, and with the batches on both sides of each epoch's start. Otherwise all batch
-//! headers are read, and the file is kept only if the mismatch is due to a single corrupt header.
+//! Upholds invariant I2: a follower finds where it diverges by these epochs. So the checkpoint file is used only if it
+//! agrees with the log's first and last batch, and with the batches on both sides of each epoch's start. Otherwise all
+//! batch headers are read, and the file is kept only if the mismatch is due to a single corrupt header.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;

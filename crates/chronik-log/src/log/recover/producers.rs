@@ -1,5 +1,5 @@
 //! Rebuilds the producer state and the transaction indexes after a start or for a truncation: from the
-//! newest usable snapshot and the batches after it. Keeps I7 and I8.
+//! newest usable snapshot and the batches after it. Upholds invariants I7 and I8.
 //!
 //! Reading changes nothing and is separate from installing the result. So a truncation reads on a
 //! thread of the pool before it is journaled, and the journal writer only installs.

@@ -1,7 +1,7 @@
 //! Writes a large producer snapshot without the log's lock.
 //!
 //! A checkpoint copies the producer state under the lock. The copy is written to a temporary file, which is renamed
-//! once it is synced, and only if the log still has the history that the copy describes. Keeps I7.
+//! once it is synced, and only if the log still has the history that the copy describes. Upholds invariant I7.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

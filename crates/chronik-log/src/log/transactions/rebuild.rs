@@ -2,7 +2,7 @@
 //!
 //! Recovery and truncation keep the index files that match the producer snapshot's digests, and
 //! replay the batches after the snapshot. If a file does not match, a read finds a corrupt block, or
-//! a repair has replaced transactional batches, the whole log is replayed. Keeps I8 and I13.
+//! a repair has replaced transactional batches, the whole log is replayed. Upholds invariants I8 and I13.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

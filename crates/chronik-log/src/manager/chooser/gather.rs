@@ -4,9 +4,9 @@
 //! leaves the others to a second commit, and the timing of the responses then keeps the two groups apart for ever. So
 //! the writer waits for as many appends as were in flight when one of the last two commits ended.
 //!
-//! Keeps: waiting does not raise the appends' mean latency by more than a small share of a commit. Waiting delays the
-//! appends that are already queued, but saves later appends from waiting out a running commit. It continues only while
-//! the saving exceeds the delay.
+//! Invariant: waiting does not raise the appends' mean latency by more than a small share of a commit. Waiting delays
+//! the appends that are already queued, but saves later appends from waiting out a running commit. It continues only
+//! while the saving exceeds the delay.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Writes a validated message as JSON.
 //!
 //! A field can occur several times: the last scalar wins, messages are merged, lists are joined, and
-//! the last field of a oneof clears the others. Absent: fields with an unknown number.
+//! the last field of a oneof clears the others. Out of scope: fields with an unknown number.
 
 use std::collections::BTreeMap;
 

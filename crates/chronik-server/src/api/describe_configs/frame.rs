@@ -1,7 +1,7 @@
 //! Encodes a DescribeConfigs response one resource at a time.
 //!
-//! Keeps I14: a request of a few bytes per resource can produce a response of gigabytes. Most resources have the same
-//! configurations, so those are encoded once and the frame refers to them repeatedly.
+//! Upholds invariant I14: a request of a few bytes per resource can produce a response of gigabytes. Most resources
+//! have the same configurations, so those are encoded once and the frame refers to them repeatedly.
 //!
 //! ```text
 //! size, correlation id, [tags], throttle time, count, (resource, configurations, [tags])*, [tags]

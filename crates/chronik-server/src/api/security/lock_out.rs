@@ -1,8 +1,8 @@
 //! Prevents Chronik's commands, the console, a migration and a restore from removing their own user's permission to
 //! alter ACLs.
 //!
-//! The check runs on the node, because only the node knows the caller's groups and address. Absent: a check for Kafka's
-//! clients, which get Kafka's behaviour.
+//! The check runs on the node, because only the node knows the caller's groups and address. Out of scope: a check for
+//! Kafka's clients, which get Kafka's behaviour.
 
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, Acls, Action, LOCK_OUT_PREFIX, Resource, ResourceType,

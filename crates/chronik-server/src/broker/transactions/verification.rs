@@ -1,6 +1,6 @@
 //! Checks with a transaction's coordinator that partitions are in the transaction (KIP-890).
 //!
-//! Keeps I8: without the check, a late write would open a transaction that no marker ends.
+//! Upholds invariant I8: without the check, a late write would open a transaction that no marker ends.
 
 use std::sync::Arc;
 use std::time::Duration;

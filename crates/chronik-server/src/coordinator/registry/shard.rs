@@ -1,7 +1,7 @@
 //! The registry's state as a coordinator shard. It hands out snapshots, and appends records only if they are based on
 //! the latest snapshot.
 //!
-//! Keeps I17: a response shows only committed records, so no client learns an id
+//! Upholds invariant I17: a response shows only committed records, so no client learns an id
 //! that a failover could give to another schema.
 
 use std::collections::{BTreeMap, VecDeque};

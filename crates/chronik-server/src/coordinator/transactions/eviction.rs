@@ -1,6 +1,6 @@
 //! Removes idle transactional ids before they expire, to free memory for new ids.
 //!
-//! Absent: the choice of the ids to evict (`chronik-coordinator`).
+//! Out of scope: the choice of the ids to evict (`chronik-coordinator`).
 
 use std::time::Duration;
 

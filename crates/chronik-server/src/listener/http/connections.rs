@@ -1,4 +1,4 @@
-//! The HTTP listener's connections: limited in number, in memory and in time. Keeps I14.
+//! The HTTP listener's connections: limited in number, in memory and in time. Upholds invariant I14.
 //!
 //! A connection serves one request, or several for the schema registry. When all slots are taken, the oldest connection
 //! is closed, so that stalled clients cannot make a health check fail. Connections without a request are closed first.

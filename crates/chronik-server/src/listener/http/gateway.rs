@@ -1,7 +1,7 @@
 //! The node's interface for a console: the HTTP login, and requests to any node as the logged-in user.
 //!
 //! A [`ConsoleUser`] comes only from a login or its session, and every request carries its principal and address.
-//! Absent: the console itself, which the binary supplies; the simulation runs without it.
+//! Out of scope: the console itself, which the binary supplies; the simulation runs without it.
 
 mod single_sign_on;
 

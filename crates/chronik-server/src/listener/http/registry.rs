@@ -1,7 +1,7 @@
-//! The schema registry's listener: the login, and the limits of requests and responses. Keeps I14.
+//! The schema registry's listener: the login, and the limits of requests and responses. Upholds invariant I14.
 //!
-//! The listener uses the HTTP listener's TLS settings and logins. Every error has the registry's JSON format. Absent:
-//! ACLs and forwarding (`registry`), and the routes (`chronik-registry`).
+//! The listener uses the HTTP listener's TLS settings and logins. Every error has the registry's JSON format. Out of
+//! scope: ACLs and forwarding (`registry`), and the routes (`chronik-registry`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! Such connections exist only on loopback. A cluster that is open to every client admits them all. A cluster that
 //! restricts its clients, or is being given a secret, serves only callers that identify themselves as an existing
-//! member. Absent: proof of that identity, which needs the secret, and a way to learn of a leader that joined while
-//! this node was down, because only the leader describes the quorum.
+//! member. Out of scope: proof of that identity, which needs the secret, and a way to learn of a leader that joined
+//! while this node was down, because only the leader describes the quorum.
 
 use chronik_controller::MetadataImage;
 use chronik_raft::{Member, QuorumState};

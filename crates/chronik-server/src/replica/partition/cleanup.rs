@@ -1,7 +1,7 @@
 //! A partition's part in removing tombstones and markers safely, and the rebuild of a stale replica
 //! (decision 0032).
 //!
-//! Keeps I8 and I11. Absent: the rules (`chronik-replication`) and the files (`chronik-log`).
+//! Upholds invariants I8 and I11. Out of scope: the rules (`chronik-replication`) and the files (`chronik-log`).
 
 use std::sync::Arc;
 use std::time::Duration;

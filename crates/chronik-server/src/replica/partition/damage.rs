@@ -1,6 +1,6 @@
 //! The corrupt ranges of a partition's log: locating, skipping and repairing them.
 //!
-//! Absent: fetching intact batches from other replicas, which `tasks/repair.rs` does.
+//! Out of scope: fetching intact batches from other replicas, which `tasks/repair.rs` does.
 
 use std::path::PathBuf;
 use std::sync::Arc;

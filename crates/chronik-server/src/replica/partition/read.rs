@@ -1,5 +1,6 @@
-//! Reads for consumers and followers. Keeps I2: a consumer gets nothing at or above the high watermark, and neither
-//! consumers nor followers get a corrupt batch. Keeps I8: `read_committed` ends at the last stable offset.
+//! Reads for consumers and followers. Upholds invariant I2: a consumer gets nothing at or above the high watermark, and
+//! neither consumers nor followers get a corrupt batch. Upholds invariant I8: `read_committed` ends at the last stable
+//! offset.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! Every replica keeps these records, because any replica may become the leader. A replica keeps all records until it
 //! learns the table's position from the table writer. Like the backup's hold, this hold times out if there is no
-//! progress; it also ends when the disk is nearly full. Absent: requesting the position from the writer
+//! progress; it also ends when the disk is nearly full. Out of scope: requesting the position from the writer
 //! (`tables/positions.rs`).
 
 use chronik_types::{Instant, Offset};

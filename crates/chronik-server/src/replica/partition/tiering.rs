@@ -4,9 +4,9 @@
 //!   start               log start                      manifest's end        log end
 //!     ├─ only in the store ─┼─ on the disks and in the store ─┼─ only on the disks ─┤
 //! ```
-//! Keeps I20: once the topic has a store, the local log start moves only in [`Partition::evict`], and the start that
+//! Upholds invariant I20: once the topic has a store, the local log start moves only in [`Partition::evict`], and the start that
 //! clients see moves only with a manifest. Only the leader knows that start, and only after it has read the manifest.
-//! Absent: the store (`remote`).
+//! Out of scope: the store (`remote`).
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! What a partition's leader does for transactions: it verifies writes and appends markers.
 //!
-//! Absent: the request to the coordinator, which `broker` sends.
+//! Out of scope: the request to the coordinator, which `broker` sends.
 
 use chronik_log::{TransactionalWrite, VerificationGuard};
 use chronik_replication::Acks;

@@ -7,7 +7,7 @@
 //! ```
 //! Several requests are parked, so new records are sent at once, and `flow` limits the bytes in flight. The session
 //! reads up to the log end offset, and does not wait for this node's own sync. Streams that catch up go through
-//! `backlog`. Absent: the ISR, which the partition's leader maintains.
+//! `backlog`. Out of scope: the ISR, which the partition's leader maintains.
 
 mod backlog;
 mod flow;

@@ -13,7 +13,7 @@
 //!
 //! - `limiter`: one rate. - `queue`: which streams are next. - `replicas`: which replicas are throttled.
 //!
-//! Absent: reading and sending (`follower_session`), receiving (`fetcher`).
+//! Out of scope: reading and sending (`follower_session`), receiving (`fetcher`).
 
 mod limiter;
 mod queue;

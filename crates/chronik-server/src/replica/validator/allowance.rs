@@ -1,6 +1,6 @@
 //! Limits that the batches of one Produce request share.
 //!
-//! Keeps I14: a request may name the same partition as often as its frame allows, and a batch of a
+//! Upholds invariant I14: a request may name the same partition as often as its frame allows, and a batch of a
 //! few bytes may decompress to megabytes or be rejected for each of its records.
 
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! ```text
 //! 0, id i32  or  1, GUID of 16 bytes:  in the header of the key or value, or else before the payload
 //! ```
-//! Keeps I14: a batch has at most [`SCHEMAS_MAX`] ids. Absent: resolving the ids to schemas.
+//! Upholds invariant I14: a batch has at most [`SCHEMAS_MAX`] ids. Out of scope: resolving the ids to schemas.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -2,7 +2,7 @@
 //!
 //! The heartbeats stop when a write to the journal or the data directory hangs or the worker threads stall,
 //! so that other brokers take over. They do not wait for any other step of the lifecycle.
-//! Absent: sending them (`metadata/heartbeat_sender.rs`).
+//! Out of scope: sending them (`metadata/heartbeat_sender.rs`).
 
 use std::sync::Arc;
 

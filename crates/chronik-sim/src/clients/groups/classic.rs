@@ -8,7 +8,7 @@
 //!    └──────────────────────────────────────────────┘ no response: retry in this generation, or join
 //! ```
 //! After [`Groups::calm`], members neither leave nor stop heartbeating, and their groups must become stable.
-//! Absent: reading the topic; an offset is only a number that grows.
+//! Out of scope: reading the topic; an offset is only a number that grows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
 //! A common interface to the requests of the three protocols with server-side assignment. A Streams group has one
-//! subtopology, so its tasks are the partitions of the topic. Absent: member state and decisions.
+//! subtopology, so its tasks are the partitions of the topic. Out of scope: member state and decisions.
 
 use std::collections::BTreeSet;
 

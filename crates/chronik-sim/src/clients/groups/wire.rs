@@ -1,4 +1,4 @@
-//! The individual requests of a group member. Absent: member state and decisions.
+//! The individual requests of a group member. Out of scope: member state and decisions.
 //!
 //! Each API uses the newest version that identifies topics by name. An assignment has one byte per partition, since
 //! only the members have to understand its format.

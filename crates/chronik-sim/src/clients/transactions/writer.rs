@@ -1,7 +1,7 @@
 //! A writer of transactions that misbehaves in every way that a broker has to survive.
 //!
-//! Absent: a late request with the producer's current epoch in protocol 1. Such a request would end or join the next
-//! transaction, in Kafka too (KAFKA-17754).
+//! Out of scope: a late request with the producer's current epoch in protocol 1. Such a request would end or join the
+//! next transaction, in Kafka too (KAFKA-17754).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

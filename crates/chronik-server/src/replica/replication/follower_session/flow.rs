@@ -2,8 +2,8 @@
 //!
 //! A record queues behind all records that were sent before it, so the window should hold only what the link carries in
 //! one round trip. The window therefore grows until confirmations start to take longer. In-sync partitions and backlogs
-//! have one such window each. Absent: detecting that the route has become longer during a catch-up, which then keeps
-//! the minimum window until the link is idle.
+//! have one such window each. Out of scope: detecting that the route has become longer during a catch-up, which then
+//! keeps the minimum window until the link is idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;

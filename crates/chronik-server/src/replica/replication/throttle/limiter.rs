@@ -8,7 +8,7 @@
 //! ```
 //! A batch cannot be split, so a batch of any size may pass, and its connection then waits correspondingly longer.
 //! Unlike `ByteRate`, this limiter saves unused tokens, keeps its debt when the rate changes, and lets nothing pass at
-//! rate 0. Absent: the clock.
+//! rate 0. Out of scope: the clock.
 
 use std::time::Duration;
 

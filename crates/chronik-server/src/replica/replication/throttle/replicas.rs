@@ -1,6 +1,6 @@
 //! Which throttles apply to the replicas of one partition, according to the metadata.
 //!
-//! Absent: whether a replica is in sync, which the leader knows before the metadata shows it.
+//! Out of scope: whether a replica is in sync, which the leader knows before the metadata shows it.
 
 use std::collections::BTreeSet;
 
