@@ -217,6 +217,12 @@ impl History {
         }
     }
 
+    /// Whether the broker is to be aside for flapping, and was fenced again a moment ago.
+    pub(super) fn is_flapping(&self, now: Instant) -> bool {
+        self.remaining_cause(now).cause == Some(AsideCause::Flapping)
+            && is_recent(self.inactive_at, now, SETTLING * 2)
+    }
+
     /// Whether the broker is likely to drop out again. That is so if it still has the slow link for which it stepped
     /// aside. It is also so if it stopped serving within `span`, and either had done so before or has just stepped
     /// aside.

@@ -40,6 +40,8 @@ struct Candidate {
     node: NodeId,
     aside: Aside,
     severity: Severity,
+    /// Whether the verdict blames this broker, and not just one of its links.
+    is_culprit: bool,
 }
 
 impl Candidate {
@@ -191,18 +193,18 @@ impl Supervisor {
                     node,
                     aside,
                     severity,
+                    is_culprit: culprit.is_some(),
                 });
             }
         }
         candidates.sort_by_key(|candidate| {
             let is_aside = self.brokers[&candidate.node].state.aside.is_some();
-            let is_culprit = verdict.culprits.contains_key(&candidate.node);
             let keeps_place = is_aside
                 && candidate.aside.disk_fault.is_some()
                 && BrokenVariant::SlowDiskKeepsItsPlace.is_active();
             (
                 !keeps_place,
-                !is_culprit,
+                !candidate.is_culprit,
                 std::cmp::Reverse(candidate.severity),
                 !is_aside,
             )
@@ -274,9 +276,21 @@ impl Supervisor {
         let remaining = others
             .into_iter()
             .map(|(node, history)| (*node, history.remaining_cause(now)));
-        let faulty = candidates
+        let has_failed =
+            |candidate: &&Candidate| candidate.is_culprit && candidate.severity == Severity::Failed;
+        let (failed, slow) = candidates.split_at(candidates.iter().take_while(has_failed).count());
+        let entry = |candidate: &Candidate| (candidate.node, candidate.aside);
+        // A flapping broker ranks above a slow one. Otherwise the ISRs would depend on it, and shrink at each fencing.
+        let flapping = self
+            .brokers
             .iter()
-            .map(|candidate| (candidate.node, candidate.aside));
+            .filter(|(_, history)| history.is_flapping(now));
+        let flapping = flapping.map(|(node, history)| (*node, history.remaining_cause(now)));
+        let faulty = failed
+            .iter()
+            .map(entry)
+            .chain(flapping)
+            .chain(slow.iter().map(entry));
         let mut chosen = BTreeMap::new();
         // A cluster of two nodes has no minority, but a node with a slow disk still hands over its leaderships.
         let is_pair = cluster.brokers.len() == 2;

@@ -423,3 +423,12 @@ fn a_node_holds_up_only_the_leaders_at_the_other_end_of_its_faults() {
         "the controller does not reach it"
     );
 }
+
+#[test]
+fn a_flapping_node_takes_the_place_of_a_slow_one() {
+    let script = |from, to, at| match (from, to) {
+        (2, 2) => when(at >= 20_000 && at % 10_000 < 1000, Fencing),
+        _ => when(from != 3 && to == 3, Wait(2000)),
+    };
+    assert_eq!(changes(3, script), [(3, vec![3]), (40, vec![2])]);
+}
