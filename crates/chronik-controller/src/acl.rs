@@ -1,8 +1,8 @@
 //! Access control lists: Kafka's model of resources, operations and permissions.
 //!
-//! [`Acls`] is the indexed set in the metadata image, [`authorize`] the only place where an access is
-//! decided, and [`AclFilter`] selects ACLs to describe or delete. The node and the command line share them.
-//! Out of scope: which operation a request needs; its handler declares that.
+//! [`Acls`] is the indexed set in the metadata image. [`authorize`] is the only function that allows or denies an
+//! access. [`AclFilter`] selects ACLs to describe or delete. The node and the command line both use them. Out of scope:
+//! which operation a request needs, because the request's handler declares that.
 
 mod filter;
 mod host;
@@ -26,19 +26,20 @@ pub use self::set::Acls;
 
 /// The client id that `chronik acl` uses for a change that deliberately locks out its own user.
 pub const UNGUARDED_CLIENT_ID: &str = "chronik-unguarded";
-/// Begins the message of the POLICY_VIOLATION for a change that would lock its own user out. The commands of earlier
-/// releases match on it, so it must not change.
+/// The start of the POLICY_VIOLATION message for a change that would lock out the user who makes it. The command line
+/// tools of earlier releases match on this text, so it must not change.
 pub const LOCK_OUT_PREFIX: &str = "This locks out";
 
 /// The only name of the cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// As a literal resource name it matches every resource of the type, and as a host every address.
+/// The wildcard. As a literal resource name it matches every resource of the type, and as a host it matches every
+/// address.
 pub const WILDCARD: &str = "*";
 /// The principal of an ACL that applies to every client.
 pub const WILDCARD_PRINCIPAL: &str = "User:*";
 
-/// The wildcard principal whose ALLOW ACLs apply to `principal`. OIDC accounts have their own wildcard, because an
-/// identity provider may admit anyone. A DENY for [`WILDCARD_PRINCIPAL`] applies to them too.
+/// Returns the wildcard principal whose ALLOW ACLs apply to `principal`. OIDC accounts have their own wildcard, because
+/// an identity provider may admit anyone. A DENY for [`WILDCARD_PRINCIPAL`] still applies to OIDC accounts.
 #[must_use]
 pub fn allowing_wildcard(principal: &Principal) -> &'static str {
     if principal.is_oidc() {
@@ -290,7 +291,8 @@ impl Acl {
         is_invalid_host(&self.host)
     }
 
-    /// Whether the principal is a group, which only the groups claim of a token can match.
+    /// Whether the ACL's principal is a group. Such an ACL matches a client only through the groups claim in the
+    /// client's token.
     #[must_use]
     pub fn is_of_group(&self) -> bool {
         self.principal.starts_with(Groups::PREFIX)

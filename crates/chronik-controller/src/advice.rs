@@ -1,8 +1,9 @@
 //! The next step for an operator whose cluster has nodes that are down.
 //!
-//! Partitions without a leader come first, because no replica can move without a leader. Each advised command either
-//! succeeds or is rejected with a further step, so following the advice repeatedly ends in a healthy cluster
-//! (`controller/tests/losses.rs`). Out of scope: a cluster without a controller, which needs a recovery first.
+//! Advice for partitions without a leader comes first, because no replica can be moved without a leader. Each advised
+//! command either succeeds or fails with an error that names the next step. So following the advice repeatedly ends in
+//! a healthy cluster, which `controller/tests/losses.rs` tests. Out of scope: a cluster without a controller, which
+//! needs a recovery first.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +36,8 @@ impl MetadataImage {
                 holders.extend(state.replicas.iter().copied());
             }
         }
-        // Partitions without a running replica come first, because an election of all partitions would fail for them.
+        // Report partitions without a running replica first, because the unclean election that is advised below covers
+        // all partitions and would fail for these.
         if lost > 0 {
             let holders = ids(&holders);
             return Some(format!(

@@ -1,7 +1,9 @@
-//! What the files of `chronik.apply` have declared so far, so that a start applies only their changes (decision 0056).
+//! Records what the files of `chronik.apply` have declared so far, so that a starting node applies only what has
+//! changed in its files (decision 0056).
 //!
-//! An item is one setting, ACL, password or the like; its key and its value are digests. Each item's history is stored
-//! as a configuration of the metadata log, which no client can read:
+//! An item is one thing that the files declare, such as a setting, an ACL or a password. Its key and its value are
+//! digests. The history of each item's values is stored as a config entry of the metadata log resource, which no client
+//! can read:
 //!
 //! ```text
 //! chronik.applied.KEY = 1;VALUE,...;NODE=VALUE,...
@@ -19,12 +21,14 @@ use crate::record::{ConfigResource, MetadataRecord};
 use crate::registry_topic::metadata_log;
 use crate::request::{AlterConfigOp, ConfigAlteration};
 
-/// Values by their keys.
+/// The values of items, by item key.
 pub type Items = BTreeMap<String, String>;
 
-/// A marker in place of a value. It means that the files list all items whose keys begin with the marker's key.
+/// A special value that turns its key into a prefix. It means that the files list every item whose key has this prefix,
+/// so any other such item counts as removed.
 pub const COMPLETE: &str = "*";
-/// The prefix of the value of a password or an ALLOW. A start-up never reverts such an item to a former value.
+/// The prefix of an item's value if the item is a password or an ALLOW ACL. A starting node never reverts such an item
+/// to a former value.
 pub const ONCE: &str = "p";
 
 const ABSENT: &str = "-";
@@ -32,7 +36,8 @@ const PREFIX: &str = "chronik.applied.";
 /// The prefix of a key that marks a node as having recorded all its items. The node id follows it.
 const NODE: &str = "node.";
 const RESTORED: &str = "restored";
-/// The key of the salt in a restored cluster, which continues the histories of its backup.
+/// The key under which a restored cluster stores the password salt of its backup. The cluster needs that salt because
+/// it continues the backup's item histories.
 const SALT: &str = "salt";
 const VALUES_MAX: usize = 16;
 const ITEMS_MAX: usize = 500_000;
@@ -71,8 +76,8 @@ impl<'a> History<'a> {
         )
     }
 
-    /// Whether `value` in a node's files is a change to apply. A removal or a former value counts only if that node's
-    /// files last had the current value; otherwise they are merely outdated.
+    /// Whether `value` in a node's files is a change to apply. A removal, or a return to a former value, is a change
+    /// only if this node's files previously had the current value. Otherwise the node's files are merely outdated.
     fn is_change(&self, node: &str, value: &str) -> bool {
         let current = self.values.first().copied().unwrap_or(ABSENT);
         let before = self.of_nodes.get(node).copied();
@@ -101,8 +106,8 @@ pub enum Author {
     Node(NodeId),
     /// `chronik apply`.
     Command,
-    /// A finished restore. It sends the [`AppliedFiles::rounds`] of its backup, and then no items, which ends the wait
-    /// of brokers with `chronik.apply`.
+    /// A finished restore. It sends one request for each of its backup's [`AppliedFiles::rounds`], and then one without
+    /// items. Brokers with `chronik.apply` wait for that last request.
     Restore,
 }
 
@@ -134,7 +139,7 @@ impl<'a> AppliedFiles<'a> {
         !self.below(NODE).is_empty()
     }
 
-    /// Whether a restore has recorded only a part of its backup's histories so far.
+    /// Whether a restore has started to record the item histories of its backup, but has not finished.
     #[must_use]
     pub fn are_being_restored(self) -> bool {
         self.get(SALT).is_some() && self.get(RESTORED).is_none()
@@ -158,8 +163,9 @@ impl<'a> AppliedFiles<'a> {
             .unwrap_or_default()
     }
 
-    /// The sets of items that recreate these histories in another cluster, if it records them in this order. Each set
-    /// includes the salt. The last values of the nodes are left out, because those nodes are gone.
+    /// Exports the item histories as sets of items, the oldest values first. Another cluster that records the sets in
+    /// this order gets the same histories. Each set includes the salt. The last value in each node's files is left out,
+    /// because those nodes do not exist in the other cluster.
     #[must_use]
     pub fn rounds(self) -> Vec<Items> {
         let mut rounds = Vec::<Items>::new();
@@ -181,8 +187,8 @@ impl<'a> AppliedFiles<'a> {
         self.exist() && items.get(SALT).is_some_and(|salt| *salt != self.salt())
     }
 
-    /// Whether this node's files may have been applied without a history, by an older release or in the cluster that a
-    /// backup came from.
+    /// Whether this node's files may have been applied without being recorded. That can happen under an older release,
+    /// or in the original cluster if this one was restored from a backup.
     #[must_use]
     pub fn are_unrecorded(self, node: NodeId) -> bool {
         let is_upgraded =
@@ -190,10 +196,12 @@ impl<'a> AppliedFiles<'a> {
         is_upgraded || (self.get(RESTORED).is_some() && !self.exist())
     }
 
-    /// Replaces each [`COMPLETE`] with the known items that the files lack.
+    /// Returns `items` with each [`COMPLETE`] marker expanded: every recorded item that has the marker's prefix but is
+    /// missing from the files gets the value `ABSENT`.
     fn with_absent(self, items: &'a Items) -> BTreeMap<&'a str, &'a str> {
         let mut all = BTreeMap::new();
-        // A prefix sorts before its items, so the items that the files list overwrite `ABSENT`.
+        // A marker's key sorts before the keys that start with it. So `ABSENT` is inserted first, and the items that
+        // the files list then overwrite it.
         for (key, value) in items {
             if value == COMPLETE {
                 all.extend(self.below(key).into_iter().map(|(key, _)| (key, ABSENT)));
@@ -275,8 +283,8 @@ impl<'a> AppliedFiles<'a> {
         }
     }
 
-    /// The metadata records for an alteration. The controller, not the sender, extends the histories, because nodes
-    /// that start together record the same items.
+    /// Returns the metadata records for an alteration. The controller appends to the histories, rather than the sender,
+    /// because nodes that start at the same time record the same items and would overwrite each other.
     pub(crate) fn records(self, alteration: &ConfigAlteration) -> ItemResult<Vec<MetadataRecord>> {
         self.check_support()?;
         if self
@@ -332,8 +340,8 @@ mod tests {
 
     #[test]
     fn only_a_newer_decision_is_a_change() {
-        // `NODE=VALUE` is a node's start-up, `=VALUE` is `chronik apply`, and `!` marks a start-up that applies the
-        // value.
+        // Each step is either `NODE=VALUE`, a node that starts with this value in its files, or `=VALUE`, a run of
+        // `chronik apply`. A trailing `!` means that the starting node is expected to apply the value.
         for steps in [
             "1=a! 1=a 2=a 2=b! 1=a 3=a 1=b",
             "1=a! 2=a 1=-! 2=a 2=- 2=a!",

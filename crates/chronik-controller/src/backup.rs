@@ -10,20 +10,20 @@ use crate::registry_topic::is_true;
 pub const ENABLED: &str = "chronik.remote.backup";
 
 impl MetadataImage {
-    /// Whether the backup includes a topic. It excludes the coordinators' topics, and stores the groups' offsets
-    /// instead.
+    /// Whether the backup includes a topic. The coordinators' internal topics are never included, because the backup
+    /// stores the groups' offsets instead.
     #[must_use]
     pub fn is_backed_up(&self, topic: &TopicName) -> bool {
         let enabled = self.config(&ConfigResource::Topic(topic.clone()), ENABLED);
         !topic.is_internal() && enabled.is_none_or(is_true)
     }
 
-    /// Whether this image includes every entry of `earlier`. Only then does a missing topic mean that the topic was
-    /// deleted.
+    /// Whether this image includes every log entry that `earlier` includes. Only then does a topic that is missing from
+    /// this image count as deleted.
     ///
-    /// A quorum recovery may drop entries, and is detected because the image records it. A rollback of all disks is
-    /// detected by a shorter log, or by later broker registrations whose indexes belonged to other entries in
-    /// `earlier`.
+    /// Entries can be lost in two ways. A quorum recovery may drop them, which is detected because the image records
+    /// each recovery. A rollback of all disks is detected if the log is now shorter, or if a broker has since
+    /// registered at an index that held a different entry in `earlier`.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         let is_known = |broker: &BrokerRegistration| {

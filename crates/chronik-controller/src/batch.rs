@@ -1,15 +1,15 @@
 //! A decision batch: requests are decided one after the other on a scratch image, and their records become one log
 //! entry.
 //!
-//! Upholds invariant I15: the scratch image starts as the image after the last decision, each successful request is
-//! applied to it before the next is decided, and the entry names the decision that it is based on. A rejected or
-//! validate-only request changes nothing. A full batch takes no more requests, and the remaining ones are decided in
-//! the next batch.
+//! Upholds invariant I15. The scratch image starts as the image after the last decision. Each successful request is
+//! applied to it before the next request is decided, and the entry names the decision that it is based on. A rejected
+//! or validate-only request changes nothing. A full batch takes no more requests, and the remaining requests are
+//! decided in the next batch.
 //!
-//! A change of a broker touches all its partitions and may exceed one entry. It is then split: the
-//! batch takes as many of its records as fit, and deciding it again yields the rest. The records are
-//! ordered so that every prefix is a valid state: a broker leaves its partitions before it is fenced
-//! or replaced, and is unfenced before it is elected.
+//! A change of a broker's state touches all its partitions, so its records may not fit into one entry. The request is
+//! then split: the batch takes as many of its records as fit, and deciding the request again yields the rest. The
+//! records are ordered so that the state is valid wherever they are split: a broker leaves its partitions before it is
+//! fenced or replaced, and is unfenced before it is elected.
 
 use chronik_types::LogIndex;
 

@@ -11,8 +11,8 @@
 //!   keyword for the reason why it has none.
 //!
 //! Defaults are Kafka's, except where `docs/compatibility.md` says otherwise. A separate list names the configurations
-//! that only Kafka's plug-ins read, with the reason why they have no effect here.
-//! Out of scope: values; and Chronik's own settings, which belong to the server unless they can change at run time.
+//! that only Kafka's plug-ins read, with the reason why they have no effect here. Out of scope: the values that are
+//! currently set, and Chronik's own settings. The server defines those settings, unless they can change at run time.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -145,8 +145,9 @@ fn row_of(name: &str) -> Option<(&'static BrokerConfig, bool)> {
     })
 }
 
-/// The configurations that Kafka's plug-ins read themselves, and that Kafka's own table lacks. Each entry is a name, or
-/// a prefix if it ends in a dot, with the keyword for the reason why it has no effect.
+/// The configurations that Kafka's plug-ins read themselves, and that Kafka's own table lacks. Each entry has two
+/// parts. The first is a name, or a prefix if it ends in a dot. The second is the keyword that says why it has no
+/// effect in Chronik.
 const PLUGIN_CONFIGS: &[(&str, &str)] = &[
     ("config.providers.", "plugins"),
     ("metrics.context.", "metrics"),

@@ -83,8 +83,8 @@ impl ConfigType {
     /// Checks `value` against the type, and returns its number if the type is numeric. The error is Kafka's message.
     fn number(self, value: &str) -> Result<Option<f64>, String> {
         let not_a_number = || format!("Not a number of type {}", self.name());
-        // The loss of precision is harmless: all bounds are small, so an `i64` that a float cannot hold exactly is far
-        // from them.
+        // The loss of precision is harmless. The result is only compared with small bounds, and an `i64` that a float
+        // cannot hold exactly is far beyond them.
         #[expect(clippy::cast_precision_loss)]
         let whole = |min: i64, max: i64| match value.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(Some(number as f64)),
@@ -322,10 +322,12 @@ impl Effect {
     }
 }
 
-/// What a change of a setting means for stored data. The commands and the console preview a change that can delete.
+/// Whether changing a setting can delete stored data. If it can, the command line and the console show a preview of the
+/// change first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hazard {
-    /// The change deletes no data. At most it affects when data is removed that other settings have already expired.
+    /// The change deletes no data. At most it changes how soon data is removed after it has expired under other
+    /// settings.
     Keeps,
     /// The change can delete records, rows of a table, or a part of the backup.
     CanDelete,

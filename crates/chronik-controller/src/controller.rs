@@ -137,27 +137,28 @@ impl Controller {
         self.voters = voters.into_iter().collect_btree();
     }
 
-    /// Sets the brokers whose registered process has ended, and which the next batch fences or registers again. They
-    /// leave each ISR together, because only the last would stay eligible to lead if they left one by one.
+    /// Sets the brokers whose registered process has ended, and which the next batch will fence or register again.
+    /// These brokers are removed from each ISR together. If they were removed one by one, only the last one would stay
+    /// eligible to lead.
     pub fn set_departed(&mut self, departed: BTreeSet<NodeId>) {
         self.departed = departed;
     }
 
-    /// Sets, for each broker that has stepped aside, the leaders whose replication it delays. A broker without an entry
-    /// is assumed to slow down all leaders.
+    /// Sets, for each broker that has stepped aside as unhealthy, the leaders whose replication it delays. Such a
+    /// broker without an entry is assumed to slow down all leaders.
     pub fn set_holdups(&mut self, holdups: BTreeMap<NodeId, Holdups>) {
         self.holdups = holdups;
     }
 
-    /// Sets the brokers whose clients fill their link or disk, or could do so. An unhealthy broker hands its
-    /// leaderships to them only if no other replica can lead.
+    /// Sets the busy brokers, whose client traffic saturates their network link or disk, or could do so. An unhealthy
+    /// broker hands its leaderships to a busy broker only if no other replica can lead.
     pub fn set_busy(&mut self, busy: BTreeSet<NodeId>) {
         self.busy = busy;
     }
 
-    /// The minimum size that an ISR led by `leader` must keep for an unhealthy `broker` to leave it. Returns `None` if
-    /// the broker has no reason to leave. A slow replica still provides redundancy, so it never leaves an ISR with only
-    /// one member behind.
+    /// Returns how many members must remain in an ISR led by `leader` for an unhealthy `broker` to leave it, or `None`
+    /// if the broker has no reason to leave. For a broker that is only slow, at least two must remain, because a slow
+    /// replica still provides redundancy.
     fn isr_min_without(
         &self,
         broker: &BrokerRegistration,
@@ -352,8 +353,8 @@ fn election<'a>(
     }
 }
 
-/// Like [`election`], for an election that no operator requested. With an empty ISR, it waits until the replicas report
-/// their log ends.
+/// Like [`election`], for an election that no operator requested. If the ISR is empty, the election waits until the
+/// replicas have reported their log end offsets.
 fn automatic_election<'a>(
     image: &MetadataImage,
     topic: &TopicName,

@@ -1,8 +1,8 @@
-//! SCRAM credentials and delegation tokens, against which SASL logins are checked, with their records and the requests
-//! that change them. They need level 3 of `chronik.version`.
+//! The SCRAM credentials and delegation tokens that SASL logins are checked against. This module also defines their
+//! metadata records and the requests that change them. All of these need level 3 of `chronik.version`.
 //!
-//! The metadata log holds no password and no token's HMAC, and `Debug` shows no key.
-//! Out of scope: cryptography. The node that receives a request derives the keys.
+//! The metadata log holds neither passwords nor the HMACs of tokens, and `Debug` output shows no keys. Out of scope:
+//! cryptography, because the node that receives a request derives the keys.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -137,7 +137,8 @@ pub enum CredentialRecord {
     },
     /// The key from which all nodes derive the same decoy salt for an unknown user.
     DecoyKeySet(SecretBytes),
-    /// `chronik.admin.user` has been applied for this name, and is never applied again.
+    /// The admin user of `chronik.admin.user` has been set up under this name. The setting never creates a user of this
+    /// name again.
     AdminCreated(String),
     /// A delegation token was created, or its expiry changed.
     TokenChanged(Arc<DelegationToken>),
@@ -179,7 +180,7 @@ impl Credentials {
         self.decoy_key.as_ref().map_or(&[], |key| &key.0)
     }
 
-    /// Whether `chronik.admin.user` has been applied for this name.
+    /// Whether the admin user of `chronik.admin.user` has already been set up under this name.
     #[must_use]
     pub fn was_admin_created(&self, user: &str) -> bool {
         self.admins.contains(user)
@@ -196,8 +197,8 @@ impl Credentials {
         self.tokens.values().map(Arc::as_ref)
     }
 
-    /// Whether both point to the same maps of users and tokens. The contents are not compared, so equal copies may
-    /// return false.
+    /// Whether `self` and `other` point to the same maps of users and tokens. The contents are not compared, so this
+    /// may return false for equal copies.
     #[must_use]
     pub fn is_shared_with(&self, other: &Self) -> bool {
         self.scram.ptr_eq(&other.scram) && self.tokens.ptr_eq(&other.tokens)

@@ -39,11 +39,11 @@ pub(crate) struct Election<'a> {
     pub(crate) unclean: Unclean,
     /// The brokers with a full disk.
     pub(crate) full: Vec<NodeId>,
-    /// The brokers that have stepped aside.
+    /// The brokers that have stepped aside, because they have a disk fault or delay other brokers.
     pub(crate) stepped_aside: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,
-    /// A broker that has lost data since it was in the ISR or ELR.
+    /// A broker that may have lost data since it was in the ISR or ELR, and how much it may have lost.
     pub(crate) lost: Option<(NodeId, Loss)>,
     pub(crate) pick: Pick,
 }
@@ -53,8 +53,8 @@ pub(crate) struct Election<'a> {
 pub(crate) enum Pick {
     /// The first eligible replica.
     First,
-    /// No replica leads until the log end offsets are collected, unless there is only one candidate. `lost_voters` are
-    /// not candidates, because a quorum recovery has given up their logs.
+    /// No replica leads until the log end offsets are collected, unless there is only one candidate. The nodes in
+    /// `lost_voters` are not candidates, because a quorum recovery has declared their logs lost.
     AfterLogEnds { lost_voters: Vec<NodeId> },
     /// The replica that was chosen by the log end offsets.
     Chosen(NodeId),
@@ -92,8 +92,8 @@ impl Election<'_> {
         self.settle(before, after)
     }
 
-    /// Completes `after`, which differs from `before` only in its replicas and ISR: ends a finished reassignment, and
-    /// sets the leader, the ELR and the epochs. Returns `None` if nothing changes.
+    /// Fills in the rest of `after`, in which the caller has changed only the replicas and the ISR of `before`. Ends a
+    /// finished reassignment, and sets the leader, the ELR and the epochs. Returns `None` if nothing changes.
     pub(crate) fn settle(
         &self,
         before: &PartitionRegistration,
@@ -147,8 +147,8 @@ impl Election<'_> {
         let needed = |state: &PartitionRegistration| {
             effective_min_isr(self.min_isr, state.replication_factor())
         };
-        // The lower of the old and the new min ISR counts: the leader learns of its new ISR before it learns of a
-        // higher effective `min.insync.replicas`, and may commit in between.
+        // The leader may commit once the ISR meets the lower of the old and the new min ISR. That is because it learns
+        // of its new ISR before it learns of a higher effective `min.insync.replicas`, and may commit in between.
         let may_commit = after.isr.len() >= needed(before).min(needed(&after));
         if is_unclean || may_commit {
             after.elr.clear();

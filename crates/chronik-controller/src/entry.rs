@@ -21,7 +21,8 @@ const VERSION: u8 = 0;
 pub struct MetadataEntry {
     /// The last decision before this one; `None` only in a barrier, which is unconditional.
     pub decided_on: Option<LogIndex>,
-    /// The records, in order. A barrier has at most one: its controller's `ControllerElected` mark.
+    /// The records, in order. A barrier has at most one: the `ControllerElected` record that identifies the controller
+    /// which wrote it.
     pub records: Vec<MetadataRecord>,
 }
 
@@ -46,7 +47,8 @@ impl fmt::Display for EntryTooLarge {
 impl std::error::Error for EntryTooLarge {}
 
 impl MetadataEntry {
-    /// The size limit of an entry, in bytes. Larger changes of a broker are split across entries (`batch`).
+    /// The size limit of an entry, in bytes. If a change of a broker's state needs more, its records are split across
+    /// entries; see the `batch` module.
     pub const MAX_LEN: usize = 8 * 1024 * 1024;
 
     /// The maximum size of an entry without its records.
@@ -62,7 +64,8 @@ impl MetadataEntry {
         }
     }
 
-    /// A barrier with the controller's mark; `id` is random.
+    /// Creates a barrier with a `ControllerElected` record. `id` is a random number that identifies the controller, so
+    /// that forks of the log can be detected.
     #[must_use]
     pub fn marked_barrier(id: u32) -> Self {
         Self {
@@ -71,7 +74,7 @@ impl MetadataEntry {
         }
     }
 
-    /// A batch computed on the state after the decision `on`.
+    /// Creates an entry whose records were decided on the state after the decision at index `on`.
     #[must_use]
     pub const fn decided(on: LogIndex, records: Vec<MetadataRecord>) -> Self {
         Self {

@@ -1,9 +1,9 @@
 //! Tracks which controllers made the decisions of a metadata log, so that two nodes can detect that their logs have
 //! forked.
 //!
-//! Raft cannot detect this: a voter that runs on an older copy of its disk has forgotten its votes, so the same term
-//! and index can name two different entries. Each controller therefore begins by writing a random mark. Upholds
-//! invariant I4.
+//! Raft cannot detect such a fork. A voter that runs on an older copy of its disk has forgotten its votes, so the same
+//! term and index can name two different entries. Each controller therefore begins by writing a mark with a random id,
+//! and nodes compare these marks. Upholds invariant I4.
 //!
 //! ```text
 //! history: last decision u64, list of (the decision before the controller's first u64, its random id u32)
@@ -14,7 +14,8 @@ use std::sync::Arc;
 use chronik_types::LogIndex;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 
-/// The limit on marks, chosen so that a vote request still fits one packet.
+/// The maximum number of marks that are kept. Vote requests carry the marks, and with this many a request still fits
+/// into one packet.
 const MARKS_MAX: usize = 64;
 
 /// The decisions after index `after` were made by the controller with the random `id`.
@@ -47,8 +48,8 @@ pub struct History {
 }
 
 impl History {
-    /// The decision after which the two histories differ. Returns `None` if one continues the other, or if their marks
-    /// do not overlap.
+    /// Returns the index of the decision after which the two histories differ. Returns `None` if one history continues
+    /// the other, or if their marks cover no common range of the log.
     #[must_use]
     pub fn fork(&self, other: &Self) -> Option<LogIndex> {
         let ours = &self.marks.0;

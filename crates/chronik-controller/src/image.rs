@@ -47,14 +47,14 @@ pub struct MetadataImage {
     /// The topic names that contain a `.` or `_`, by their collision key.
     pub(crate) collisions: OrdMap<String, TopicName>,
     pub(crate) configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
-    /// Copied on write: a change creates a new `Arc` while an older image still holds this one.
+    /// The ACLs, which are copied on write: a change creates a new `Arc` if an older image still holds this one.
     pub(crate) acls: Arc<Acls>,
     pub(crate) client_quotas: ClientQuotas,
     pub(crate) next_producer_id: ProducerId,
-    /// A node with the default intent has no entry.
+    /// The state that operators have requested for each node. A node with the default intent has no entry.
     pub(crate) intents: OrdMap<NodeId, NodeIntent>,
     pub(crate) moves: OrdMap<(TopicId, PartitionId), PlannedMove>,
-    /// Derived from `topics`; a broker without replicas has no entry.
+    /// The number of replicas on each broker, derived from `topics`. A broker without replicas has no entry.
     pub(crate) replica_counts: OrdMap<NodeId, usize>,
 }
 
@@ -81,10 +81,11 @@ pub struct BrokerRegistration {
     pub shutting_down: bool,
     /// Whether the broker's disk is full. It then leads only partitions that no other in-sync replica can lead.
     pub disk_full: bool,
-    /// The fault of the broker's disk. With a fault, it leads or is in an ISR only where the partition needs it.
+    /// The fault of the broker's disk, if any. A broker with a fault is a leader or an ISR member only for the
+    /// partitions that need it.
     pub disk_fault: Option<DiskFault>,
-    /// Why the broker has stepped aside, set while it delays other brokers. The effect is the same as that of
-    /// `disk_fault`.
+    /// Why the broker has stepped aside. It is set while the broker delays other brokers, and has the same effect as
+    /// `disk_fault`: the broker is a leader or an ISR member only where it is needed.
     pub aside: Option<AsideCause>,
 }
 
@@ -159,8 +160,8 @@ impl MetadataImage {
         self.last_decision
     }
 
-    /// The history that other nodes compare with their own to detect a fork. Returns `None` until the cluster has the
-    /// feature level for it.
+    /// The summary of this image's decisions, which other nodes compare with their own to detect a fork of the metadata
+    /// log. Returns `None` until the feature level supports this comparison.
     #[must_use]
     pub fn history(&self) -> Option<History> {
         let end = self
@@ -241,7 +242,7 @@ impl MetadataImage {
         self.recoveries.iter().map(Arc::as_ref)
     }
 
-    /// Whether a recovery has given up this data directory.
+    /// Whether a quorum recovery has declared the voter with this node id and data directory lost.
     #[must_use]
     pub fn is_lost_voter(&self, node: NodeId, directory: DirectoryId) -> bool {
         let mut recoveries = self.recoveries();
@@ -302,7 +303,7 @@ impl MetadataImage {
             .filter(|existing| *existing != name)
     }
 
-    /// The ACLs. Two images share them, according to [`Arc::ptr_eq`], only if no ACL changed in between.
+    /// The ACLs. If [`Arc::ptr_eq`] holds for the ACLs of two images, no ACL has changed between them.
     #[must_use]
     pub const fn acls(&self) -> &Arc<Acls> {
         &self.acls

@@ -1,5 +1,5 @@
-//! The intents that operators have requested and the controller carries out: the state of a node, and the move of a
-//! partition.
+//! Intents: changes that operators have requested and that the controller carries out over time. There are two kinds:
+//! the requested state of a node, and the planned move of a partition.
 //!
 //! ```text
 //! node intent:  maintenance bool, drain u8 (3 is followed by a directory id), vote option bool
@@ -31,11 +31,11 @@ pub enum Drain {
     Draining,
     /// The node is drained, then removed from the voters, and then unregistered.
     Removing,
-    /// The node was removed. This directory cannot register again, but an empty one can.
+    /// The node was removed. It cannot register again with this data directory, but it can with an empty one.
     Removed(DirectoryId),
 }
 
-/// The replicas that a partition is to get. The entry exists while the move is queued and while its
+/// The planned move of a partition to other replicas. It stays in the image while the move is queued and while its
 /// reassignment runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedMove {

@@ -51,7 +51,8 @@ impl LogEnd {
 }
 
 /// Returns the node with the longest log, or the first such node if there is a tie. A log without a leader epoch is
-/// empty because all records below its end offset were deleted, so it still wins against a log that ends earlier.
+/// empty, because all records below its end offset were deleted. Such a log is compared by its end offset alone, so it
+/// still wins against a log that ends earlier.
 pub(crate) fn longest(ends: &[(NodeId, LogEnd)]) -> Option<NodeId> {
     let best = |has_epoch: bool| {
         let ends = ends.iter();

@@ -45,8 +45,8 @@ pub(crate) fn broker(node: NodeId) -> BrokerRegistered {
     }
 }
 
-/// Applies the records as one decision. An empty image first gets a barrier as entry 1, because a decision must be
-/// based on an earlier entry.
+/// Applies the records as one metadata entry, like a decision of the controller. An empty image first gets a barrier as
+/// entry 1, because a decision must be based on an earlier entry.
 pub(crate) fn apply(image: &mut MetadataImage, records: Vec<MetadataRecord>) {
     let last = image.applied().unwrap_or_else(|| {
         image.apply(LogIndex::new(1), &MetadataEntry::barrier());
@@ -103,7 +103,7 @@ pub(crate) fn env() -> Env {
         disk: Arc::new(RealDisk::new()),
         clock: Clock::real(),
         rng: Rng::from_entropy(),
-        // Exits are ignored, because a failing test removes the logs while their tasks still run.
+        // Calls to exit the process are ignored, because a failing test removes the logs while their tasks still run.
         exit: Exit::with(|_, _| {}),
         waits: chronik_io::Waits::default(),
     }

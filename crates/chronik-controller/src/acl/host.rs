@@ -7,7 +7,8 @@ use super::WILDCARD;
 /// A range of addresses. An IPv4 address is held as its IPv4-mapped IPv6 address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Network {
-    /// Sorts first, so that a lookup can step from one prefix length to the next.
+    /// The prefix length. It is the first field so that networks sort by it, which lets a lookup step from one prefix
+    /// length to the next.
     pub(super) prefix_len: u8,
     /// The network address. The bits after the prefix are zero.
     bits: u128,

@@ -1,4 +1,4 @@
-//! Presets of ACLs for people. A role is not stored: it stands for ordinary ACLs.
+//! Roles, which are presets of ACLs for human users. A role itself is not stored: it expands to ordinary ACLs.
 
 use super::{Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, WILDCARD};
 
@@ -31,8 +31,8 @@ impl Role {
         (ResourceType::TransactionalId, WILDCARD),
     ];
 
-    /// The DENY ACLs that accompany one of the role's ALLOW ACLs. They keep an editor of all topics, or of a prefix,
-    /// from changing the cluster's internal topics.
+    /// The DENY ACLs that accompany one of the role's ALLOW ACLs. They keep an editor from changing the cluster's
+    /// internal topics when its ALLOW covers them through the wildcard or a prefix.
     #[must_use]
     pub fn exceptions(self, allowed: &Acl) -> Vec<Acl> {
         use AclOperation::{All, AlterConfigs, Create, Delete, Write};

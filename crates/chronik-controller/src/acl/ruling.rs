@@ -131,8 +131,8 @@ pub fn authorize_any_topic_write(
         };
         authorize(config, acls, action).is_allowed()
     };
-    // No topic name has a space, so a prefix followed by one stands for the names that no narrower
-    // ACL covers.
+    // To test a prefix, authorize a made-up topic name: the prefix followed by a space. No real topic name has a space,
+    // so this name represents the topics that no narrower ACL covers.
     let mut granted = acls.topic_writes(principal, address);
     may_write(" ")
         || granted.any(|acl| match acl.pattern_type {

@@ -124,7 +124,8 @@ impl Acls {
         patterns.flat_map(Entries::iter)
     }
 
-    /// The ACLs whose pattern covers a resource: its name, its prefixes, then the wildcard.
+    /// The ACLs whose pattern covers a resource, in this order: those with its exact name, those with a prefix of its
+    /// name, and those with the wildcard.
     pub(super) fn covering<'a, 'r>(
         &'a self,
         resource: Resource<'r>,
@@ -234,7 +235,8 @@ fn remove(index: &mut Index, key: &str, entry: &Entry) -> bool {
     true
 }
 
-/// The values whose key is a prefix of `name`, longest first. Every step shortens the name.
+/// The entries of `index` whose key is a prefix of `name`, the longest prefix first. Each step of the search continues
+/// with a shorter prefix of `name`.
 fn prefixes<'a, 'n>(
     index: &'a Index,
     name: &'n str,

@@ -81,7 +81,7 @@ fn address(index: usize) -> IpAddr {
     ADDRESSES[index].parse().unwrap()
 }
 
-/// Decides for `User:a` by reading every ACL.
+/// The reference authorizer: decides whether `User:a` is allowed by scanning every ACL.
 fn scan(acls: &[Acl], from: usize, operation: AclOperation, topic: &str, default: bool) -> bool {
     use AclOperation as Op;
     let covering = acls

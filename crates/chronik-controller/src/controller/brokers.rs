@@ -68,7 +68,8 @@ pub(super) fn register(
         end_previous_broker_epoch(image, departed, request, before, records);
     }
     if let Drain::Removed(_) = image.node_intent(request.node).drain {
-        // A different directory that registers with the id of a removed node is a new node.
+        // A broker that registers with the id of a removed node but a different data directory is a new node, so the
+        // record of the removal is cleared.
         set_intent(image, request.node, NodeIntent::default(), records);
     }
     records.push(MetadataRecord::BrokerRegistered(BrokerRegistered {
@@ -84,8 +85,8 @@ pub(super) fn register(
     Ok(amends.unwrap_or(assumed))
 }
 
-/// Whether a new process may replace the registered one. If the directory is the same, its lock proves that the old
-/// process has ended. Otherwise the old session must have expired.
+/// Whether a new process may replace the registered one. If both use the same data directory, the new process holds its
+/// lock, which proves that the old process has ended. Otherwise the old session must have expired.
 fn supersedes(before: &BrokerRegistration, request: &RegisterBroker, assumed: BrokerEpoch) -> bool {
     before.broker_epoch != assumed && (before.directory_id == request.directory_id || before.fenced)
 }
@@ -97,7 +98,8 @@ fn is_same_registration(before: &BrokerRegistration, request: &RegisterBroker) -
         && before.features == request.features
 }
 
-/// Refuses a directory id that another node has registered, which means a copied directory.
+/// Rejects a directory id that another node has registered, because the data directory must then be a copy of that
+/// node's.
 fn check_directory(image: &MetadataImage, request: &RegisterBroker) -> ItemResult<()> {
     let is_taken = |broker: &&BrokerRegistration| {
         broker.node != request.node && broker.directory_id == request.directory_id
@@ -145,25 +147,30 @@ fn end_previous_broker_epoch(
     records: &mut Vec<MetadataRecord>,
 ) {
     let same_directory = before.is_some_and(|before| before.directory_id == request.directory_id);
-    // A removed broker that returns has no registered directory to compare with.
+    // Whether an unregistered broker is returning with its data. The image has no directory id to compare with, so the
+    // state that the broker reports decides.
     let returns = before.is_none() && request.directory_state != DirectoryState::Lost;
     let is_last = before.map(|before| before.broker_epoch) == request.previous_broker_epoch;
     let unsynced: BTreeSet<_> = request.unsynced.iter().collect_btree();
     let loss = |topic: &TopicImage, id: PartitionId, state: &PartitionRegistration| {
-        // A sole replica stays electable, because there is no better copy.
+        // The worst case is that the replica has lost everything. A partition's only replica is assumed to have lost
+        // just its tail, so that it stays electable: there is no better replica.
         let worst = if state.established_replica_count() == 1 && (same_directory || returns) {
             Loss::Tail
         } else {
             Loss::Everything
         };
         match request.directory_state {
-            // A different directory may be outdated, whatever state it reports.
+            // Assume the worst for a damaged log, and for a directory other than the registered one, which may be
+            // outdated whatever state it reports.
             _ if !same_directory || request.damaged.contains(&(topic.id, id)) => Some(worst),
             DirectoryState::Clean if is_last => None,
-            // An old copy of a directory also reports a clean shutdown. If it were trusted, the broker would be elected
-            // as the last leader, and a replica that returns later would be truncated to its outdated log.
+            // The clean shutdown was not that of the last registered broker epoch, so this may be an old copy of the
+            // directory. If it were trusted, the broker would be elected as the last leader, and a replica that returns
+            // later would be truncated to its outdated log.
             DirectoryState::Clean => Some(worst),
-            // The topic may have been `quorum-memory` when its last records were written.
+            // The tail may be lost if the topic is `quorum-memory`. `unsynced` is checked too, because the topic may
+            // have been `quorum-memory` when its last records were written.
             DirectoryState::Intact => {
                 let in_memory = image.durability(&topic.name) == Durability::QuorumMemory;
                 (in_memory || unsynced.contains(&(topic.id, id))).then_some(Loss::Tail)
@@ -227,8 +234,8 @@ pub(super) fn update_status(
     match request.status {
         WantedStatus::Unfenced => {
             if shutting_down {
-                // The request is from before the controlled shutdown began. The broker can be unfenced after its
-                // restart.
+                // Reject the request, because it was sent before the controlled shutdown began. The broker can be
+                // unfenced again only after it restarts.
                 return Err(ApiError::new(
                     ErrorCode::InvalidRequest,
                     format!("Broker {node} is shutting down."),
@@ -237,7 +244,8 @@ pub(super) fn update_status(
             if fenced {
                 push_status(node, false, false, records);
             }
-            // This also runs for a broker that is already unfenced, because the elections may span several entries.
+            // Elect leaders even if the broker is already unfenced. The elections may not have fit into one log entry,
+            // in which case this request is decided again for the rest.
             elect_leaderless(image, node, records);
         }
         WantedStatus::Fenced => {
@@ -300,8 +308,8 @@ pub(super) fn update_status(
 }
 
 /// Applies a change of a broker's health. A broker with a full disk or a fault hands its leaderships to healthier
-/// replicas, and takes over those of less healthy ones. It leaves each ISR that it delays and that is large enough
-/// without it, so that writes need not wait until it is removed for lagging.
+/// replicas, and takes over leaderships from less healthy replicas. It also leaves each ISR whose writes it delays, if
+/// the ISR is large enough without it. Writes then need not wait until the broker is removed for lagging.
 fn update_health(
     controller: &Controller,
     image: &MetadataImage,
@@ -329,12 +337,13 @@ fn update_health(
             cause: broker.aside,
         });
     }
-    // The partitions are checked even if the status is unchanged, because their changes may span several entries.
+    // Check the partitions even if the status is unchanged. Their changes may not have fit into one log entry, in which
+    // case this request is decided again for the rest.
     let is_active = |node| image.is_active(node);
     let in_maintenance: Vec<_> = image.brokers_in_maintenance().collect();
     for topic in image.topics() {
         let mut rules = election(image, &topic.name, &is_active, None);
-        // The image does not have this broker's new status yet.
+        // Put this broker's new status into the election rules, because the image does not have it yet.
         rules.full.retain(|other| *other != node);
         rules.full.extend(full.then_some(node));
         rules.stepped_aside.retain(|other| *other != node);
@@ -347,7 +356,8 @@ fn update_health(
             }
             let mut isr = state.isr.clone();
             isr.retain(|member| *member != node);
-            // A busy broker ranks like one in maintenance, but keeps the leaderships that it has.
+            // When this faulty broker hands over a leadership, rank busy brokers as low as brokers in maintenance. This
+            // applies only to partitions that this broker leads, so that busy brokers keep their own leaderships.
             let busy = controller
                 .busy
                 .iter()
@@ -372,13 +382,15 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // A broker that has to stay in the ISR, or is one of its two members, remains the leader while its commits
-            // do not wait. It might be unable to follow another leader, which would then be left with the only copy.
+            // A faulty leader keeps its leadership if its commits wait for no follower, and it either has to stay in
+            // the ISR or is one of only two members. As a follower it might be unable to replicate, which would leave
+            // the new leader with the only in-sync replica.
             let leads_well = broker.has_fault()
                 && controller.holdups.get(&node).is_some_and(|holdups| {
                     !isr.iter().any(|other| holdups.followers.contains(other))
                 });
-            // A coordinator needs its links to all nodes, so the partitions of internal topics move if they can.
+            // The exception for an ISR of two does not cover internal topics. Their leaders are coordinators, which
+            // need working links to all nodes, so their leadership moves if it can.
             let is_pair = state.isr.len() == 2 && !topic.name.is_internal();
             if leads_well
                 && state.leader == Some(node)
@@ -420,7 +432,7 @@ fn elect_leaderless(image: &MetadataImage, node: NodeId, records: &mut Vec<Metad
     }
 }
 
-/// Unregisters a broker. A partition whose only replica it had stays offline until it returns.
+/// Unregisters a broker. A partition that has its only replica on this broker stays offline until the broker returns.
 pub(super) fn remove(
     image: &MetadataImage,
     voters: &BTreeSet<NodeId>,

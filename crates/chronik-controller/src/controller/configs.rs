@@ -23,13 +23,14 @@ use crate::{record_losses, registry_topic};
 
 /// The longest name or value of a configuration, in bytes: what Kafka's own records can hold.
 const TEXT_BYTES_MAX: usize = 32_767;
-/// The longest name of a group or subscription that gets its first configuration, in bytes.
+/// The limit on the name of a group or a client metrics subscription, in bytes. It is checked only when the resource
+/// gets its first configuration.
 const RESOURCE_NAME_BYTES_MAX: usize = 255;
 /// The limits on the number and the total size of one resource's configurations.
 const CONFIGS_MAX: usize = 1_000;
 const CONFIGS_BYTES_MAX: usize = 1 << 20;
-/// The limit on groups and client metrics subscriptions with configurations. Unlike topics and brokers, they can be
-/// configured without existing.
+/// The limit on the number of groups and client metrics subscriptions that have configurations. It is needed because,
+/// unlike topics and brokers, they can be configured without existing.
 pub(super) const NAMED_RESOURCES_MAX: usize = 100_000;
 
 pub(super) fn alter(
@@ -99,8 +100,8 @@ fn alter_one(
         apply_op(resource, name, op, &mut after)?;
     }
     if let ConfigResource::Topic(name) = resource {
-        // AlterConfigs removes every configuration that it does not name, which must not end the schema registry's
-        // ownership of the topic by accident.
+        // Reject an AlterConfigs request that omits the schema registry's ownership flag. AlterConfigs removes every
+        // configuration that it does not name, so it could end the registry's ownership of the topic by accident.
         let is_dropped = alteration.replace && !after.contains_key(registry_topic::OWNED);
         if is_dropped && registry_topic::is_owned(&before) {
             return Err(registry_topic::refusal(
@@ -349,8 +350,8 @@ fn differences(
         .collect()
 }
 
-/// Checks the feature levels that these configurations need. Otherwise an older controller would reject every later
-/// change of the topic.
+/// Checks that the cluster has the feature levels that these configurations need. Without this check, an older
+/// controller that does not know a stored configuration would reject every later change of the topic.
 pub(super) fn check_levels(
     image: &MetadataImage,
     configs: &BTreeMap<String, String>,

@@ -15,7 +15,7 @@ use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
 use crate::record::MetadataRecord;
 
-/// Any user may create tokens, so their number and size are limited.
+/// The limit on delegation tokens in the cluster. It is needed because any user may create tokens.
 pub(super) const TOKENS_MAX: usize = 50_000;
 pub(crate) const TOKENS_PER_OWNER_MAX: usize = 2_000;
 /// The limit on the total length of a token's owner, requester and renewers.
@@ -109,7 +109,8 @@ fn first_decoy_key(stored: &Credentials, key: &SecretBytes) -> Option<Credential
     is_first.then(|| CredentialRecord::DecoyKeySet(key.clone()))
 }
 
-/// Creates the admin user, and returns whether it got the credentials. An existing user keeps its password.
+/// Creates the admin user, and returns whether the credentials of the request were stored. They are not stored for an
+/// existing user, which keeps its password.
 pub(super) fn create_admin(
     image: &MetadataImage,
     request: &CreateAdmin,

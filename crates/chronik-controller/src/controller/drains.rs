@@ -64,7 +64,8 @@ pub(super) fn drain(
     };
     set_intent(image, node, NodeIntent { drain, ..intent }, records);
     let mut plan = queue_whole(image, planner, MoveCause::Drain, records);
-    // The rejection for an offline partition already names the next step.
+    // Add advice only if no unplaced partition is offline, because the rejection for an offline partition already names
+    // the next step.
     if plan.unplaced.iter().all(|item| item.reason != OFFLINE) {
         let may_shrink = drain == Drain::Removing && shrink != Shrink::AllTopics;
         advise(image, &mut plan, (node, remaining), may_shrink);

@@ -56,7 +56,8 @@ struct Elections<'a> {
     image: &'a MetadataImage,
     kind: ElectionType,
     log_ends: Option<&'a LogEnds>,
-    /// A partition that is named twice is changed only once.
+    /// The partitions that this request has already changed, so that a partition that is named twice is changed only
+    /// once.
     changed: BTreeSet<(&'a str, PartitionId)>,
     records: &'a mut Vec<MetadataRecord>,
 }
@@ -184,8 +185,8 @@ impl<'a> Elections<'a> {
             .iter()
             .find(|node| end_of(node).is_none())
         {
-            // A node of an older release does not collect log ends if there is no choice between replicas, so missing
-            // ones are not an error here.
+            // A missing log end is not an error if there is only one candidate, or if it is that of an ELR member. A
+            // node of an older release collects no log ends when there is no choice between replicas.
             Some(_)
                 if unclean_candidates.len() == 1
                     || unclean_candidates
@@ -211,9 +212,9 @@ impl<'a> Elections<'a> {
 /// Updates partitions after a configuration change: the ELR depends on `min.insync.replicas`, and enabling unclean
 /// election may give a partition a leader.
 ///
-/// A higher `min.insync.replicas` always raises the partition epoch, so that AlterPartition is rejected from a leader
-/// that still commits with the old value. Otherwise the replicas that the leader removes would enter the ELR without
-/// all committed records.
+/// Raising `min.insync.replicas` always bumps the partition epoch, so that the controller rejects AlterPartition from a
+/// leader that still commits with the old value. Otherwise the replicas that this leader removes from the ISR would
+/// enter the ELR without having all committed records.
 pub(super) fn update_partitions_for_configs(
     image: &MetadataImage,
     records: &mut Vec<MetadataRecord>,

@@ -2,7 +2,8 @@
 //!
 //! Every registered broker must support the level, including fenced brokers, which may return. The levels that define
 //! the metadata format are never lowered, because an older release could not read the existing metadata.
-//! `transaction.version` depends on level 4 of `chronik.version`, and the features of the group protocols on level 7.
+//! `transaction.version` requires level 4 of `chronik.version`, and the features of the group protocols require level
+//! 7.
 
 use std::collections::BTreeMap;
 
@@ -123,7 +124,8 @@ fn check(
     Ok(())
 }
 
-/// `chronik_level` is the level of `chronik.version` after the request.
+/// Checks that `chronik.version` is high enough for the updated feature. `chronik_level` is the level of
+/// `chronik.version` after the request.
 fn check_dependency(update: &FeatureUpdate, chronik_level: i16) -> Result<(), String> {
     let name = &update.feature;
     let level = update.level;

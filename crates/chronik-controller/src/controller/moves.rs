@@ -18,7 +18,7 @@ use crate::intent::{Drain, MoveCause, NodeIntent, PlannedMove};
 use crate::operation::{AdvanceMovesResult, Move, Plan, Unplaced};
 use crate::record::{MetadataRecord, PartitionRegistration};
 
-/// The cause of a move that AlterPartitionReassignments started.
+/// The cause that is reported for a partition move that was started through Kafka's AlterPartitionReassignments API.
 pub const KAFKA_REASSIGNMENT: &str = "kafka-api";
 
 /// The limit on the records of one step, so that leaderships move in small batches.
@@ -39,7 +39,8 @@ pub(super) fn can_replicate(image: &MetadataImage, node: NodeId) -> bool {
     broker.is_some_and(|broker| broker.is_active() && broker.is_healthy())
 }
 
-/// Finishes what is complete, and starts queued moves while fewer than `concurrent_max` copy data.
+/// Takes one step of the planned moves. Finishes the moves that are complete, and starts queued moves as long as fewer
+/// than `concurrent_max` moves are replicating data.
 pub(super) fn advance(
     controller: &Controller,
     image: &MetadataImage,
@@ -63,7 +64,8 @@ pub(super) fn advance(
         let copies = new
             .clone()
             .any(|node| !state.former_replicas().contains(node));
-        // A move that waits for a node does not count towards `concurrent_max`, because it would block all other moves.
+        // A move that waits for an unavailable node does not count towards `concurrent_max`. Otherwise it would block
+        // all other moves.
         let can_run = state.leader.is_some()
             && new
                 .all(|node| can_replicate(image, *node) || state.former_replicas().contains(node));
@@ -87,7 +89,8 @@ pub(super) fn advance(
             advanced.finished += 1;
         }
     }
-    // Every change of leader costs clients a retry, so a rebalance makes all of them at its end.
+    // A rebalance elects all preferred leaders together when its last move has finished, because every leader change
+    // makes clients retry.
     if has_rebalanced && advanced.finished as usize == image.planned_move_count() {
         let elected = records.iter().filter_map(|record| match record {
             MetadataRecord::PartitionChanged {
@@ -108,16 +111,17 @@ pub(super) fn advance(
             push_change(topic, id, started, records);
         }
     }
-    // Removals complete only in a step without other records, because a move that starts in this step may target the
-    // node.
+    // Complete node removals only in a step that has no other records, because a move that starts in this step may put
+    // a replica on the node that is being removed.
     if records.is_empty() {
         advanced.removed = complete_removals(controller, image, records);
     }
     advanced
 }
 
-/// Moves all partitions but `except` to their preferred leaders. The first ones move at once. The rest become planned
-/// moves with unchanged replicas, which complete in batches.
+/// Moves the leadership of all partitions, other than those in `except`, to their preferred replicas. The first
+/// `MOVED_AT_ONCE` leaderships move immediately. The rest become planned moves with unchanged replicas, which later
+/// steps complete in batches.
 pub(super) fn elect_preferred(
     image: &MetadataImage,
     except: &BTreeSet<(TopicId, PartitionId)>,
@@ -231,8 +235,8 @@ fn stop_draining(
     records: &mut Vec<MetadataRecord>,
 ) {
     let before = image.node_intent(node);
-    // If the removal has not yet taken the node out of the voters, the node stays a voter. Raft may be removing it at
-    // this moment, so the intent must request the vote explicitly.
+    // A node whose removal is cancelled stays a voter if it still is one. Raft may be removing it from the voters at
+    // this moment, so the node's intent must explicitly say that it votes.
     let keeps_vote = before.drain == Drain::Removing && controller.voters.contains(&node);
     let intent = NodeIntent {
         drain: Drain::Off,
@@ -319,7 +323,7 @@ fn cancel_where(
     plan
 }
 
-/// Drops the moves that would add a replica on a node that is being unregistered, and have not begun.
+/// Drops the planned moves that have not begun and would add a replica on `node`, which is being unregistered.
 pub(super) fn forget_moves_to(
     image: &MetadataImage,
     node: NodeId,

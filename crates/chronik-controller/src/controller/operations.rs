@@ -1,6 +1,6 @@
-//! Checks a cluster operation and records its intent. `moves` carries it out step by step.
+//! Validates a cluster operation and records it in the metadata. The `moves` module then carries it out step by step.
 //!
-//! An operation is accepted whole or not at all. Only a rebalance goes ahead without the partitions
+//! An operation is accepted completely or not at all. The only exception is a rebalance, which skips the partitions
 //! that it cannot place.
 
 use std::collections::BTreeSet;
@@ -102,13 +102,15 @@ fn rebalance(
     if dead.is_empty() {
         idle.clone()?;
     }
-    // Moves in progress may be waiting for a dead node, so it is replaced without waiting for them.
+    // Move the replicas off dead nodes even if other moves are in progress, because those moves may be waiting for a
+    // dead node.
     planner.evacuate(&dead, Shrink::NoTopic);
     if idle.is_ok() {
         planner.rebalance();
     }
     let plan = queue(planner, MoveCause::Rebalance, records);
-    // If there are moves, the preferred leaders are elected when the last one completes.
+    // Elect the preferred leaders now if the plan has no moves. Otherwise they are elected when the last move
+    // completes.
     if idle.is_ok() && plan.moves.is_empty() {
         moves::elect_preferred(image, &BTreeSet::new(), records);
     }
@@ -326,7 +328,8 @@ fn set_replication_factor(
             ));
         }
         for (id, state) in topic.partitions() {
-            // A stalled move is replaced: it may never end, and may be impossible to cancel.
+            // A stalled move is replaced instead of causing a rejection, because it may never end and may be impossible
+            // to cancel.
             let is_stalled = image.move_stall(topic, id, state).is_some();
             if image.final_replicas(topic.id, id, state).len() != factor && !is_stalled {
                 check_settled(image, topic, id, state)?;

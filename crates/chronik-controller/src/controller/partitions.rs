@@ -79,7 +79,7 @@ fn create_one(
         ));
     }
     if topic.name.is_internal() {
-        // I9: a group's coordinator depends on the number of partitions.
+        // An internal topic cannot grow, because the number of partitions determines each group's coordinator (I9).
         return Err(ApiError::new(
             ErrorCode::InvalidPartitions,
             format!(
@@ -172,9 +172,9 @@ pub(super) fn alter(
     Ok(results)
 }
 
-/// Whether a replica may be in the ISR. A broker with a full disk joins the ISR of a user topic only while it is below
-/// `min.insync.replicas`, so that open transactions can end. In every topic, a broker that has stepped aside joins an
-/// ISR that it would delay only while that ISR is too small.
+/// Whether a replica may be in the ISR. A broker with a full disk may join the ISR of a user topic only while the ISR
+/// is below `min.insync.replicas`. It is admitted then so that open transactions can end. In any topic, a broker that
+/// has stepped aside and would delay writes may join only while the ISR is too small.
 pub(super) fn may_follow(
     controller: &Controller,
     image: &MetadataImage,
@@ -189,7 +189,8 @@ pub(super) fn may_follow(
     state.isr.contains(&node) || least.is_none_or(|least| state.isr.len() < least)
 }
 
-/// The checks are in Kafka's order, which distinguishes a stale leader from a stale controller.
+/// Decides the ISR proposal for one partition. The checks are in Kafka's order, which distinguishes a stale leader from
+/// a stale controller.
 fn alter_one(
     controller: &Controller,
     image: &MetadataImage,
@@ -222,7 +223,8 @@ fn alter_one(
     if !known || proposed.len() != item.isr.len() || proposed.is_empty() {
         return refuse(ErrorCode::InvalidRequest);
     }
-    // A proposal without any current ISR member hands the leadership to a replica that has records which the ISR lacks.
+    // A proposal that contains no current ISR member is a handover: the leader yields to a replica that has records
+    // which the ISR members lack.
     let is_yield = before.isr.iter().all(|node| !proposed.contains(node));
     let eligible = item.isr.iter().all(|(node, broker_epoch)| {
         image.broker(*node).is_some_and(|broker| {
@@ -258,10 +260,10 @@ fn alter_one(
     }
 }
 
-/// Removes from `isr` the followers with a full disk or a fault that it does not need, starting with those that are
-/// only now joining. Otherwise the high watermark would wait for them until they are removed for lagging. Once all new
-/// replicas of a reassignment are in sync, the replicas that it removes do not count towards the ISR's size. If they
-/// did, new replicas with a full disk would be dropped, and the reassignment could never complete.
+/// Removes followers with a full disk or a fault from `isr`, as long as it stays large enough. Followers that are only
+/// now joining are removed first. If they stayed, the high watermark would wait for them until they are removed for
+/// lagging. Once all new replicas of a reassignment are in sync, the outgoing replicas do not count towards the ISR's
+/// size. Otherwise new replicas with a full disk would be dropped, and the reassignment could never complete.
 fn drop_unneeded_unhealthy_followers(
     controller: &Controller,
     image: &MetadataImage,

@@ -31,8 +31,9 @@ impl MetadataImage {
         let rules = election(self, &topic.name, &is_active, None);
         rules.change(state, &[])?.leader?;
         let is_unclean = !state.elr.iter().any(|node| is_active(*node));
-        // After an unclean election, a longer log outside the ELR may belong to the history that this election
-        // discarded.
+        // Replicas outside the ELR are candidates only if this election is unclean, or if the partition has never had
+        // an unclean election. Otherwise their logs may be longer only because they hold records that the earlier
+        // unclean election discarded.
         let admits_others = is_unclean || state.unclean_epoch.is_none();
         let takes_part = |node: &NodeId| {
             is_active(*node)

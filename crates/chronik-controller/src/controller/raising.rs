@@ -57,10 +57,10 @@ fn is_catching_up(image: &MetadataImage, topic: &TopicImage) -> bool {
     })
 }
 
-/// Returns the partition with one more replica. The broker is chosen by, in this order: good health and free disk
-/// space, an unused rack, the fewest replicas of the topic, and the fewest replicas overall. It becomes the preferred
-/// leader if the current one leads more of the topic's partitions; otherwise a node that started alone would lead all
-/// of them for ever.
+/// Returns the partition with one more replica. The broker is chosen by these criteria, in order: good health and free
+/// disk space, an unused rack, the fewest replicas of the topic, and the fewest replicas overall. The new replica
+/// becomes the preferred leader if that evens out the topic's leaderships. Without this, a node that started alone
+/// would lead all the partitions for ever.
 fn add_replica(
     image: &MetadataImage,
     topic: &TopicImage,

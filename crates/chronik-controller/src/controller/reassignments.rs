@@ -94,8 +94,9 @@ fn check_factor(
     ))
 }
 
-/// Reverts to the former replicas at once. If too few of them are in sync, the added replicas stay until enough are.
-/// Fails if no former replica could lead, because the added replicas then have records that the former ones lack.
+/// Cancels a reassignment by reverting to the former replicas. That takes effect at once if enough former replicas are
+/// in sync. Otherwise the added replicas stay until that is the case. Fails if no former replica could lead, because
+/// the added replicas then have records that the former ones lack.
 pub(super) fn cancel(
     rules: &Election<'_>,
     topic: &TopicImage,

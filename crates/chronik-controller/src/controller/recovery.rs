@@ -1,9 +1,8 @@
-//! What a recovery from a lost majority changes in the metadata.
+//! The metadata changes that are made when a cluster is recovered after losing the majority of its voters.
 //!
-//! The lost voters may have committed entries that no survivor has. Epochs and producer ids therefore
-//! skip ahead of anything that those entries can have handed out, which keeps I3. Brokers that did not
-//! respond are fenced (I5), and the replicas of lost voters count as empty.
-//! Out of scope: finding the survivors, and changing the voters.
+//! The lost voters may have committed entries that no survivor has. Epochs and producer ids therefore skip past any
+//! value that those entries could have assigned, which upholds I3. Brokers that did not respond are fenced (I5), and
+//! the replicas on lost voters count as empty. Out of scope: finding the survivors, and changing the voters.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +17,8 @@ use crate::image::MetadataImage;
 use crate::quorum_recovery::QuorumRecovery;
 use crate::record::{MetadataRecord, PartitionRegistration};
 
-/// How far epochs skip ahead. It exceeds the changes of one partition that a survivor can have missed, and allows
-/// 20,000 recoveries before an overflow.
+/// How far epochs skip ahead. The gap is larger than the number of changes to one partition that a survivor can have
+/// missed. It still allows 20,000 recoveries before an epoch overflows.
 const EPOCH_GAP: i32 = 100_000;
 /// How far producer ids skip ahead: a million blocks.
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
@@ -40,7 +39,8 @@ pub struct RecoveryPlan {
 /// What happens to a partition that has no in-sync replica on a survivor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PartitionRisk {
-    /// The partition is offline until a broker returns that did not respond and is not a voter.
+    /// The partition is offline until a broker with one of its ISR or ELR replicas returns. That broker did not respond
+    /// during the recovery, but is not one of the lost voters.
     WaitsForBroker,
     /// The partition is offline until the operator elects an out-of-sync replica.
     NeedsUncleanElection,
@@ -87,7 +87,8 @@ impl RecoveryPlan {
         plan
     }
 
-    /// Voter changes from before the loss must not be carried out on the recovered quorum.
+    /// Clears the pending voter changes of `nodes`, because changes requested before the loss must not be carried out
+    /// on the recovered quorum.
     fn clear_votes(&mut self, image: &MetadataImage, nodes: impl Iterator<Item = NodeId>) {
         for node in nodes {
             let mut intent = image.node_intent(node);
@@ -153,7 +154,8 @@ fn recover_partition(
     after.leader_epoch = LeaderEpoch::new(before.leader_epoch.get().saturating_add(EPOCH_GAP));
     after.partition_epoch =
         PartitionEpoch::new(before.partition_epoch.get().saturating_add(EPOCH_GAP));
-    // The lost entries may have taken the new leader out of the ISR, so a follower can be ahead of it.
+    // Treat a change of leader as unclean if a replica was lost. The lost metadata entries may have removed the new
+    // leader from the ISR, so a follower can be ahead of it.
     let keeps_leader = before.leader.is_some() && before.leader == after.leader;
     if !keeps_leader && !before.replicas.iter().all(is_left) {
         after.unclean_epoch = Some(after.leader_epoch);

@@ -1,6 +1,7 @@
 //! Checks a request to recreate the partitions of lost nodes. `planner/recreation.rs` places them.
 //!
-//! The operator must name the lost nodes, so that a node that is only restarting at that moment loses no data.
+//! The operator must name the lost nodes, so that the partitions of a node that is merely restarting are not recreated
+//! empty.
 
 use chronik_types::NodeId;
 

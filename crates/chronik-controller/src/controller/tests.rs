@@ -113,7 +113,8 @@ impl World {
         let before = self.image.clone();
         match self.image.apply(index, &entry) {
             ApplyOutcome::Applied(delta) => {
-                // A delta may include a value that was set without changing, but it never omits a change.
+                // Check that the delta covers every change between the two images. It may contain more, such as a value
+                // that was set again without changing.
                 let mut both = delta.clone();
                 both.merge(&MetadataDelta::between(&before, &self.image));
                 assert_eq!(both, delta);

@@ -37,8 +37,8 @@ fn is_on(configs: &Configs, name: &str) -> bool {
     configs.get(name).is_some_and(|value| is_true(value))
 }
 
-/// Applies the rules of tiered storage to the already validated configurations of a new or changed topic, and keeps or
-/// removes [`STORE`] in them.
+/// Applies the rules of tiered storage to the configurations of a new or changed topic, which have already passed the
+/// general validation. Keeps [`STORE`] in `after` while tiering is enabled, and removes it otherwise.
 pub(super) fn complete(
     settings: &ControllerSettings,
     image: &MetadataImage,
@@ -64,8 +64,8 @@ pub(super) fn complete(
         }
         image.check_level(Capability::Tiering)?;
     }
-    // A change of only `STORE` skips the checks, because broker defaults that have changed meanwhile must not keep the
-    // topic from getting its store.
+    // Skip the checks if only `STORE` changes. Broker defaults may have changed since tiering was enabled, and that
+    // must not prevent the topic's store from being recorded.
     if !before
         .iter()
         .filter(|(name, _)| *name != STORE)

@@ -1,6 +1,7 @@
 //! Topics: creation and deletion.
 //!
-//! A topic has its partitions, with leaders and ISRs, as soon as it exists, because all its records are in one entry.
+//! A topic has its partitions, with leaders and ISRs, as soon as it exists, because all metadata records of its
+//! creation are in one log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -233,7 +234,8 @@ fn placed(
         name == registry_topic::OWNED && value.as_deref().is_some_and(registry_topic::is_true)
     };
     let factor = match topic.replication_factor {
-        // A coordinator's topic starts on the brokers that exist, and gains replicas as others join.
+        // The replication factor of a coordinator's internal topic is capped at the number of known brokers. The topic
+        // gains replicas later, as more brokers join.
         -1 if topic.name == CONSUMER_OFFSETS => up_to(settings.offsets_replication_factor),
         -1 if topic.name == TRANSACTION_STATE => up_to(settings.transactions_replication_factor),
         -1 if topic.name == registry_topic::TOPIC && topic.configs.iter().any(is_owned) => {
@@ -255,7 +257,7 @@ fn placed(
     })
 }
 
-/// Appends to the reason for a failed placement that draining brokers did not count.
+/// Appends a note to `why`, the reason for a failed placement, that names the draining brokers which were not counted.
 pub(super) fn with_draining(image: &MetadataImage, why: String) -> String {
     let draining: Vec<_> = image.draining_nodes().map(|n| n.to_string()).collect();
     if draining.is_empty() {
@@ -424,8 +426,8 @@ pub(super) fn new_partitions(
     })
 }
 
-/// Deletes topics. A duplicate name or id gets a single error response, and so do a name and an id of the same topic.
-/// As in Kafka, these count as mistakes, and the topic is not deleted.
+/// Deletes topics. As in Kafka, a topic that the request names twice is not deleted, and gets a single error response.
+/// That applies to a duplicate name, a duplicate id, and the name and id of the same topic.
 pub(super) fn delete(
     image: &MetadataImage,
     request: &DeleteTopics,

@@ -88,7 +88,7 @@ pub(super) fn check_quorum_without(
             "{cause}; make another node a voter first with `chronik cluster add-voter {successor}`."
         ));
     }
-    // Removing a voter that is down can only increase the share of running voters.
+    // A voter that is down needs no majority check, because removing it can only increase the share of running voters.
     if is_down {
         return Ok(());
     }

@@ -43,7 +43,8 @@ fn token(id: &str, owner: &str) -> Arc<DelegationToken> {
     })
 }
 
-/// Each change has a user, a mechanism, and the iteration count unless it is a deletion.
+/// Builds an AlterScramCredentials request. Each change has a user, a mechanism, and an iteration count, which is
+/// `None` for a deletion.
 fn alter(changes: &[(&str, Option<ScramMechanism>, Option<i32>)]) -> ControllerRequest {
     let alterations = changes
         .iter()

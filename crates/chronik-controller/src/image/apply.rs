@@ -1,7 +1,8 @@
 //! Applies log entries to the image. This never fails and never makes a decision.
 //!
-//! Upholds invariant I15: an entry that was decided on a different state changes only the applied index, in the same
-//! way on every node. A record about something that does not exist changes nothing; the controller never writes one.
+//! Upholds invariant I15: if an entry was decided on a state other than the current one, every node only advances its
+//! applied index and ignores the records. A record about something that does not exist changes nothing, although the
+//! controller never writes such a record.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,8 +50,8 @@ impl MetadataImage {
         ApplyOutcome::Applied(delta)
     }
 
-    /// Asserts that the delta matches the image, because brokers look up the delta's items there. The two agree for any
-    /// records, so no stored entry can fail this check.
+    /// Asserts that the delta matches the image, because brokers look up the delta's items in the image. `replay` keeps
+    /// the two consistent for any records, so a failure means a bug and cannot be caused by a stored entry.
     fn check_delta(&self, delta: &MetadataDelta) {
         for (id, changed) in &delta.topics {
             let topic = self.topics.get(id);
@@ -154,8 +155,8 @@ impl MetadataImage {
                 id: *id,
             }),
             MetadataRecord::QuorumRecovered(recovery) => {
-                // The marks are cleared, because the operator has chosen this history even for nodes whose logs were
-                // longer.
+                // Clear the controllers' marks, so that no fork is reported after a recovery. The operator has chosen
+                // this history for all nodes, even those whose logs were longer.
                 self.marks = Marks::default();
                 self.recoveries.push_back(Arc::new(recovery.clone()));
                 delta.cluster = true;
@@ -349,7 +350,8 @@ impl MetadataImage {
 
     fn replay_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
         let mut configs = self.configs.get(resource).cloned().unwrap_or_default();
-        // The map is taken out first, because with a second reference each record of an entry would copy all of it.
+        // Remove the image's reference to the map first. Otherwise `Arc::make_mut` would copy the whole map for each
+        // record of an entry.
         self.configs.remove(resource);
         let map = Arc::make_mut(&mut configs);
         match value {

@@ -25,18 +25,19 @@ pub enum Capability {
     Registry,
     /// Importing topics, to which an older node would let clients write.
     Import,
-    /// The backup, which would lack the partitions that an older node leads.
+    /// The backup. It would be incomplete, because an older node does not back up the partitions that it leads.
     Backup,
-    /// Tiered storage, whose evicted records an older leader would mistake for deleted ones.
+    /// Tiered storage. An older leader would mistake records that were evicted to the store for deleted records.
     Tiering,
     /// The leader epochs and transactional ids that an import keeps from its source, which an older node would reject
     /// or lose.
     CutOver,
-    /// `internal.segment.bytes`. An older controller would refuse every later change of its topic.
+    /// The topic configuration `internal.segment.bytes`. An older controller would reject every later change of a topic
+    /// that has it.
     SmallSegments,
     /// Tables, which an older node would not write.
     Tables,
-    /// The back-off of share groups. An older leader would deliver at once.
+    /// The release back-off of share groups. An older leader would ignore it and redeliver a released record at once.
     ReleaseBackoff,
 }
 
@@ -88,8 +89,8 @@ impl MetadataImage {
         features.any(|f| f.name == ChronikVersion::NAME && f.max >= level as i16)
     }
 
-    /// An active node that does not support a level. Requests that deal with lost nodes check this instead of the
-    /// finalised level, because lost nodes keep the level from being finalised.
+    /// Returns an active node that does not support `level`, if there is one. Requests that deal with lost nodes check
+    /// this instead of the finalised level, because the level cannot be finalised while lost nodes are registered.
     #[must_use]
     pub fn running_node_without(&self, level: ChronikVersion) -> Option<NodeId> {
         let mut nodes = self.brokers().map(|broker| broker.node);

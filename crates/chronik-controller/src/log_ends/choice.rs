@@ -1,10 +1,10 @@
 //! Chooses a leader for a partition whose ISR is empty, by comparing the log ends of its replicas.
 //!
-//! After all replicas have restarted, a disk that has lost its last synced records cannot be distinguished from a disk
-//! whose last write was torn. Only a comparison with another replica shows the difference, so the replica with the
-//! longest log becomes the leader. Upholds invariant I1: an ineligible replica is elected only if its log contains the
-//! log of the best eligible replica. Out of scope: electing an ineligible replica that has also missed the last
-//! deletion of records, even though the eligible replica may have lost its tail.
+//! After all replicas have restarted, a replica cannot tell whether its disk has lost the last synced records or only
+//! had a torn last write. Only a comparison with another replica shows the difference, so the replica with the longest
+//! log becomes the leader. Upholds invariant I1: an ineligible replica is elected only if its log contains the log of
+//! the best eligible replica. Out of scope: an ineligible replica that has missed the last deletion of records. It is
+//! not elected, even if the eligible replica has lost its tail.
 //!
 //! ```text
 //! log tail:      log end, log start i64, is intact bool, list of (leader epoch i32, its end i64)
@@ -81,8 +81,8 @@ impl PendingElection {
             .candidates
             .iter()
             .filter_map(|candidate| Some((candidate, tail_of(candidate.node)?)))
-            // A replica with an offline log is skipped, because as leader it would prevent the election of a replica
-            // that returns later.
+            // Skip a replica whose log is offline. If it became the leader, a usable replica that returns later could
+            // not be elected.
             .filter(|(_, tail)| tail.end.is_usable)
             .collect();
         reported.sort_by_key(|(candidate, tail)| (!tail.is_intact, !candidate.is_eligible));
@@ -116,8 +116,8 @@ impl PendingElection {
 }
 
 impl LogTail {
-    /// Whether this log has every record of `other`, and no record that `other` has deleted. A later leader epoch alone
-    /// does not prove this, because the records of that epoch may never have been committed.
+    /// Whether this log has every record of `other`, and no record that `other` has deleted. It is not enough that this
+    /// log ends in a later leader epoch, because the records of that epoch may never have been committed.
     fn contains(&self, other: &Self) -> bool {
         let has_its_end = |(epoch, end): &(LeaderEpoch, Offset)| {
             other.end.offset == Offset::ZERO

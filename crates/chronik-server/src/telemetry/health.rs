@@ -1,6 +1,6 @@
 //! The progress of the node's start-up, for `/readyz`, the service manager and tests.
 //!
-//! Everything that start-up waits for is a stage here, so that each wait has a name and a reason.
+//! Everything that start-up waits for is a [`Stage`], so that the node can always report what it is waiting for.
 
 use std::fmt;
 
@@ -47,7 +47,7 @@ pub enum FilesStatus {
     Pending,
     /// The files were rejected, or applying them takes too long. The node is ready without them.
     NotApplied,
-    /// The changes in the files are applied, but the cluster differs from the files in other ways.
+    /// The changes that the files call for are applied, but the cluster still differs from the files in other ways.
     Drifted,
     /// The files are applied, or there are none.
     Applied,
@@ -60,8 +60,8 @@ pub struct Health(watch::Sender<Progress>);
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     stage: Stage,
-    /// The latest stage reached. A start-up that retries returns to an earlier stage, which is then not logged at INFO
-    /// again.
+    /// The furthest stage reached so far. A start-up that retries goes through earlier stages again, and this field
+    /// keeps them from being logged at INFO twice.
     furthest: Stage,
     files: FilesStatus,
     cut_off_since: Option<Instant>,
@@ -77,8 +77,8 @@ impl Health {
         }))
     }
 
-    /// Since when this node has received no metadata, or `None` if it receives it. Meanwhile other nodes may have
-    /// replaced it without its knowledge.
+    /// Returns when this node stopped receiving metadata, or `None` if it is receiving metadata. While the node is cut
+    /// off, other nodes may have replaced it without its knowledge.
     pub(crate) fn cut_off_since(&self) -> Option<Instant> {
         self.0.borrow().cut_off_since
     }

@@ -1,7 +1,7 @@
 //! The log levels of the running process, exposed as Kafka's broker loggers.
 //!
-//! The binary owns the log filter and passes its levels to the node. A node in a simulation is given none. Loggers are
-//! named after the targets of log lines, which are crates and their modules.
+//! The binary owns the log filter, and gives the node access to it through [`LogLevels`]. A node in a simulation has no
+//! log levels. Loggers are named after the targets of log lines, which are crates and their modules.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -76,7 +76,7 @@ pub trait LogLevels: Send + Sync {
     fn change(&self, changes: &[(String, Option<LogLevel>)]);
 }
 
-/// A log without levels.
+/// The [`LogLevels`] of a node that has no log filter. It lists no loggers and ignores changes.
 pub(crate) struct NoLogLevels;
 
 impl LogLevels for NoLogLevels {

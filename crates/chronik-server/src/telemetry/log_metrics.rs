@@ -1,4 +1,4 @@
-//! The metrics of the journal, of checkpoints, of the log cleaner and of the scrub.
+//! The metrics of the journal, checkpoints, the log cleaner, and the scrub that verifies segments.
 
 use std::time::Duration;
 
@@ -81,8 +81,8 @@ pub(crate) fn add_integrity(scrape: &mut Scrape, stats: &IntegrityStats) {
     scrape.gauge("corrupt_ranges", help, stats.ranges_corrupt);
 }
 
-/// Each running total is a counter, and is also served under its former name. OpenMetrics forbids
-/// a counter `x_total` beside another metric `x`, so the two names differ by more than the suffix.
+/// Adds each running total twice: as a counter, and under its former name. OpenMetrics forbids a counter `x_total`
+/// beside another metric `x`, so the two names differ by more than the `_total` suffix.
 fn add_totals(scrape: &mut Scrape, logs: &LogStats) {
     const ALIAS: &str = "Former name of the preceding counter.";
     for (name, alias, help, total) in [

@@ -1,5 +1,5 @@
-//! Remembers the reasons of recent rejections, so that each is logged once. A rejected peer or client retries at once,
-//! for as long as the cause lasts.
+//! Remembers the reasons of recent rejections, so that each is logged only once. Otherwise a rejected peer or client
+//! would flood the log, because it keeps retrying for as long as the cause lasts.
 
 use std::collections::BTreeMap;
 

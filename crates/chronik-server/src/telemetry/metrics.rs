@@ -230,7 +230,8 @@ impl Metrics {
         self.panicked_connections.inc();
     }
 
-    /// The counters behind the console's charts. Latency is cumulative counts by upper bound in seconds.
+    /// The counters behind the console's charts. Latency is a list of histogram buckets, each with its upper bound in
+    /// seconds and its cumulative count.
     pub(crate) fn traffic(&self) -> Value {
         json!({
             "produced_bytes": self.produced_bytes.get(),
@@ -240,8 +241,8 @@ impl Metrics {
         })
     }
 
-    /// The counters of [`Self::traffic`], for the history. `produced_records` is 0 here, because records are counted by
-    /// topic.
+    /// The counters of [`Self::traffic`], as a sample for the traffic history. `produced_records` is left at 0, because
+    /// records are counted per topic and not here.
     pub(crate) fn traffic_counters(&self) -> TrafficCounters {
         let buckets = self.produce_latency().into_iter();
         TrafficCounters {

@@ -61,7 +61,7 @@ pub(crate) fn add_metrics(scrape: &mut Scrape, env: &Env) {
 
 /// Logs when a stall begins and ends. Runs until it is aborted.
 pub(crate) async fn log(env: Env) {
-    // By cause: when the stall was first seen, and whether it was logged.
+    // For each cause, when its stall was first seen and whether the stall was logged.
     let mut seen: BTreeMap<WaitCause, (Instant, bool)> = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;

@@ -15,7 +15,8 @@ use chronik_types::{Instant, TopicId, TopicName};
 use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
 
-/// The limit on topics with series of their own. It allows 10,000 series, like the limit for consumer lag.
+/// The maximum number of topics that get their own metric series. It is chosen to allow about as many series as the
+/// limit of 10,000 for consumer lag.
 const TOPICS_MAX: usize = 2_500;
 
 /// Each topic's series, in the order of [`TopicTraffic::values`].
@@ -47,7 +48,8 @@ const SERIES: [(MetricType, &str, &str); 5] = [
     ),
 ];
 
-/// The counters of each existing topic of which this node has hosted a partition.
+/// The traffic counters by topic. A topic has counters from the time that this node first hosts one of its partitions
+/// until the topic is deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic(Mutex<Topics>);
 
@@ -71,7 +73,8 @@ impl Traffic {
         self.lock().values().map(records).sum()
     }
 
-    /// The counters for the console, of the topics that have had traffic and for which `is_wanted` returns true.
+    /// Reports the topics' counters for the console. A topic is included if it has had traffic and `is_wanted` returns
+    /// true for it.
     pub(crate) fn report(&self, now: Instant, is_wanted: impl Fn(&TopicName) -> bool) -> Value {
         let topics: Vec<_> = self.lock().values().cloned().collect();
         let items = topics.iter().filter_map(|(name, traffic)| {
@@ -95,8 +98,8 @@ impl Traffic {
         self.lock().remove(&topic);
     }
 
-    /// Adds each topic's series. `sizes` has its bytes in the local logs and in the store. If there are too many
-    /// topics, the first ones by name are kept, so that a series does not come and go.
+    /// Adds each topic's series. `sizes` has each topic's bytes in the local logs and in the tiered store. If there are
+    /// too many topics, the first ones by name are kept, so that the same series appear in every scrape.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape, sizes: &BTreeMap<TopicId, [u64; 2]>) {
         let mut topics: Vec<_> = self
             .lock()

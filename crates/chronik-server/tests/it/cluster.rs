@@ -257,8 +257,9 @@ async fn two_of_three_wait_for_the_third_without_form_with_majority() {
     let cluster = Cluster::new();
     let one = cluster.start(1).await;
     let two = cluster.start(2).await;
-    // A node without a cluster makes a client wait before it disconnects it. These three waits together last longer
-    // than a majority with `form_with_majority` waits for the other voters.
+    // A node that has no cluster yet keeps a client waiting for a while and then disconnects it. The three attempts
+    // together take longer than `form_with_majority` would wait for the missing voter, so the two nodes have had time
+    // to form a cluster.
     for node in [&one, &two, &one] {
         let address = node.kafka_addresses()[0].to_string();
         let connected = Client::connect(&[address]).await;
@@ -583,7 +584,7 @@ async fn a_node_joins_a_single_node_cluster_and_replicates_from_it() {
     let producer = Producer::new(client(&two).await, ProducerOptions::default()).await;
     write(&producer.unwrap(), "shared", 0..300).await;
     in_sync(&one, "shared", 2).await;
-    // The coordinators' topic gets its second replica automatically.
+    // `__consumer_offsets` automatically gets a second replica on the new node.
     in_sync(&one, "__consumer_offsets", 2).await;
     two.shutdown().await;
     in_sync(&one, "shared", 1).await;
@@ -690,7 +691,7 @@ async fn a_consumer_reads_from_the_replica_in_its_rack() {
     if leader != 3 {
         assert_eq!(read_near(&nodes[leader - 1]).await, (3, 0));
     }
-    // A follower learns a moment after the leader that the record is committed.
+    // Retry, because a follower learns slightly later than the leader that the record is committed.
     let read = async { while read_near(&nodes[2]).await.1 == 0 {} };
     in_time("the near replica serves", read).await;
     for node in nodes {
@@ -749,8 +750,8 @@ async fn a_leader_that_restarts_alone_serves_up_to_its_former_high_watermark() {
     in_sync(one, "shown", 2).await;
     let producer = Producer::new(client(one).await, ProducerOptions::default()).await;
     in_time("writing", write(&producer.unwrap(), "shown", 0..300)).await;
-    // Followers learn the high watermark after the producer's acknowledgement, and a new leader that is alone in the
-    // ISR cannot advance it.
+    // Wait until every replica has the high watermark. Followers learn it only after the producer has been
+    // acknowledged, and a new leader that is alone in the ISR could not advance it.
     for node in nodes.iter().flatten() {
         in_time(
             "every replica has the high watermark",
@@ -759,7 +760,7 @@ async fn a_leader_that_restarts_alone_serves_up_to_its_former_high_watermark() {
         .await;
     }
 
-    // Each partition of node 3 is left with one running replica, and the nodes of those replicas then restart in turn.
+    // Stop node 3, which leaves each of its partitions with one running replica. Then restart nodes 1 and 2 in turn.
     nodes[2].take().unwrap().shutdown().await;
     for id in [1, 2] {
         nodes[id - 1].take().unwrap().shutdown().await;

@@ -8,8 +8,8 @@ use chronik_types::Groups;
 use super::{Entry, of_address};
 use crate::acl::{Acl, Permission};
 
-/// The ACLs in `entries` that apply to a client's groups and address. Both lists are sorted and each step skips ahead
-/// in both, so the shorter one bounds the number of searches.
+/// The ACLs in `entries` that apply to a client's groups and address. The entries and the groups are both sorted, and
+/// each step skips ahead in both lists. So the shorter list bounds the number of binary searches.
 pub(super) fn matching<'a, 'g>(
     mut entries: &'a [Arc<Entry>],
     groups: &'g Groups,

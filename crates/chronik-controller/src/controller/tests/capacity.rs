@@ -81,7 +81,7 @@ fn a_change_of_a_broker_that_exceeds_one_entry_ends_as_if_it_had_fitted() {
             assert_eq!(split.image.is_active(id), whole.image.is_active(id));
         }
     }
-    // I5 holds between the entries too.
+    // I5 (every ISR member is active) also holds after each single entry of a split change.
     let mut image = MetadataImage::default();
     for (index, entry) in (0..).zip(&split.log) {
         image.apply(LogIndex::new(index), entry);

@@ -188,7 +188,8 @@ fn every_leadership_returns_to_the_preferred_replica_once_it_is_in_sync() {
     world.catch_up();
     let others: Vec<i32> = (1..10).collect();
     world.elect(ElectionType::Preferred, Some(vec![("a", &others)]));
-    // The rebalance moves a leadership even if it is the only misplaced one of the broker's ten.
+    // Only one of broker 1's ten leaderships is still on the other broker. The rebalance moves it back, however small
+    // the imbalance is.
     let moved = BalancedLeaders {
         moved: 1,
         are_more: false,
@@ -298,7 +299,7 @@ fn a_leader_with_a_damaged_log_leads_again_only_once_it_is_in_sync_again() {
         topics: [(world.topic_id("a"), vec![item])].into(),
     };
     world.submit(ControllerRequest::AlterPartition(request));
-    // The damaged replica is not in the ELR either, so it cannot be elected.
+    // The damaged replica has left the ISR without entering the ELR, so it cannot be elected.
     let mut out = world.partitions("a");
     assert_eq!(world.balance(), BalancedLeaders::default());
     world.catch_up();
@@ -431,8 +432,8 @@ fn the_last_leader_is_elected_after_all_lost_their_tails_unless_its_disk_is_new(
     );
 }
 
-/// Brokers 1, 2 and 3 stop cleanly in this order, and 1 and 3 restart. With `is_copy`, the directory of 3 is an
-/// outdated copy from an earlier broker epoch.
+/// Stops brokers 1, 2 and 3 cleanly in this order, and restarts 1 and 3. If `is_copy` is true, broker 3 restarts with
+/// an outdated copy of its directory, from an earlier broker epoch.
 fn restart_without_the_second(durability: &str, is_copy: bool) -> String {
     let mut world = World::with_brokers(&[1, 2, 3]);
     world.create(vec![CreatableTopic {
@@ -508,7 +509,7 @@ fn a_broker_with_a_different_directory_is_not_elected_even_if_that_is_clean() {
     world.manual("a", &[1, 2]);
     world.status(2, WantedStatus::Fenced);
     world.status(1, WantedStatus::Fenced);
-    // An old disk from a clean shutdown long ago.
+    // Broker 1 returns with an old disk, whose directory was shut down cleanly long ago.
     world.register_from(1, 77, DirectoryState::Clean);
     world.status(1, WantedStatus::Unfenced);
     check(

@@ -1,5 +1,6 @@
-//! Random clusters lose nodes for good, and an operator runs the commands that the messages print. That
-//! must end in a healthy cluster with every record that a surviving replica had.
+//! A randomized test in which a cluster loses nodes permanently, and a simulated operator runs the commands that the
+//! cluster's messages suggest. Each run, called a walk, must end in a healthy cluster that has every record that a
+//! surviving replica had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,8 @@ struct Walk {
     world: World,
     random: Seeded,
     voters: BTreeSet<NodeId>,
-    /// The number of records in each replica. All logs of a partition are prefixes of one history.
+    /// The number of records in each replica. A length describes a log completely, because all logs of a partition are
+    /// prefixes of the same sequence of records.
     lengths: BTreeMap<(Key, NodeId), i64>,
     /// The messages that the operator has read, and the commands that were run.
     transcript: Vec<String>,
@@ -113,8 +115,8 @@ impl Walk {
         }
     }
 
-    /// Changes the voters like the server's `metadata/membership/voters.rs`: only if the new set has a running
-    /// majority.
+    /// Applies the requested voter changes as the server does in `metadata/membership/voters.rs`: a change is made only
+    /// if a majority of the new voters is running.
     fn change_voters(&mut self) {
         let image = self.world.image.clone();
         for (node, intent) in image.node_intents() {
@@ -131,7 +133,8 @@ impl Walk {
         self.world.controller.set_voters(self.voters.clone());
     }
 
-    /// Runs one random event of the time before the loss. Operations may be rejected.
+    /// Runs one random event, as part of the cluster's history before it loses nodes. The controller may reject the
+    /// event's operation.
     fn random_event(&mut self) {
         let nodes = self.some_nodes(3);
         let first = nodes[0];
@@ -253,8 +256,8 @@ impl Walk {
         advice.unwrap_or_else(|| panic!("no advice: {}", self.report()))
     }
 
-    /// The message that the operator reads: the advice of `cluster status`, or sometimes the reason for a stall from
-    /// `cluster moves`.
+    /// Returns the next message that the operator reads. That is the advice of `cluster status`, or sometimes the
+    /// reason that `cluster moves` gives for a stalled move.
     fn read(&mut self) -> String {
         let image = &self.world.image;
         let mut stalls = Vec::new();

@@ -1,9 +1,9 @@
 //! A model test that runs random steps on a small cluster and tracks the records of each replica. Whatever brokers,
 //! operators and disks do, the leader has all committed records, or its epoch is marked as unclean.
 //!
-//! Followers replicate. A leader commits the records that every ISR member has, if the ISR meets min ISR. A restart may
-//! lose the records that the topic's durability does not guarantee. After every step the image is checked for I3, I5
-//! and I6, and for partitions that should have a leader but have none.
+//! In the model, followers replicate from their leader. A leader commits the records that every ISR member has, if the
+//! ISR meets min ISR. A restart may lose the records that the topic's durability does not guarantee. After every step
+//! the image is checked for I3, I5 and I6, and for partitions that should have a leader but have none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +94,8 @@ impl Model {
             _ => DirectoryState::Lost,
         };
         if state == DirectoryState::Lost {
-            // A different directory is rejected while the broker's previous process has a session.
+            // Skip the disk change while the broker is unfenced, because the controller rejects a different directory
+            // as long as the previous process has a session.
             let registered = self.world.image.broker(me);
             if registered.is_some_and(|broker| !broker.fenced) {
                 return;
@@ -177,8 +178,8 @@ impl Model {
         }
     }
 
-    /// Every leader proposes the caught-up replicas that the bits of `wanted` select. Sometimes a leader finds its own
-    /// log damaged and leaves the ISR.
+    /// Every leader proposes an ISR of itself and those caught-up replicas that the bit mask `wanted` selects. For some
+    /// values of `wanted`, a leader finds its own log damaged and leaves the ISR.
     fn propose(&mut self, wanted: u8) {
         for (name, key, state) in self.partitions() {
             let Some(leader) = state.leader else { continue };
@@ -220,7 +221,7 @@ impl Model {
             };
             results[&key.0][0].1.as_ref().expect("a correct proposal");
             if resigns {
-                // The leader's log was damaged, so it is replicated again from the start.
+                // Clear the former leader's damaged log, so that it is replicated again from the start.
                 self.log(key, leader).clear();
             }
         }

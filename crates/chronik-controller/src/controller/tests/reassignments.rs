@@ -124,7 +124,8 @@ fn a_shrinking_reassignment_waits_until_all_remaining_replicas_are_in_sync() {
 
 #[test]
 fn added_replicas_stay_until_enough_of_the_former_replicas_are_in_sync_again() {
-    // The result is the same whether an operator reassigns to the former replicas or cancels, even twice.
+    // The result is the same whether an operator reassigns the partition back to its former replicas, or cancels the
+    // reassignment (here twice).
     for back in [&[Some(&[1, 2, 3][..])][..], &[None, None]] {
         let mut world = World::with_brokers(&[1, 2, 3, 4, 5, 6]);
         world.manual("a", &[1, 2, 3]);

@@ -103,8 +103,8 @@ impl Clients {
         })
     }
 
-    /// Reports the usage of the clients, optionally only for one principal or for some topics. `name_of` returns `None`
-    /// for the topics that the user may not describe, which hides them.
+    /// Reports the usage of the clients, optionally only for one principal or for some topics. To hide a topic that the
+    /// user may not describe, `name_of` returns `None` for it.
     pub(crate) fn usage(
         &self,
         principal: Option<&Principal>,

@@ -43,7 +43,8 @@ impl Client {
     }
 }
 
-/// Three counts: the total, the current round, and the previous round.
+/// Three counts: the total, and the counts of the current and the previous measuring interval ("round"). The rate is
+/// computed from the last two.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Meter([u64; 3]);
 

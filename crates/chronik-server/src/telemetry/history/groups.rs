@@ -30,7 +30,7 @@ pub(crate) struct GroupTotals {
 
 #[derive(Default)]
 struct Series {
-    /// Includes the topics of every sample, so that the caller can authorize them.
+    /// The topics that the samples cover, so that the caller can check that the user is authorized for all of them.
     topics: BTreeSet<TopicId>,
     /// The oldest first; never empty.
     samples: VecDeque<Sample>,
@@ -45,8 +45,9 @@ struct Sample {
 }
 
 impl GroupHistory {
-    /// Adds a sample for each of the first [`GROUPS_MAX`] groups. Any other group may be missing only briefly, so it
-    /// keeps its samples for an hour, unless the history holds too many groups.
+    /// Adds a sample for each of the first [`GROUPS_MAX`] groups. A known group that gets no sample keeps its older
+    /// samples for an hour, because it may be missing only briefly. It is dropped earlier if the history holds too many
+    /// groups.
     pub(crate) fn record(&mut self, now: Instant, groups: Vec<(String, GroupTotals)>) {
         let fits = |(name, totals): &(String, GroupTotals)| {
             name.len() <= NAME_BYTES_MAX && totals.topics.len() <= TOPICS_MAX
@@ -82,8 +83,8 @@ impl GroupHistory {
 }
 
 impl GroupTotals {
-    /// Sums up `commits`. `bounds` has each partition's log start offset and high watermark. Returns `None` if it lacks
-    /// a partition, because the sums would understate the lag.
+    /// Computes the totals of a group's committed offsets. `bounds` has each partition's log start offset and high
+    /// watermark. Returns `None` if `bounds` lacks a partition, because the totals would then understate the lag.
     pub(crate) fn of(
         commits: &[((TopicId, PartitionId), Offset)],
         bounds: &BTreeMap<(TopicId, PartitionId), Range<Offset>>,

@@ -11,7 +11,8 @@ use super::{SPAN, millis};
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(10);
 const INTERVALS_MAX: usize = (SPAN.as_secs() / TRAFFIC_INTERVAL.as_secs()) as usize;
 
-/// Consecutive intervals without a gap, so that those of several nodes can be added by position.
+/// A node's traffic in consecutive intervals. There are no gaps, so that the histories of several nodes can be added up
+/// index by index.
 #[derive(Default)]
 pub(crate) struct TrafficHistory {
     /// The end of the newest interval, and the counters at that time.
@@ -20,7 +21,7 @@ pub(crate) struct TrafficHistory {
     intervals: VecDeque<TrafficCounters>,
 }
 
-/// Counters since the start of the node, or their increase.
+/// Traffic counts, either since the start of the node or within one interval.
 #[derive(Clone, Default)]
 pub(crate) struct TrafficCounters {
     pub(crate) produced_bytes: u64,
@@ -70,7 +71,7 @@ impl TrafficCounters {
     /// The increase per interval since `before`. The latency counts are not divided by the number of intervals, because
     /// only their proportions matter.
     fn increase_since(&self, before: &Self, intervals: u64) -> Self {
-        // The count of records falls when a topic is deleted.
+        // The subtraction saturates, because the count of records falls when a topic is deleted.
         let share = |now: u64, before: u64| now.saturating_sub(before) / intervals;
         let earlier = before.produce_latency.iter().chain(std::iter::repeat(&0));
         let latency = self.produce_latency.iter().zip(earlier);
