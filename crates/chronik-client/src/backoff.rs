@@ -1,7 +1,8 @@
 //! Retries with exponential backoff and an overall timeout.
 //!
-//! The wait doubles up to a limit. Out of scope: jitter, because few of these clients connect to one server, and a
-//! simulation must be reproducible.
+//! The wait doubles up to a limit.
+//! Out of scope: jitter. It is not needed because only a few of these clients connect to one server, and simulations
+//! must be reproducible.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! The client of a cluster: it tracks node addresses and partition leaders, and retries failed calls.
 //!
 //! The client caches the last metadata that it received from any node, and refreshes it after a retriable failure. A
-//! call that failed in transit is repeated, so callers must tolerate duplicates: for example, creating a topic may then
-//! report that it already exists. Out of scope: group membership and background tasks.
+//! call that failed in transit is sent again, so it may be executed twice. For example, a retried topic creation may
+//! report that the topic already exists.
+//! Out of scope: group membership and background tasks.
 
 mod acls;
 mod admin;
@@ -89,8 +90,8 @@ pub struct ClientOptions {
     pub connection: ConnectionOptions,
     /// How long a call is retried while its failures are retriable.
     pub patience: Duration,
-    /// How long a topic may be unknown before it counts as missing. The metadata of one node may not yet include a
-    /// topic that was created through another node.
+    /// How long the client retries an unknown topic before it reports the topic as missing. The wait is needed because
+    /// a topic created through one node may not be in another node's metadata yet.
     pub unknown_topic_timeout: Duration,
     /// The first wait between two attempts; each further wait is twice as long.
     pub backoff_min: Duration,
@@ -142,7 +143,7 @@ struct Inner {
     node_switches: AtomicUsize,
 }
 
-/// The cluster after a Metadata request, and the topics that failed in it.
+/// The result of a Metadata request: the updated cluster metadata, and the topics for which the response had an error.
 type Refreshed = (Arc<Cluster>, Vec<(String, ErrorCode)>);
 
 /// A partition's leader.
@@ -270,8 +271,8 @@ impl Client {
                         Some(topic) => return Ok(topic.clone()),
                         None => {
                             let error = ClientError::UnknownTopic(name.to_owned());
-                            // The caller gets the underlying error, because the duration of the retries is irrelevant
-                            // here.
+                            // Return the unknown-topic error itself instead of `GaveUp`, because the time spent
+                            // retrying is irrelevant to the caller.
                             unknown
                                 .again(error)
                                 .await
@@ -412,8 +413,8 @@ impl Client {
         for addr in self.candidates() {
             let connection = match self.connection_to_any(&addr).await {
                 Ok(connection) => connection,
-                // No other node is tried, because all nodes have the same settings and each attempt counts as a failed
-                // login.
+                // Fail without trying other nodes. They have the same security settings, and each attempt would count
+                // as another failed login.
                 Err(error @ ClientError::Security { .. }) => return Err(error),
                 Err(error) => {
                     self.0.node_switches.fetch_add(1, Ordering::Relaxed);
@@ -438,12 +439,13 @@ impl Client {
         Err(last)
     }
 
-    /// The shared connection to a node, with its versions negotiated.
+    /// Returns the shared connection to the node at `addr`, with its API versions already negotiated.
     pub async fn connection(&self, addr: &str) -> Result<Connection, ClientError> {
         self.0.pool.get(addr).await
     }
 
-    /// Like [`Self::connection`], but a bootstrap address may lead to any node of the cluster.
+    /// Like [`Self::connection`], but if `addr` is a bootstrap address, it accepts any node of the cluster behind that
+    /// address.
     pub(crate) async fn connection_to_any(&self, addr: &str) -> Result<Connection, ClientError> {
         self.0
             .pool
@@ -474,7 +476,8 @@ impl Client {
     }
 }
 
-/// Returns the later error, unless it only shows that a node is down while the earlier error came from a running node.
+/// Picks which of two errors to report. This is normally the later error. The earlier error wins if it came from a
+/// running node and the later one is only a refused connection.
 fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
     let is_refused = |error: &ClientError| {
         matches!(
@@ -491,7 +494,8 @@ fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
             ClientError::Closed { .. } | ClientError::NotKafka { .. }
         ),
     };
-    // One wrong address must not stop the retries at the other addresses.
+    // Keep a retriable error over `WrongBroker`, so that one address that leads to the wrong broker does not stop the
+    // retries at the other addresses.
     let is_retried = earlier.is_retriable() && matches!(later, ClientError::WrongBroker { .. });
     if is_retried || (is_running && is_refused(&later)) {
         earlier

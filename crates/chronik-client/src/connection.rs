@@ -56,14 +56,14 @@ pub struct ConnectionOptions {
     pub security: Security,
     /// A transport that carries the requests instead of a socket. If it is set, `security` has no effect.
     pub transport: Option<Arc<dyn Transport>>,
-    /// The cluster and node that each address must lead to. A client fills this in, so that connections which other
-    /// code opens with the client's options are checked too.
+    /// The cluster and node that each address must lead to. The client fills this in, so that any code which opens a
+    /// connection with the client's options gets the same check.
     pub identities: Identities,
 }
 
 impl Default for ConnectionOptions {
-    /// The client id `chronik`, a connect timeout of 10 s, a request timeout of 30 s, responses of up to 128 MiB, and
-    /// plaintext.
+    /// Uses the client id `chronik`, a connect timeout of 10 s, a request timeout of 30 s, a response limit of 128 MiB,
+    /// and plaintext.
     fn default() -> Self {
         Self {
             client_id: "chronik".into(),
@@ -129,7 +129,7 @@ impl Connection {
         Self::connect_with(addr, ConnectionOptions::default()).await
     }
 
-    /// Whether both are handles to the same socket.
+    /// Whether `self` and `other` are handles to the same connection.
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -229,8 +229,9 @@ impl Connection {
             let mut reading = pin!(io::read(reader, &shared));
             tokio::select! {
                 error = &mut reading => error,
-                // A broker that rejects a certificate closes the socket after its TLS alert, so a write
-                // may fail while the reason is still unread.
+                // After a failed write, check whether the reader has a TLS error, and report that instead. A broker
+                // that rejects a certificate sends a TLS alert and closes the socket, so a write may fail before the
+                // alert has been read.
                 reason = io::write(writer, queue) => match timeout(Duration::ZERO, &mut reading).await {
                     Ok(error @ ClientError::Security { .. }) => error,
                     _ => shared.closed(reason),
@@ -396,7 +397,8 @@ impl Shared {
         self.enqueue_frame(R::KEY, &encode, sender)
     }
 
-    /// Gives the request its correlation id and its position in the queue under one lock.
+    /// Encodes a request and queues it for the writer. The correlation id is assigned under the same lock, so that
+    /// requests are queued in the order of their ids.
     fn enqueue_frame(
         &self,
         api: ApiKey,
@@ -419,7 +421,7 @@ impl Shared {
             held.push(frame);
             return Ok(());
         }
-        // The result is ignored, because the queue's receiver lives until `outgoing` is taken.
+        // The result is ignored, because the queue's receiver stays alive for as long as `outgoing` is set.
         let _ = state.outgoing.as_ref().map(|queue| queue.send(frame));
         Ok(())
     }

@@ -23,21 +23,21 @@ pub use self::group::GroupInsight;
 use crate::each_node::{NODE_TIMEOUT, Unavailable, describe_error};
 use crate::{Client, ClientError, address_of};
 
-/// The reason in [`Unavailable`] for a server without these APIs.
+/// The reason that [`Unavailable`] gives for a server that lacks the diagnostics APIs.
 pub const UNSUPPORTED: &str = "it is Kafka, or a release of Chronik without findings";
 /// The timeout for a test alert. It is longer than the 10 s that a node waits for an alert receiver.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The findings that the nodes detect themselves, and the state of alerts.
+/// The findings (detected problems) that the nodes report, and the state of the alerts for them.
 #[derive(Clone, Debug, Default)]
 pub struct Reported {
     /// The findings, most severe first.
     pub findings: Vec<Finding>,
-    /// The record losses of the requested group.
+    /// The records that were deleted before the requested group had read them.
     pub losses: Vec<Loss>,
-    /// The alert state of all open findings, including the findings of the cluster status.
+    /// The alert state of all open findings, including those that come from the cluster status check.
     pub alerts: Vec<AlertStatus>,
-    /// The active mutes.
+    /// The active mutes, which suppress alerts.
     pub mutes: Vec<Mute>,
     /// The nodes that have responded, and whether each has `chronik.alerts.url`.
     pub has_url: BTreeMap<NodeId, bool>,
@@ -61,9 +61,10 @@ impl Reported {
 pub struct ClientList {
     /// The clients, connected ones first.
     pub items: Vec<ClientUse>,
-    /// The largest number of clients that any node left out.
+    /// The largest number of clients that any one node omitted from its report.
     pub left_out: usize,
-    /// The period that the client history of every responding node covers; `None` if no node responded.
+    /// How far back the list is complete, in milliseconds. This is the shortest client history among the nodes that
+    /// responded, or `None` if no node responded.
     pub watched_ms: Option<u64>,
     /// Whether the list is limited to the user's own clients, because the user lacks the Describe permission on the
     /// cluster.
@@ -77,7 +78,7 @@ pub struct ClientList {
 pub struct EventList {
     /// The events, oldest first.
     pub items: Vec<NodeEvent>,
-    /// The kinds of events that some node has dropped within the requested period.
+    /// The kinds of events that may be incomplete, because a node has dropped some of them within the requested period.
     pub incomplete: BTreeSet<String>,
     /// The number of events that the user may not see.
     pub hidden: usize,
@@ -185,8 +186,8 @@ impl Client {
         list
     }
 
-    /// Applies a change of the alerts on every node. Test alerts are sent one after the other, because alert receivers
-    /// are rate limited.
+    /// Applies an alert change on every node, and returns each node's alert deliveries. For a test alert, it pauses
+    /// between nodes, because alert receivers are rate limited.
     pub async fn alter_alerts(
         &self,
         change: &Change,

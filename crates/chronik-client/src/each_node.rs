@@ -26,7 +26,7 @@ pub type Topics = BTreeMap<String, Topic>;
 #[derive(Clone, Copy, Debug)]
 pub enum Position {
     Start,
-    /// The first record on the leader's disk; earlier ones are evicted.
+    /// The first record on the leader's disk. Earlier records have been evicted to tiered storage.
     LocalStart,
     /// The high watermark.
     End,
@@ -45,7 +45,7 @@ pub struct Unavailable(BTreeMap<NodeId, String>);
 #[derive(Clone, Copy)]
 pub struct Size {
     pub local: i64,
-    /// The bytes in the store. Only the leader of a tiered partition reports them.
+    /// The bytes in tiered storage. Only the leader of a tiered partition reports them.
     pub remote: Option<i64>,
 }
 
@@ -114,7 +114,8 @@ impl Client {
         unavailable: &mut Unavailable,
     ) -> BTreeMap<NamedPartition, ListOffsetsPartitionResponse> {
         let mut requests = list_offsets_requests(topics, position);
-        // A node that has just timed out would only delay the result again.
+        // Skip the nodes that are already known to be unavailable, because waiting for another timeout would only delay
+        // the result.
         requests.retain(|(node, _)| !unavailable.contains(*node));
         let mut offsets = BTreeMap::new();
         for (_, response) in self.request_from_each(requests, 8, unavailable).await {
@@ -172,7 +173,7 @@ pub fn leader_bytes(
     sizes.get(partition_key)?.get(&partition.leader?).copied()
 }
 
-/// An error as text, with nodes named by their ids.
+/// Formats an error as text, naming nodes by their ids instead of their pseudo-addresses.
 pub fn describe_error(error: &ClientError) -> String {
     let name =
         |addr: &str| node_at(addr).map_or_else(|| addr.to_owned(), |id| format!("node {id}"));

@@ -1,8 +1,8 @@
 //! The errors that can occur between a client and a cluster, with their details.
 //!
-//! An error reports whether a retry can help ([`ClientError::is_retriable`]) and whether the request may have been
-//! executed anyway ([`ClientError::outcome_unknown`]), which a correctness checker needs to know. Out of scope: advice
-//! for the user, which the CLI adds.
+//! An error reports whether a retry can help ([`ClientError::is_retriable`]). It also reports whether the request may
+//! have been executed despite the error ([`ClientError::outcome_unknown`]), which a correctness checker needs to know.
+//! Out of scope: advice for the user, which the CLI adds.
 
 use std::fmt;
 use std::io;
@@ -28,11 +28,11 @@ pub enum ClientError {
         /// The message of the I/O error.
         message: String,
     },
-    /// TLS or the login failed because of the settings of one side.
+    /// TLS or the login failed because of the client's or the broker's security settings.
     Security {
         /// The broker's address.
         addr: String,
-        /// The mismatch.
+        /// The details of the TLS or login failure.
         error: SecurityError,
     },
     /// The address leads to a different broker than expected.
@@ -214,7 +214,8 @@ impl ClientError {
             | Self::UnknownTopic(_)
             | Self::NoLeader { .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
-            // A wrong node of the same cluster is retriable, because an address can pass from one node to another.
+            // Retry if the address led to the wrong node of the same cluster, because an address can move from one node
+            // to another.
             Self::WrongBroker { cluster, found, .. } => {
                 found.as_ref().is_none_or(|found| found == cluster)
             }
@@ -240,7 +241,8 @@ impl ClientError {
             | Self::TimedOut { .. }
             | Self::Malformed { .. }
             | Self::Incomplete { .. } => true,
-            // A leader that steps down after the append responds with NOT_LEADER_OR_FOLLOWER.
+            // NOT_LEADER_OR_FOLLOWER is included, because a leader that steps down after appending the records also
+            // responds with that code.
             Self::Refused { code, .. } => matches!(
                 code,
                 ErrorCode::NotLeaderOrFollower

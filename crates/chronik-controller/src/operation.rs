@@ -26,8 +26,8 @@ pub enum Operation {
     AddVoter(NodeId),
     /// Removes the node from the voters of the metadata quorum.
     RemoveVoter(NodeId),
-    /// Adds a node as a voter because its own settings list it as one, unless an operator has already decided whether
-    /// it votes.
+    /// Adds a node as a voter because the node's own settings list it as a voter. Does nothing if an operator has
+    /// already decided whether the node votes.
     OfferVote(NodeId),
     /// Turns a node's maintenance mode on or off.
     Maintenance(NodeId, bool),
@@ -103,8 +103,8 @@ impl Operation {
         }
     }
 
-    /// The `chronik.version` level that the controller must support to decode the operation. The resulting records need
-    /// at most level 2.
+    /// Returns the `chronik.version` level that the controller must support to decode this operation. The metadata
+    /// records that an operation produces never need more than level 2.
     #[must_use]
     pub const fn level(&self) -> ChronikVersion {
         match self {
@@ -151,7 +151,7 @@ pub struct Usage {
 pub struct Disk {
     /// The total size in bytes.
     pub total: u64,
-    /// Free bytes above the reserve.
+    /// The free bytes, not counting the disk space that the node keeps in reserve.
     pub usable: u64,
 }
 

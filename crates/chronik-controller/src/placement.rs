@@ -1,8 +1,8 @@
 //! Places the replicas of new partitions, striped across racks and brokers, with live brokers first.
 //!
-//! The first rack and the first broker in it are chosen at random. Each following partition starts one position
-//! further, so that leaders and replicas are spread evenly. The first replica is always on a live broker. A broker
-//! whose disk is full is treated as not live, provided that a healthy live broker exists.
+//! The first rack, and the first broker in that rack, are chosen at random. Each following partition starts one
+//! position further, so that leaders and replicas are spread evenly. The first replica is always on a live broker. If
+//! at least one live broker is healthy, a broker with a full disk is treated as not live.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ pub(crate) struct Candidate<'a> {
     pub(crate) active: bool,
 }
 
-/// Returns the known brokers that are not draining: all registered brokers, including fenced ones, and the voters that
-/// have not registered yet.
+/// Returns the brokers that may receive new replicas. These are all registered brokers, including fenced ones, and the
+/// voters that have not registered yet. Draining nodes are left out.
 pub(crate) fn candidates<'a>(
     image: &'a MetadataImage,
     voters: &BTreeSet<NodeId>,
@@ -68,8 +68,8 @@ pub(crate) fn place(
     (0..partitions)
         .map(|partition| {
             let mut placed = Vec::with_capacity(candidates.len());
-            // The racks take turns being first. After each full cycle, the placement starts one broker further within
-            // each rack.
+            // Each partition starts at the next rack. Once every rack has been first, the starting broker within each
+            // rack advances by one.
             let broker = first_broker + partition / racks.len();
             for class in [0, 1] {
                 for round in 0..candidates.len() {

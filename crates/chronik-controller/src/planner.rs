@@ -1,9 +1,9 @@
 //! Chooses the replicas of existing partitions: for drains, replication factor changes and
 //! rebalances.
 //!
-//! The planner works on a copy of the assignment as it will be once all moves in progress are complete,
-//! and counts replicas, leaders and bytes per node as it changes that copy. Space that a move frees is
-//! not counted for other moves, because moves run in any order.
+//! The planner works on a copy of the replica assignment in which all ongoing moves are assumed to be complete. As it
+//! changes that copy, it keeps count of each node's replicas, leaders and bytes. Disk space that one move frees is not
+//! available to other moves, because the moves may run in any order.
 
 mod rebalance;
 mod recreation;
@@ -21,7 +21,8 @@ use crate::record::{MetadataRecord, PartitionRegistration};
 /// A partition's position in [`Planner::partitions`].
 type Index = usize;
 
-/// The topics whose partitions may drop a replica that cannot be placed on any other node.
+/// Selects the topics whose partitions may lose a replica. Such a partition drops a replica from a leaving node if no
+/// other node can host it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shrink {
     NoTopic,
@@ -48,7 +49,7 @@ struct Node<'a> {
     disk: Option<Disk>,
     before: Load,
     load: Load,
-    /// The total size of the replicas that are assigned to the node but not replicated to it yet.
+    /// The total size of the replicas that are assigned to the node but have not been replicated to it yet.
     incoming: u64,
     /// The node's replicas, grouped by topic position and sorted by size.
     held: BTreeMap<usize, BTreeSet<(u64, Index)>>,
@@ -202,7 +203,7 @@ impl<'a> Planner<'a> {
             .then_some("as many replicas as chronik.partitions.per.node.max allows")
     }
 
-    /// How many of a partition's replicas, apart from `except`, are in the rack of `node`.
+    /// Counts the partition's replicas that are in the same rack as `node`. The replica on `except` is not counted.
     fn in_rack_of(&self, index: Index, node: NodeId, except: Option<NodeId>) -> usize {
         let Some(rack) = self.nodes[&node].rack else {
             return 0;
@@ -219,9 +220,11 @@ impl<'a> Planner<'a> {
         self.best_target(index, replacing)
     }
 
-    /// Returns the best node for a new replica. The criteria are, in order: the rack with the fewest replicas of the
-    /// partition, a node that is still in the partition's ISR, the fewest replicas of the topic, and the fewest
-    /// replicas in total.
+    /// Returns the best node for a new replica. The preferences are, in order:
+    /// 1. the node's rack has the fewest replicas of the partition;
+    /// 2. the node is still in the partition's ISR, so it already has the data;
+    /// 3. the node has the fewest replicas of the topic;
+    /// 4. the node has the fewest replicas in total.
     fn best_target(&self, index: Index, replacing: Option<NodeId>) -> Result<NodeId, String> {
         let partition = &self.partitions[index];
         let free = || self.targets().filter(|n| !partition.replicas.contains(n));
@@ -300,7 +303,8 @@ impl<'a> Planner<'a> {
             self.assign(index, replicas);
             return Ok(());
         }
-        // Without a leader, the replica to drop may be the only one that has all records.
+        // No replica is dropped while the partition has no leader, because the dropped replica might be the only one
+        // with all records.
         let leader = partition.state.leader.ok_or(OFFLINE)?;
         let dropped = partition.replicas.iter().copied().max_by_key(|id| {
             let node = &self.nodes[id];

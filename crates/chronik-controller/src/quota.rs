@@ -5,7 +5,7 @@
 //! name:   option string; none is the default entity
 //! values: list of (key u8, value f64)
 //! ```
-//! They exist from level 3 of `chronik.version`.
+//! Client quotas need level 3 of `chronik.version`.
 //! Out of scope: measuring and throttling, which each broker does for itself.
 
 mod alteration;
@@ -30,7 +30,7 @@ const IP: &str = "ip";
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClientQuotas(OrdMap<QuotaEntity, QuotaValues>);
 
-/// The quota that applies to a client, and the names that select its bucket.
+/// The quota that applies to a client, and whether its usage is tracked per user, per client id, or both.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct ResolvedQuota {
     /// The configured value; positive and finite.
@@ -151,7 +151,7 @@ impl QuotaName {
 }
 
 impl QuotaEntity {
-    /// Kafka's entity types with their names; `None` is the default entity.
+    /// Returns the entity as pairs of Kafka entity type and name. A name of `None` stands for the default entity.
     #[must_use]
     pub fn parts(&self) -> Vec<(&'static str, Option<String>)> {
         match self {
@@ -216,11 +216,11 @@ pub enum QuotaKey {
     ProducerByteRate = 0,
     /// Bytes of Fetch responses per second.
     ConsumerByteRate = 1,
-    /// Time spent on requests; 100 is one thread.
+    /// The time spent on requests, as a percentage of one thread.
     RequestPercentage = 2,
     /// Partitions created or deleted per second.
     ControllerMutationRate = 3,
-    /// New connections per second; the only key for addresses.
+    /// New connections per second. This is the only kind of quota that an IP address can have.
     ConnectionCreationRate = 4,
 }
 
@@ -253,7 +253,7 @@ impl QuotaKey {
     }
 }
 
-/// A quota's value: positive and finite, so that equality is reflexive.
+/// A quota's value, which is positive and finite. It is never NaN, so the type can implement `Eq`.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct QuotaValue(f64);
 

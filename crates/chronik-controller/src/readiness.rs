@@ -52,8 +52,8 @@ impl MetadataImage {
         blockers
     }
 
-    /// How many replicas of a node are out of sync with a leader. Replicas that are being added do
-    /// not count.
+    /// Counts the node's replicas that are outside the ISR of a partition that has a leader. Replicas that are still
+    /// being added do not count.
     #[must_use]
     pub fn out_of_sync_replicas(&self, node: NodeId) -> usize {
         let states = self.topics().flat_map(TopicImage::partitions);
@@ -84,7 +84,8 @@ impl MetadataImage {
         let former = state.former_replicas();
         let target = self.final_replicas(topic.id, id, state);
         let awaited = target.iter().filter(|node| !state.isr.contains(node));
-        // An out-of-sync replica that is being kept blocks the move only after all new replicas are in sync.
+        // New replicas that are out of sync are checked first. An existing replica that stays assigned counts as
+        // blocking the move only once all new replicas are in sync.
         let (new, staying): (Vec<_>, Vec<_>) = awaited.partition(|node| !former.contains(node));
         let awaited = match (new.is_empty(), state.reassignment.is_some()) {
             (false, _) => new,

@@ -5,11 +5,13 @@
 //!                              └──cancelled──► [1,2]
 //! ```
 //! A replica that is being removed stays assigned, and in the ISR, until all added replicas are in sync. If more
-//! replicas
-//! are removed than added, it stays until all target replicas are in sync. No replica is removed while that would leave
-//! fewer in-sync replicas than min ISR, because writes need them.
-//! Upholds invariant I1: afterwards, committed records are on at least min ISR in-sync replicas, or on as many as had them before.
-//! Out of scope: validation of the request (`controller/reassignments.rs`), and the choice of the new leader (`election.rs`).
+//! replicas are removed than added, it stays until all target replicas are in sync. A removal also waits while it would
+//! leave fewer in-sync replicas than min ISR, because writes would then fail.
+//!
+//! Upholds invariant I1: after a reassignment, committed records are on at least min ISR in-sync replicas. If fewer
+//! replicas had the records before, that number does not decrease.
+//! Out of scope: validation of the request (`controller/reassignments.rs`), and the choice of the new leader
+//! (`election.rs`).
 
 use chronik_types::NodeId;
 
@@ -91,8 +93,8 @@ impl PartitionRegistration {
     }
 
     /// Completes the reassignment by dropping the removed replicas, if that is safe by now. `min_isr` is the topic's
-    /// setting, if it has one. The ELR must hold the replicas that have had all committed records so far but are no
-    /// longer in sync.
+    /// setting, if it has one. The caller must first update the ELR, so that it lists the replicas that are out of sync
+    /// but still have all committed records.
     pub(crate) fn complete_reassignment(&mut self, min_isr: Option<i32>) {
         let Some(Reassignment { former, target }) = &self.reassignment else {
             return;
@@ -111,9 +113,9 @@ impl PartitionRegistration {
         }
     }
 
-    /// Returns the completed state of a reassignment that would otherwise wait for a target replica that is down. This
-    /// applies only if all replicas that are being removed are down too, because keeping them then adds no redundancy
-    /// for any record.
+    /// Completes a reassignment early, without waiting for a target replica that is down, and returns the new state.
+    /// Returns `None` if that is not allowed. It is allowed only if all replicas that are being removed are down too,
+    /// because keeping such replicas adds no redundancy.
     pub(crate) fn without_down_replicas(
         &self,
         is_active: &dyn Fn(NodeId) -> bool,
@@ -134,8 +136,9 @@ impl PartitionRegistration {
         })
     }
 
-    /// Whether enough replicas stay in sync if only `replicas` remain: at least min ISR, or as many as are now in the
-    /// ISR and ELR together. ELR members count, because a remaining replica could lose its disk before they return.
+    /// Whether enough replicas stay in sync if only `replicas` remain. The required number is min ISR, or the current
+    /// size of the ISR plus the ELR if that is smaller. ELR members count, because a remaining replica could lose its
+    /// disk before they return.
     pub(crate) fn is_safe_with(&self, replicas: &[NodeId], min_isr: Option<i32>) -> bool {
         let stays = |node: &&NodeId| replicas.contains(node);
         let needed = effective_min_isr(min_isr, replicas.len());

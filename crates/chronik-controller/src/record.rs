@@ -3,11 +3,10 @@
 //! ```text
 //! record: kind u8, version u8, length u32, body
 //! ```
-//! A record holds the result of a decision, so replaying it makes no decision. An unknown kind or version is reported
-//! as an
-//! error, because a node that skipped the record would have a different image than the others (I4). A broker
-//! registration
-//! does not store its broker epoch, because the epoch is the log index of the registration's entry.
+//! A record holds the result of a controller decision, so a node that replays it has nothing to decide. An unknown kind
+//! or version is reported as an error, because a node that skipped the record would have a different metadata image
+//! than the other nodes (I4). A broker registration does not store its broker epoch, because the epoch is the log index
+//! of the registration's entry.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -72,8 +71,8 @@ pub enum MetadataRecord {
         /// The fault, or `None` if it has cleared.
         fault: Option<DiskFault>,
     },
-    /// A broker stepped aside because it was slowing down the others, or returned to normal. While a broker is aside,
-    /// it leads and stays in an ISR only where a partition needs it.
+    /// A broker stepped aside because it was slowing down the other brokers, or it returned to normal. A broker that
+    /// has stepped aside gives up its leaderships and ISR memberships, except in partitions that need it.
     BrokerAsideChanged {
         /// The broker.
         node: NodeId,
@@ -84,7 +83,8 @@ pub enum MetadataRecord {
     ControllerElected {
         /// A random id for this election.
         id: u32,
-        /// The index of the last decision before the election. It is set only in snapshots.
+        /// The log index of the last controller decision before the election. It is set only in snapshots; in the log,
+        /// replay supplies the index.
         after: Option<LogIndex>,
     },
     /// A broker was unregistered permanently.
@@ -230,15 +230,15 @@ pub struct PartitionRegistration {
     pub elr: Vec<NodeId>,
     /// The leader, or `None` while the partition is offline.
     pub leader: Option<NodeId>,
-    /// Increases whenever the leader is set or a replica is removed. A removal needs a new epoch so that the replica's
-    /// earlier fetch progress does not count if it is added again with an empty log.
+    /// The leader epoch, which increases whenever the leader is set or a replica is removed. A removed replica may be
+    /// added again with an empty log, and the new epoch ensures that its earlier fetch progress no longer counts.
     pub leader_epoch: LeaderEpoch,
     /// Increases with every change.
     pub partition_epoch: PartitionEpoch,
-    /// Replicas that were added and have not been in the ISR yet: they may hold nothing at all.
+    /// The replicas that were added and have not joined the ISR yet. Their logs may be empty.
     pub adding: Vec<NodeId>,
-    /// The latest leader epoch that began with an unclean election. It is kept until all replicas have been in sync
-    /// again. Records committed before this epoch may be missing on the leader and still exist on a follower.
+    /// The latest leader epoch that began with an unclean election. Records committed before this epoch may be missing
+    /// on the leader but still exist on a follower. The field is cleared once all replicas are in sync again.
     pub unclean_epoch: Option<LeaderEpoch>,
     /// The last leader of an offline partition, unless that replica has lost its log.
     pub last_leader: Option<NodeId>,
@@ -686,7 +686,8 @@ impl PartitionRegistration {
     /// The newest version that this release can read.
     const NEWEST: u8 = 2;
 
-    /// The lowest version that can hold this state, so that older nodes can read it unless it uses a newer field.
+    /// Returns the lowest encoding version that can represent this state. Older nodes can then read the record, unless
+    /// the state uses a newer field.
     pub(crate) fn version(&self) -> u8 {
         match self.reassignment {
             Some(_) => 2,

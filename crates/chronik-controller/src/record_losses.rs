@@ -1,8 +1,9 @@
-//! Counts how often a log that holds schema ids or producer epochs may have lost records through a salvage, an unclean
-//! election or a recreation.
+//! Counts the events in which a log with schema ids or producer epochs may have lost records. Such an event is a
+//! salvage (which drops corrupt batches), an unclean election or a recreation of the partition.
 //!
-//! The log itself cannot show which ids were lost, so its coordinator skips all ids that the log may have held (I17).
-//! Each count is stored as a configuration of the metadata log, which no client can read:
+//! A lost id must never be assigned again, but the log cannot show which ids were lost. After a loss, the log's
+//! coordinator therefore skips all ids that the log may have held (I17). Each count is stored as a configuration of the
+//! metadata log, which no client can read:
 //!
 //! ```text
 //! chronik.lost.TOPIC_ID.PARTITION = 1;COUNT;LEADER_EPOCH
@@ -21,7 +22,7 @@ use crate::request::{AlterConfigOp, ConfigAlteration};
 
 const PREFIX: &str = "chronik.lost.";
 
-/// The losses of one partition.
+/// How often one partition may have lost records, and in which leader epochs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Losses {
     /// The number of losses, which is at least 1.
@@ -41,14 +42,15 @@ impl Losses {
 }
 
 impl MetadataImage {
-    /// Returns the partition's losses, or `None` if it has lost no records or holds no ids.
+    /// Returns the partition's losses, or `None` if it has lost no records or its topic stores neither schema ids nor
+    /// producer epochs.
     #[must_use]
     pub fn record_losses(&self, topic: TopicId, partition: PartitionId) -> Option<Losses> {
         Losses::parse(self.config(&metadata_log(), &name(topic, partition))?)
     }
 }
 
-/// Whether the topic has schema ids, or the producer epochs of transactional ids.
+/// Whether the topic stores ids that must never be reused: schema ids, or the producer epochs of transactional ids.
 #[must_use]
 pub fn holds_ids(topic: &TopicName) -> bool {
     [registry_topic::TOPIC, TRANSACTION_STATE].contains(&topic.as_str())
@@ -111,7 +113,8 @@ pub(crate) fn add_for_unclean_elections(image: &MetadataImage, records: &mut Vec
             .topic_by_id(*topic)
             .filter(|known| holds_ids(&known.name))?;
         let is_new = known.partition(*partition)?.unclean_epoch != Some(epoch);
-        // From this level on, nodes preserve configurations of this kind, even ones that they do not recognise.
+        // Count the loss only if all running nodes support `AppliedFiles`. From that level on, a node preserves the
+        // metadata log's configurations even if it does not recognise them.
         (is_new
             && image
                 .running_node_without(ChronikVersion::AppliedFiles)

@@ -1,9 +1,10 @@
 //! Tracks whether the built-in schema registry owns `_schemas`, and restricts changes to the topic while it does.
 //!
-//! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use. With it,
-//! the topic is limited to one partition and to configurations under which no schema id can be lost. Once the registry
-//! has owned the topic, this fact is stored permanently as [`OWNED`] on the metadata log, whose configuration no client
-//! can read or change. Out of scope: the check for a running registry, which needs the group coordinator.
+//! Without the topic configuration [`OWNED`], `_schemas` is an ordinary topic that another registry may use. With
+//! [`OWNED`], the topic is limited to one partition and to configurations that cannot lose a schema id. The first time
+//! the registry takes ownership, [`OWNED`] is also set on the metadata log as a permanent marker. No client can read or
+//! change the metadata log's configuration.
+//! Out of scope: checking whether a registry is running, which needs the group coordinator.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +42,8 @@ impl MetadataImage {
             .then_some(topic)
     }
 
-    /// Whether the built-in registry has ever owned a `_schemas` topic. If so, a new, empty topic would reuse schema
-    /// ids.
+    /// Whether the built-in registry has ever owned a `_schemas` topic. If it has, starting over with an empty topic
+    /// would assign the same schema ids again.
     #[must_use]
     pub fn has_had_registry_topic(&self) -> bool {
         self.config(&metadata_log(), OWNED).is_some()
@@ -69,8 +70,8 @@ pub(crate) fn metadata_log() -> ConfigResource {
     ConfigResource::Topic(TopicName::new(CLUSTER_METADATA).expect("the name is legal"))
 }
 
-/// Returns the record that marks the registry's first ownership of the topic, if `configs` make the registry the owner
-/// for the first time.
+/// Returns the record that permanently marks that the built-in registry has owned `_schemas`. Returns `None` if
+/// `configs` do not make the registry the owner, or if the marker already exists.
 pub(crate) fn first_ownership(image: &MetadataImage, configs: &Configs) -> Option<MetadataRecord> {
     (is_owned(configs) && !image.has_had_registry_topic()).then(|| MetadataRecord::ConfigChanged {
         resource: metadata_log(),

@@ -1,7 +1,8 @@
 //! The requests to the controller.
 //!
-//! The protocol's sentinel values are `Option` here. Partition counts and replication factors stay integers, with -1
-//! for the default, because Kafka's error depends on the raw number.
+//! Where the Kafka protocol uses a sentinel value, these types use `Option`. The exceptions are partition counts and
+//! replication factors. They stay integers, with -1 for the default, because the error that Kafka returns depends on
+//! the number that the client sent.
 
 mod kind;
 pub(crate) mod requester;
@@ -73,8 +74,8 @@ pub enum ControllerRequest {
     AlterToken(AlterToken),
     /// Moves leaderships back to the preferred replicas, a bounded number in each request.
     BalanceLeaders,
-    /// Adds missing replicas to internal topics, one at a time. The caller repeats it after each change of the image,
-    /// until none is missing.
+    /// Adds missing replicas to internal topics, one at a time. The caller repeats the request after each metadata
+    /// change, until no replica is missing.
     RaiseInternalTopics {
         /// The target replication factors.
         wanted: Vec<WantedReplicas>,
@@ -83,8 +84,8 @@ pub enum ControllerRequest {
     UpdateFeatures(UpdateFeatures),
     /// A cluster operation. From level 2 of `chronik.version`.
     Operate(Operate),
-    /// Takes the next step of the planned moves and removals. The caller repeats it after each change of the image.
-    /// From level 2 of `chronik.version`.
+    /// Advances the planned moves and node removals by one step. The caller repeats the request after each metadata
+    /// change. From level 2 of `chronik.version`.
     AdvanceMoves {
         /// The maximum number of partitions that may replicate data for a move at the same time.
         concurrent_max: u32,
@@ -134,7 +135,8 @@ impl ControllerRequest {
         }
     }
 
-    /// Whether the request can remove a replica from an ISR because of that replica's state.
+    /// Whether the request may shrink an ISR because of a replica's condition, for example because its broker was
+    /// fenced or has restarted.
     #[must_use]
     pub const fn may_shrink_isr(&self) -> bool {
         self.order() < 3 && !matches!(self, Self::CreateCluster(_))
@@ -190,7 +192,8 @@ pub struct CreateCluster {
 /// The state in which the previous process left a broker's data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DirectoryState {
-    /// The broker shut down cleanly. If the metadata has a later broker epoch, this counts as `Intact`.
+    /// The broker shut down cleanly. If the metadata has a later broker epoch than the one at that shutdown, the
+    /// controller treats the directory as `Intact` instead.
     Clean,
     /// The directory is the same as before, and its journal was replayed.
     Intact,
@@ -213,7 +216,7 @@ pub struct RegisterBroker {
     pub directory_state: DirectoryState,
     /// The broker epoch at the last shutdown, if that shutdown was clean.
     pub previous_broker_epoch: Option<BrokerEpoch>,
-    /// Partitions that recovery found damaged.
+    /// Partitions whose logs were found damaged during recovery.
     pub damaged: Vec<(TopicId, PartitionId)>,
     /// Partitions whose newest records may not have been synced when the broker stopped.
     pub unsynced: Vec<(TopicId, PartitionId)>,
@@ -241,8 +244,8 @@ pub enum WantedStatus {
     DiskFreed,
     /// The broker's disk has this fault; `None` clears the fault. From level 16 of `chronik.version`.
     DiskFault(Option<DiskFault>),
-    /// The broker steps aside for this cause: it leads and stays in an ISR only where a partition needs it. `None`
-    /// returns it to normal. From level 20 of `chronik.version`.
+    /// The broker steps aside for the given cause: it gives up its leaderships and ISR memberships, except in
+    /// partitions that need it. `None` returns the broker to normal. From level 20 of `chronik.version`.
     Aside(Option<AsideCause>),
     /// The broker steps aside because of failed network links, and no other broker can currently fetch from it. From
     /// level 20 of `chronik.version`.
@@ -336,7 +339,7 @@ pub struct ConfigAlteration {
     pub resource: ConfigResource,
     /// The operations, which are applied in order.
     pub ops: Vec<(String, AlterConfigOp)>,
-    /// Whether everything that `ops` does not set is removed (Kafka's old AlterConfigs).
+    /// Whether to remove all configurations that `ops` does not set, as Kafka's non-incremental AlterConfigs does.
     pub replace: bool,
 }
 
@@ -371,8 +374,8 @@ pub struct AlterPartition {
     pub node: NodeId,
     /// The leader's broker epoch.
     pub broker_epoch: BrokerEpoch,
-    /// Increases with every request in this broker epoch. A request that arrives after a later one must not be applied,
-    /// because the leader has already acted on the later one's response.
+    /// A sequence number that increases with every request in this broker epoch. The controller must not apply a
+    /// request that arrives after a newer one, because the leader has already acted on the newer request's response.
     pub attempt: u64,
     /// The proposals by topic. The response has the same order.
     pub topics: BTreeMap<TopicId, Vec<AlterPartitionItem>>,
@@ -387,8 +390,9 @@ pub struct AlterPartitionItem {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch on which the proposal is based.
     pub partition_epoch: PartitionEpoch,
-    /// The proposed ISR, with the broker epoch of each member's last fetch. An epoch of `None` is not checked. A leader
-    /// whose log is corrupt omits itself, and one of the members is then elected.
+    /// The proposed ISR, with the broker epoch from each member's last fetch. An epoch of `None` is not checked. A
+    /// leader with a corrupt log leaves itself out of the list, and the controller then elects one of the listed
+    /// members.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
@@ -399,8 +403,9 @@ pub struct ElectLeaders {
     pub kind: ElectionType,
     /// The partitions, or `None` for all. The response has the same order.
     pub topics: Option<Vec<(String, Vec<PartitionId>)>>,
-    /// For an unclean election, the log ends of the logs that [`crate::image::MetadataImage::logs_to_compare`] lists.
-    /// Only a controller that supports level 6 reads them. Without log ends, the order of the replicas decides.
+    /// The log ends by which an unclean election chooses the leader. [`crate::image::MetadataImage::logs_to_compare`]
+    /// lists the logs to include. Only a controller that supports level 6 of `chronik.version` reads this field.
+    /// Without log ends, the leader is chosen by the order of the replicas.
     pub log_ends: Option<LogEnds>,
 }
 

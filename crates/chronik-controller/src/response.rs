@@ -121,8 +121,9 @@ pub enum ControllerResponse {
 }
 
 impl ControllerResponse {
-    /// Replaces the log index that was assumed while deciding with the index at which the entry was appended. A broker
-    /// epoch is the index of the broker's registration, which is known only after the append.
+    /// Corrects the broker epoch in a registration response after its entry has been appended. A broker epoch is the
+    /// log index of the registration, which is not yet known when the controller builds the response. The controller
+    /// uses `assumed` as a placeholder, and this method replaces it with the actual `index`.
     #[must_use]
     pub fn settle(self, assumed: LogIndex, index: LogIndex) -> Self {
         match self {

@@ -22,7 +22,7 @@ pub const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
 pub const CONTEXT: &str = "confluent.schema.validation.context.name";
 /// The value of [`CONTEXT`] that selects the default context. `.` selects it too.
 pub const DEFAULT_CONTEXT: &str = "default";
-/// Whether a key or value whose id is checked must also conform to its schema.
+/// Whether a key or value must also conform to its schema. This applies only where its schema id is validated.
 pub const PAYLOAD_VALIDATION: &str = "chronik.schema.payload.validation";
 
 /// The names of all schema validation configurations.
@@ -63,14 +63,15 @@ impl SubjectStrategy {
     }
 }
 
-/// Whether this value of a topic configuration makes the topic depend on the registry.
+/// Whether setting the topic configuration `name` to `value` turns on schema validation, which makes the topic depend
+/// on the registry.
 #[must_use]
 pub fn turns_on(name: &str, value: &str) -> bool {
     matches!(name, KEY_VALIDATION | VALUE_VALIDATION) && is_true(value)
 }
 
-/// Validates the new configurations of a topic. Schema validation needs a feature level, because an older node would
-/// accept any record.
+/// Validates the schema validation settings among a topic's new configurations. They are refused until the feature
+/// level supports the registry, because an older node would ignore them and accept any record.
 pub(crate) fn check(image: &MetadataImage, configs: &BTreeMap<String, String>) -> ItemResult<()> {
     if !NAMES.iter().any(|name| configs.contains_key(*name)) {
         return Ok(());

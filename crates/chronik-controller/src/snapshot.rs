@@ -4,11 +4,12 @@
 //! image: version u8, applied option u64, last decision option u64, cluster, features, brokers,
 //!        topics with partitions, configs, next producer id, from version 4 a list of records
 //! ```
-//! Version 1 encodes partitions in their version 1. Version 2 adds each broker's disk-full flag. Version 3 encodes
-//! partitions in their version 2, and is written while any partition needs that version. Version 4 is version 3
-//! followed
-//! by the records that restore the state of `chronik.version` level 2 and above; it is written only if there is such
-//! state.
+//! - Version 1 uses version 1 of the partition encoding.
+//! - Version 2 adds each broker's disk-full flag.
+//! - Version 3 uses version 2 of the partition encoding. It is written while any partition needs that encoding.
+//! - Version 4 appends a list of metadata records to version 3. They restore the state that was introduced with
+//!   `chronik.version` level 2 and above. This version is written only if such state exists.
+//!
 //! Out of scope: a checksum, which belongs to the snapshot's file and message.
 
 use std::sync::Arc;
@@ -110,7 +111,7 @@ impl MetadataImage {
         w.bytes.into()
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes an image that was encoded by [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let version = r.u8()?;
@@ -166,7 +167,7 @@ impl MetadataImage {
     }
 }
 
-/// The version of the partitions in an image of this version.
+/// Returns the version of the partition encoding that the given image version uses.
 const fn partition_version(version: u8) -> u8 {
     match version {
         0 | 1 => version,

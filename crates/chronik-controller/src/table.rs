@@ -19,21 +19,23 @@ pub const MODE: &str = "chronik.table";
 pub const OFF: &str = "off";
 /// The mode in which each record becomes a row.
 pub const APPEND: &str = "append";
-/// The configuration that holds [`Erasures`]. It is state rather than a setting, and a restore brings it back even
-/// under another topic name.
+/// The topic configuration that holds [`Erasures`]. It stores internal state rather than a user's setting. A restore
+/// from backup keeps it, even if the topic is restored under another name.
 pub const ERASURES: &str = "chronik.table.erasures";
 /// See [`TableSettings::history`].
 pub const HISTORY: &str = "chronik.table.history.ms";
 /// See [`TableSettings::interval`].
 pub const INTERVAL: &str = "chronik.table.interval.ms";
-/// The configuration that holds a [`Resume`]. It is state rather than a setting, and is never copied to another topic.
+/// The topic configuration that holds a [`Resume`]. It stores internal state rather than a user's setting, and is never
+/// copied to another topic.
 pub const RESUME: &str = "chronik.table.resume";
 /// See [`TableSettings::retention`].
 pub const RETENTION: &str = "chronik.table.retention.ms";
 /// The names of all table configurations.
 pub const NAMES: [&str; 6] = [MODE, ERASURES, HISTORY, INTERVAL, RESUME, RETENTION];
 
-/// The error message for a client that lacks only the Read permission.
+/// The error message for a client that may configure a topic, but cannot turn on its table because it lacks the Read
+/// permission.
 pub const NEEDS_READ: &str = "Starting a table needs the Read permission on the topic.";
 
 /// The maximum number of keys in one erasure.
@@ -53,13 +55,14 @@ type Configs = BTreeMap<String, String>;
 pub struct TableSettings {
     /// The id of the only topic whose records go into the table.
     pub topic_id: TopicId,
-    /// The time between two commits, unless the table is more than one file behind.
+    /// The time between two commits to the table. Commits come sooner while the table lags behind the topic by more
+    /// than one file.
     pub interval: Duration,
     /// How long a superseded snapshot is kept for the queries that still read it.
     pub history: Duration,
     /// How long a row is kept after its record's timestamp. A row without a timestamp never expires.
     pub retention: Option<Duration>,
-    /// The former topic whose table this topic continues, from [`RESUME`].
+    /// Set if this topic continues the table of a former topic with the same name. The value comes from [`RESUME`].
     pub takeover: Option<Takeover>,
     /// Whether every node can write table format 2.
     pub allows_format_2: bool,
@@ -70,8 +73,8 @@ pub struct TableSettings {
 }
 
 impl TableSettings {
-    /// Whether a writer that started with the `earlier` settings can keep running. Newer erasures do not matter,
-    /// because that writer made them itself.
+    /// Whether a table writer that started with the `earlier` settings can keep running under these settings. Erasures
+    /// that were added since then need no restart, because that writer performed them itself.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         let has_all_names = earlier
@@ -89,8 +92,9 @@ impl TableSettings {
     }
 }
 
-/// The topic names under which rows of a topic were erased, each with the id of the last such erasure if it is known. A
-/// new table reads the erasure lists of all these names, and does not start until the lists with the known ids exist.
+/// Records the erasures of a topic's table rows. Each key is a name that the topic had when rows were erased. Its value
+/// is the id of the last erasure under that name, if known. A new table reads the lists of erased rows for all these
+/// names from the store, and does not start until the list of each known id exists.
 ///
 /// ```text
 /// NAME[:ID],...
@@ -129,8 +133,8 @@ impl Erasures {
 pub struct Takeover {
     /// The former topic, whose rows are in the table.
     pub former: TopicId,
-    /// The records that a restore or a migration copied from the former topic at their original offsets. All other
-    /// records are new.
+    /// The records that a restore or a migration copied from the former topic, keeping their offsets. The table treats
+    /// all other records as new.
     pub copied: Option<Imported>,
 }
 
@@ -139,7 +143,7 @@ pub struct Takeover {
 pub struct Resume {
     /// See [`Takeover::former`].
     pub former: TopicId,
-    /// Whether imported records count as new too.
+    /// Whether the table treats all records as new, including those that were imported from the former topic.
     pub from_beginning: bool,
 }
 
@@ -207,8 +211,8 @@ impl MetadataImage {
     }
 }
 
-/// Checks the table rules for a new or changed topic whose individual configurations are valid. `has_store` is whether
-/// the controller's node has a table store.
+/// Checks the table-specific rules for a new or changed topic. Each configuration must already have been validated on
+/// its own. `has_store` is whether the controller's node is configured with a store for tables.
 pub(crate) fn check(
     has_store: bool,
     topic: &TopicName,

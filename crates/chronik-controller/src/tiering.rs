@@ -47,7 +47,7 @@ impl MetadataImage {
     }
 }
 
-/// The response to a client that sets or deletes [`STORE`].
+/// Returns the error for a client that tries to set or delete [`STORE`].
 #[must_use]
 pub fn store_refusal() -> ApiError {
     let text = format!("Only the cluster sets {STORE}.");

@@ -1,10 +1,13 @@
 //! Topic configurations: their names, types, defaults and bounds, as in Kafka, plus the schema registry's
 //! configurations.
 //!
-//! One table serves both to validate values here and to respond to DescribeConfigs in the server. The documented
-//! differences from Kafka are `chronik.durability`; the configurations of the registry, imports, backups, tiering and
-//! tables; and the default of `min.insync.replicas` ([`crate::durability::effective_min_isr`]). Out of scope: the
-//! effects of the values, which the log implements.
+//! One table is used both to validate values here and to respond to DescribeConfigs in the server. The documented
+//! differences from Kafka are:
+//! - the additional configuration `chronik.durability`;
+//! - the configurations for the schema registry, imports, backups, tiering and Iceberg tables;
+//! - the default of `min.insync.replicas` ([`crate::durability::effective_min_isr`]).
+//!
+//! Out of scope: the effects of the values, which the log implements.
 
 use chronik_types::ErrorCode;
 
@@ -15,7 +18,7 @@ use crate::error::ApiError;
 use crate::schema_validation::{self as schemas, DEFAULT_STRATEGY, STRATEGIES};
 use crate::{table, tiering, topic_import};
 
-/// Overrides `segment.bytes`, and has a far lower minimum.
+/// The topic configuration that overrides `segment.bytes` and allows much smaller segments.
 pub const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
 
 /// One configuration of a topic.
@@ -228,7 +231,8 @@ pub fn topic_config(name: &str) -> Option<&'static TopicConfig> {
         .map(|at| &TOPIC_CONFIGS[at])
 }
 
-/// The topic configurations that have no effect in Chronik, each with the keyword of the reason.
+/// The topic configurations that have no effect in Chronik. Each has a keyword that [`Effect::by_word`] maps to an
+/// explanation.
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("compression.lz4.level", "lz4"),
     ("file.delete.delay.ms", "deletion"),
@@ -260,8 +264,8 @@ impl TopicConfig {
             && !schemas::NAMES.contains(&self.name)
     }
 
-    /// Whether this is a user-facing configuration that turns on or tunes a feature, but is reported only for topics
-    /// that set it.
+    /// Whether this configuration lets users turn on or tune an optional feature. Such a configuration is reported only
+    /// for topics that set it.
     #[must_use]
     pub fn is_optional_feature(&self) -> bool {
         self.name == crate::backup::ENABLED

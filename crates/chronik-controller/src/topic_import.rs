@@ -3,8 +3,9 @@
 //! ```text
 //! created with SOURCE ─ importing ─► SOURCE replaced by PROMOTED, in one change ─► an ordinary topic
 //! ```
-//! No other change begins or ends an import, so a tool that removes unknown configurations cannot promote a topic.
-//! Out of scope: refusing requests to an importing topic, which its partitions do.
+//! No other change begins or ends an import. A tool that removes unknown configurations therefore cannot promote a
+//! topic by accident.
+//! Out of scope: rejecting requests to a topic that is being imported, which the topic's partitions do.
 
 use std::collections::BTreeMap;
 
@@ -19,16 +20,17 @@ use crate::registry_topic;
 pub const SOURCE: &str = "chronik.import.source";
 /// The topic configuration that holds a [`Promotion`]. DescribeConfigs lists it only when it is requested by name.
 pub const PROMOTED: &str = "chronik.import.promoted";
-/// The first leader epoch of an importing topic. Clients that have seen a greater epoch would treat the topic's
-/// metadata as stale.
+/// The topic configuration with the first leader epoch of an importing topic. It is set above the source topic's
+/// epochs, because a client that has seen a greater epoch there would treat this topic's metadata as stale.
 pub const LEADER_EPOCH: &str = "chronik.import.leader.epoch";
-/// The source topic's settings as they were last copied, so that the migration command can detect and copy later
-/// changes.
+/// The topic configuration with the source topic's settings as they were last copied. The migration command uses it to
+/// detect and copy later changes.
 pub const SETTINGS: &str = "chronik.import.settings";
-/// Checksums of the names of the groups whose offsets were copied, so that the migration command can detect and copy
-/// their deletion.
+/// The topic configuration with checksums of the names of all groups whose offsets were copied. The migration command
+/// uses it to detect that a group was deleted in the source cluster, and to copy that deletion.
 pub const GROUPS: &str = "chronik.import.groups";
-/// The names of all import configurations. They are state rather than settings, and are never copied to another topic.
+/// The names of all import configurations. They store internal state rather than a user's settings, and are never
+/// copied to another topic.
 pub const NAMES: [&str; 5] = [SOURCE, PROMOTED, LEADER_EPOCH, SETTINGS, GROUPS];
 const WHILE_IMPORTING: [&str; 3] = [LEADER_EPOCH, SETTINGS, GROUPS];
 
@@ -38,13 +40,14 @@ const SOURCE_BYTES_MAX: usize = 1_000;
 
 type Configs = BTreeMap<String, String>;
 
-/// The information about its import that a promoted topic keeps, encoded as `1;<end>,<end>...;<source>`; 1 is the
-/// format's version.
+/// What a topic remembers about its import after it has been promoted. The encoding is `1;<end>,<end>...;<source>`,
+/// where 1 is the format's version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promotion {
     /// The former value of [`SOURCE`].
     pub source: String,
-    /// The end offset of each partition. `None` for a topic with too many partitions for one value.
+    /// The end offset of each partition at the promotion, or `None` if the offsets did not fit into one configuration
+    /// value.
     pub ends: Option<Vec<i64>>,
 }
 
@@ -92,7 +95,8 @@ impl MetadataImage {
     }
 }
 
-/// The range of records that a topic imported from another cluster, where they had different leader epochs.
+/// The end offset of the imported records in each partition of a topic, or `None` if all records count as imported.
+/// These records had different leader epochs in the cluster that they came from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Imported(pub Option<Vec<i64>>);
 
@@ -107,7 +111,7 @@ impl Imported {
     }
 }
 
-/// The leader epoch of new partitions, for a value of [`LEADER_EPOCH`].
+/// Parses a value of [`LEADER_EPOCH`] into the first leader epoch of new partitions. The default is 0.
 pub(crate) fn first_epoch(value: Option<&str>) -> LeaderEpoch {
     LeaderEpoch::new(value.and_then(|text| text.trim().parse().ok()).unwrap_or(0))
 }
@@ -154,8 +158,8 @@ pub(crate) fn check_creation(
     Ok(())
 }
 
-/// Validates a change of a topic's configurations. A change that replaces all configurations keeps the import
-/// configurations.
+/// Validates a change of a topic's configurations. If the change replaces all configurations (`replaces`), the existing
+/// import configurations are carried over into `after`.
 pub(crate) fn check_change(
     image: &MetadataImage,
     before: &Configs,

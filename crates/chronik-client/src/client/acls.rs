@@ -1,6 +1,7 @@
 //! ACLs: DescribeAcls, CreateAcls and DeleteAcls.
 //!
-//! Out of scope: filters. The caller lists all ACLs and names those to delete, so that it can show them first.
+//! Out of scope: filters. The caller lists all ACLs and selects the exact ones to delete, so that it can show them to
+//! the user before deleting them.
 
 use chronik_io::task::BoxFuture;
 use chronik_protocol::{ApiKey, generated as m};

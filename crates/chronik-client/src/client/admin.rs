@@ -76,7 +76,8 @@ impl Client {
         let mut first_turn = None;
         loop {
             match self.send_to_any(request).await.and_then(&check) {
-                // The caller gets the underlying error, because the duration of the retries is irrelevant here.
+                // Return the unknown-topic error itself instead of `GaveUp`, because the time spent retrying is
+                // irrelevant to the caller.
                 Err(error) if is_unknown(&error) => unknown
                     .again(error)
                     .await
@@ -96,8 +97,8 @@ impl Client {
                         self.prefer_another_node();
                     }
                     let retried = retry.again(error).await;
-                    // If all retries failed, the client returns to the original node: no other node did better, and a
-                    // node with an empty disk has less metadata.
+                    // If all retries failed, switch back to the original node. No other node did better, and the node
+                    // tried last might have an empty disk and thus incomplete metadata.
                     if let (Err(_), Some(turn)) = (&retried, first_turn) {
                         self.0.node_switches.store(turn, Ordering::Relaxed);
                     }
@@ -158,8 +159,8 @@ impl Client {
     }
 
     async fn delete_once(&self, name: &str) -> Result<(), ClientError> {
-        // The topic is named in both the old and the new field; the encoder drops the field that the negotiated version
-        // does not have.
+        // Try the request with both `topics` (newer versions) and `topic_names` (older versions). If the negotiated
+        // version cannot encode `topics`, send it again with only `topic_names`.
         let request = DeleteTopicsRequest {
             topics: vec![DeleteTopicState {
                 name: Some(name.into()),

@@ -23,7 +23,7 @@ impl Client {
         }
     }
 
-    /// Records that `node` applied these items at its start. `None` means that a command applied them.
+    /// Records that `node` applied these items when it started. `node` is `None` if a CLI command applied them instead.
     pub async fn record_applied_files(
         &self,
         node: Option<NodeId>,
@@ -36,8 +36,8 @@ impl Client {
         self.send_applied(request, items).await.map(drop)
     }
 
-    /// Records the items that were applied in the cluster from which a backup was taken, and unblocks the nodes that
-    /// wait for a restore before they apply their files.
+    /// Records, after a restore, the items that had been applied in the backed-up cluster. This also unblocks the nodes
+    /// that wait for the restore before applying their `chronik.apply` files.
     pub async fn record_restore(&self, items: Items) -> Result<(), ClientError> {
         let request = Request {
             is_restore: true,

@@ -83,7 +83,7 @@ impl Client {
         })
     }
 
-    /// How many replicas each partition that is being reassigned will have.
+    /// Returns the final number of replicas for each partition with an ongoing reassignment.
     pub fn replicas_after_reassignments(
         &self,
     ) -> BoxFuture<'_, Result<ReplicaCounts, ClientError>> {
@@ -231,8 +231,8 @@ impl Client {
         })
     }
 
-    /// Returns each topic's size on its leaders' disks in bytes, without retrying. A topic is left out unless all its
-    /// leaders report a size, which requires the Describe permission on the cluster.
+    /// Returns each topic's size in bytes, summed over its partition leaders. Requests are not retried. A topic is left
+    /// out unless all its leaders report a size, which requires the Describe permission on the cluster.
     pub fn topic_sizes<'a>(
         &'a self,
         topics: &'a BTreeMap<String, Topic>,

@@ -20,8 +20,8 @@ use crate::{ClientError, Connection};
 
 /// The maximum number of groups per request, which bounds the size of a coordinator's response.
 const GROUPS_PER_REQUEST: usize = 100;
-/// The maximum number of offsets per commit. It bounds the record batch that a coordinator writes, because each offset
-/// may have 4 KiB of metadata.
+/// The maximum number of offsets per commit. Each offset may have 4 KiB of metadata, so this limit keeps the
+/// coordinator's record batch from growing too large.
 const OFFSETS_PER_COMMIT: usize = 200;
 /// The first version of OffsetFetch that reads many groups at once (Kafka 3.0).
 const MANY_GROUPS_MIN: i16 = 8;
@@ -108,9 +108,11 @@ impl Client {
         all
     }
 
-    /// Returns the start offsets of share groups. The start offset that Kafka stores trails the records that the group
-    /// has accepted. If the group has no lag on a partition, it has therefore reached at least the end offset that was
-    /// read before the lag, and that offset is used.
+    /// Returns the start offsets of share groups.
+    ///
+    /// The start offset that Kafka stores can be behind the records that the group has already accepted. To correct for
+    /// this, the end offsets of partitions without lag are read, and then the lags are read again. If a partition still
+    /// has no lag, the group has reached that end offset, which is then used as the start offset.
     async fn start_offsets(
         &self,
         connection: &Connection,

@@ -259,12 +259,14 @@ impl Client {
                 ClientError::check(api, &name, result.error_code, message)
             };
             let is_address = |change: &ConfigChange| change.name() == "advertised.listeners";
-            // The address that is being corrected may be unreachable, so the bootstrap servers come first.
+            // Send a change of `advertised.listeners` through the bootstrap servers first, because the broker's current
+            // advertised address may be wrong and unreachable.
             if matches!(target, ConfigTarget::Broker(_)) && changes.iter().any(is_address) {
                 for addr in &self.0.bootstrap {
                     let sent = async { self.connection_to_any(addr).await?.ask(&request).await };
                     match sent.await.and_then(check) {
-                        // Any broker other than the target refuses the request with this code.
+                        // This address belongs to another broker, which refuses the request with this code. Try the
+                        // next address.
                         Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {}
                         Err(error) if error.is_retriable() => {}
                         done => return done,

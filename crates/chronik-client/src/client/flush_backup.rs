@@ -25,7 +25,7 @@ fn request(topics: Option<&[String]>) -> Request {
 }
 
 impl Client {
-    /// Begins a round of uploads on each node that can be reached, and does not wait for it.
+    /// Starts the backup uploads on each reachable node, without waiting for them to finish.
     pub async fn begin_backup_round(&self) {
         self.flush_all(request(None), Duration::ZERO).await;
     }
@@ -40,8 +40,8 @@ impl Client {
             let request = request(Some(topics));
             calls.spawn(async move { client.flush_at(&addr, request, Duration::ZERO).await });
         }
-        // The first response decides, so that a node that is down does not delay the call on a cluster without a
-        // backup.
+        // Return on the first response. Otherwise a node that is down would delay the call, even on a cluster that has
+        // no backup.
         while let Some(call) = calls.join_next().await {
             if let Ok(Ok(response)) = call {
                 return response.has_store;

@@ -1,5 +1,5 @@
-//! Fetches the members and offsets of many groups for a listing, with two requests for every 500 groups of a
-//! coordinator.
+//! Fetches the members and offsets of many groups, for listing them. Each coordinator gets two requests for every 500
+//! of its groups.
 //!
 //! All coordinators are queried concurrently and without retries, so a coordinator that is down affects only its own
 //! groups.
@@ -19,7 +19,7 @@ use super::{Client, DescribedGroup, ListedGroup};
 use crate::ClientError;
 use crate::lag::{self, Positions, Progress};
 
-/// The most groups in one request to a coordinator, which bounds its response.
+/// The maximum number of groups in one request to a coordinator, which bounds the size of the response.
 const GROUPS_PER_REQUEST: usize = 500;
 
 /// The group states that the coordinators reported. A group that is loading, or that the user may not describe, is left

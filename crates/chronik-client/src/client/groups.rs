@@ -164,8 +164,9 @@ impl Client {
                     Ok(described)
                 })
                 .await?;
-            // In DescribeGroups, Apache Kafka reports groups of other types as `Dead`, so the other APIs are tried.
-            // Chronik describes all types when `include_events` is set.
+            // Apache Kafka's DescribeGroups reports every non-classic group as `Dead`, so try the APIs for consumer and
+            // share groups. Chronik needs no such fallback, because it describes all group types when `include_events`
+            // is set.
             if found.group_state == "Dead" && found.events.is_none() {
                 if let Some(found) = self.describe_consumer_group(&coordinator, group).await? {
                     return Ok(described(found, coordinator));
@@ -260,8 +261,8 @@ impl Client {
                 .map(|(at, offset)| (at, *offset, ""))
                 .collect();
             match self.commit_without_member(group, &commits).await {
-                // A commit without a generation would create a missing group, so GROUP_ID_NOT_FOUND means that this is
-                // a share group.
+                // GROUP_ID_NOT_FOUND means that this is a share group. It cannot mean that the group is missing,
+                // because a commit without a generation creates a missing group.
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
                     self.set_share_group_offsets(group, offsets).await
                 }
@@ -312,7 +313,7 @@ impl Client {
         committed.await.map(drop)
     }
 
-    /// Deletes a group's offsets for partitions of a topic to which no member is subscribed.
+    /// Deletes a group's offsets for some partitions of a topic. No member of the group may be subscribed to the topic.
     pub fn delete_group_offsets<'a>(
         &'a self,
         group: &'a str,
@@ -407,7 +408,7 @@ pub(super) fn all_offsets_of(group: Str) -> m::offset_fetch_request::OffsetFetch
     }
 }
 
-/// The offsets of a group in a response.
+/// Extracts a group's committed offsets from its entry in an OffsetFetch response.
 pub(super) fn committed(
     group: &m::offset_fetch_response::OffsetFetchResponseGroup,
 ) -> Result<GroupOffsets, ClientError> {

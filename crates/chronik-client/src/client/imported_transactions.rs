@@ -25,7 +25,8 @@ impl EndedTransaction {
         &self.0.transactional_id
     }
 
-    /// Resets the id to the state of having begun no transaction, so that no commit can be repeated.
+    /// Clears the outcome, as if the transactional id had never begun a transaction. A producer then cannot retry its
+    /// last commit.
     #[must_use]
     pub fn without_outcome(mut self) -> Self {
         self.0.transaction_state = "Empty".into();
@@ -97,8 +98,8 @@ impl Client {
         Ok(ended)
     }
 
-    /// Imports the transactional ids. Returns the ids that this cluster left unchanged because they have been used on
-    /// it in the meantime.
+    /// Imports the transactional ids into this cluster. Returns the ids that were skipped because producers have
+    /// already used them here.
     pub fn import_transactions<'a>(
         &'a self,
         transactions: &'a [EndedTransaction],
@@ -126,7 +127,7 @@ impl Client {
         let (api, Some(first)) = (ApiKey::ImportTransactions, pending.first()) else {
             return Ok(());
         };
-        // The coordinator look-up creates the transaction state topic.
+        // Look up a coordinator first, because that creates the transaction state topic if it does not exist.
         self.coordinator(Transaction(first.id())).await?;
         let cluster = self.refresh(Some(&[]), IfMissing::Fail).await?;
         let request = &m::ImportTransactionsRequest {

@@ -75,7 +75,7 @@ pub struct PartitionStorage {
     pub compaction: Option<CompactionState>,
     /// The segment that retention deletes next; `None` if retention deletes nothing.
     pub next_deletion: Option<NextDeletion>,
-    /// The bytes in the store, including those that are also on disk; `None` if the topic is not tiered.
+    /// The bytes in tiered storage, including those that are also still on disk; `None` if the topic is not tiered.
     pub remote_size: Option<u64>,
     /// The first offset on the leader's disk; `None` if the topic is not tiered.
     pub local_start: Option<Offset>,
@@ -92,7 +92,7 @@ pub struct CompactionState {
     pub dirty_bytes: u64,
     /// When the last compaction ended, if one has ended since the node started.
     pub last: Option<Timestamp>,
-    /// The reason why the log is no longer compacted, if it was found to be damaged.
+    /// The reason why compaction has stopped, if the log was found to be damaged.
     pub uncleanable: Option<String>,
     /// The progress of the running compaction, if there is one.
     pub running: Option<CompactionProgress>,
@@ -253,7 +253,7 @@ impl Client {
                 && retry.again(error).await.is_ok()
             {}
         };
-        // On a timeout, the positions found so far are returned, even if some leader has not responded.
+        // Ignore a timeout and return the positions found so far, even if some leaders have not responded.
         let _ = tokio::time::timeout(wait_limit, requested).await;
         found
     }

@@ -26,7 +26,7 @@ pub enum ResetTarget {
     Shift(i64),
 }
 
-/// A topic and the partitions of it to reset; `None` means all partitions.
+/// A topic and which of its partitions to reset. `None` means all partitions.
 pub type ResetScope = (String, Option<Vec<PartitionId>>);
 
 /// The new offsets of a group.
@@ -144,8 +144,8 @@ impl ResetTarget {
 
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
 
-/// Splits the partitions with a committed offset into existing and missing ones. A topic may have been deleted, or
-/// recreated with fewer partitions.
+/// Splits the partitions with a committed offset into those that exist and those that are missing. A partition is
+/// missing if its topic was deleted, or was recreated with fewer partitions.
 fn existing(
     committed: &GroupOffsets,
     topics: &BTreeMap<String, Topic>,

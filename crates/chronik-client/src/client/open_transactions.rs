@@ -3,10 +3,10 @@
 //! ```text
 //! DescribeProducers ─► ListTransactions, DescribeTransactions ─► DescribeProducers again
 //! ```
-//! A coordinator lists a partition in a transaction from before the first record until after the marker.
-//! A transaction is therefore hanging, whatever its age, if it is open at the same offset both before and
-//! after the coordinators reported that they do not know it. A transaction is never reported as hanging while
-//! a coordinator is unavailable.
+//! A coordinator adds a partition to a transaction before the first record is written, and keeps it there until the
+//! marker has been written. So if a transaction is open at the same offset in both DescribeProducers responses, the
+//! coordinators must know it in between. If they do not, the transaction is hanging, whatever its age. A transaction is
+//! never reported as hanging while a coordinator is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,8 +31,8 @@ const STEP_TIME_MAX: Duration = Duration::from_secs(5);
 pub struct OpenTransactions {
     /// The open transactions, sorted by topic, partition and start offset.
     pub open: Vec<OpenTransaction>,
-    /// The partitions whose leader could not be queried, or whose open transactions could not be
-    /// compared with the coordinators'. They may have a hanging transaction.
+    /// The partitions that could not be checked, and so may have a hanging transaction. Either their leader could not
+    /// be queried, or their open transactions could not be compared with the coordinators' state.
     pub unchecked: Vec<(String, PartitionId)>,
     /// Why the first partition was left unchecked.
     pub unchecked_reason: Option<String>,
@@ -82,7 +82,8 @@ impl fmt::Display for HangingReason {
 /// The transactions that the coordinators report for some producer ids.
 struct Coordinated {
     transactions: BTreeMap<ProducerId, DescribedTransaction>,
-    /// The reason why a producer id that a coordinator knows may be missing from `transactions`.
+    /// Set to the reason if `transactions` may be incomplete, that is, if it may lack a producer id that a coordinator
+    /// knows.
     incomplete: Option<&'static str>,
 }
 
@@ -204,13 +205,15 @@ impl Client {
         })
     }
 
-    /// Returns a reason why the ListTransactions result may be incomplete: that API silently omits the ids of offline
-    /// shards, and ids that the caller may not describe. `before` is the metadata from before the list was requested.
+    /// Returns a reason why the ListTransactions result may be incomplete, or `None` if it is complete. That API
+    /// silently omits the transactional ids in offline `__transaction_state` partitions, and the ids that the caller
+    /// may not describe. `before` is the metadata from before the ListTransactions request.
     async fn why_list_is_incomplete(
         &self,
         before: Result<Arc<Cluster>, ClientError>,
     ) -> Result<Option<&'static str>, ClientError> {
-        // Only an ACL for all transactional ids matches this name.
+        // Describe the id `*` to test whether the user may describe all transactional ids. Only an ACL for all ids
+        // matches this name.
         match self.describe_transaction("*").await {
             Err(error) if error.code() == Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
                 return Ok(Some("this user may not describe all transactional ids"));
@@ -236,7 +239,8 @@ impl Client {
                 "a partition of __transaction_state has just changed its leader",
             ));
         }
-        // Each partition is probed, because the metadata also names leaders that cannot use their logs.
+        // Send a request to each partition's leader, because a broker that the metadata lists as leader may be unable
+        // to use its log.
         let shards = shards
             .iter()
             .map(|(id, ..)| (TRANSACTION_STATE.to_owned(), *id));
@@ -258,8 +262,8 @@ impl OpenTransactions {
             .get_or_insert_with(|| reason.to_owned());
     }
 
-    /// Adds the transactions in `after`, and classifies them by what the coordinators reported between `before` and
-    /// `after`.
+    /// Adds the open transactions in `after` to the result, and marks the hanging ones. `coordinated` is what the
+    /// coordinators reported between the two DescribeProducers results, `before` and `after`.
     fn compare(
         &mut self,
         before: &[OpenTransaction],
@@ -276,7 +280,8 @@ impl OpenTransactions {
                     let described = coordinated.transactions.get(&open.producer.identity.id);
                     open.transactional_id = described.map(|d| d.transactional_id.clone());
                     match (described, coordinated.incomplete) {
-                        // The transaction started after the first step, so the coordinators' report may predate it.
+                        // The transaction is not in `before`, so it may have started after the coordinators reported.
+                        // Do not classify it.
                         _ if !is_same => {}
                         (Some(d), _) if d.partitions.contains(&open.key()) => {
                             open.started = d.started

@@ -23,7 +23,7 @@ pub use backup::NodeBackup;
 pub use operation::{Move, NodeLoad, Operation, Plan, PlannedNode, Unplaced};
 pub use state::{DrainState, MoveProgress, NodeState, Operations};
 
-/// How long one node may take to describe the operations before the next one gets the request.
+/// How long to wait for one node's DescribeOperations response before trying the next node.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
@@ -41,7 +41,8 @@ impl Client {
             let mut may_be_accepted = false;
             let plan = loop {
                 let note = |error: &ClientError| {
-                    // A controller that loses its term may still have committed the operation.
+                    // An error code does not prove that the operation failed, because a controller that loses its
+                    // leadership may still have committed it.
                     may_be_accepted |= error.outcome_unknown() || error.code().is_some();
                 };
                 let read = |_: &str, response| Plan::read(response);
@@ -62,7 +63,8 @@ impl Client {
         })
     }
 
-    /// Returns the remaining moves of a rebalance that was accepted although its response was lost.
+    /// Returns the remaining moves of the running rebalance, or `None` if there are none. Used when a rebalance may
+    /// have been accepted but its response was lost.
     async fn running_rebalance(&self) -> Result<Option<Plan>, ClientError> {
         let moves = self.describe_operations(true).await?.moves.into_iter();
         let moves = moves.filter(MoveProgress::is_rebalance);
@@ -107,8 +109,9 @@ impl Client {
             let known = self.cluster();
             let mut nodes = described.nodes.iter();
             if nodes.any(|(id, node)| !node.fenced && !known.brokers.contains_key(id)) {
-                // The metadata is refreshed, because all known nodes may be replaced during a long wait. If the refresh
-                // fails, the next poll tries again.
+                // The response names a node that this client does not know, so refresh the metadata. Otherwise the
+                // client could lose contact if all the nodes that it knows are replaced during a long wait. If the
+                // refresh fails, the next poll tries again.
                 let _ = self.refresh(Some(&[]), IfMissing::Fail).await;
             }
             Ok(described)
@@ -180,9 +183,9 @@ impl Client {
         })
     }
 
-    /// Sends a request to one node after another until it gets a final response. `on_failure` is called for each
-    /// failure that leads to trying the next node. If all nodes fail, the most informative error is returned, or the
-    /// first of several equally informative ones.
+    /// Sends a request to one node after another until one gives a final response. `on_failure` is called for each
+    /// failure that leads to trying the next node. If all nodes fail, this returns the most informative error,
+    /// preferring the earlier error on a tie.
     async fn send_to_each_in_turn<R: Request + 'static, T>(
         &self,
         request: &R,
@@ -206,7 +209,7 @@ impl Client {
                     after: timeout,
                 },
             };
-            // The next request begins with the next node.
+            // Advance the preferred node, so that later requests do not start with the node that just failed.
             self.0.node_switches.fetch_add(1, Ordering::Relaxed);
             on_failure(&error);
             failure = std::cmp::max_by_key(error, failure, informativeness);

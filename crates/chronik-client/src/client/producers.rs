@@ -1,4 +1,5 @@
-//! Producers as partition leaders see them (DescribeProducers), and an operator's abort marker.
+//! Describes producers as partition leaders see them (DescribeProducers), and lets an operator abort a transaction by
+//! writing a marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -170,7 +171,8 @@ impl Client {
                         name: topic.into(),
                         partition_indexes: vec![partition.get()],
                     }],
-                    // A coordinator epoch above the one that the partition knows would fence the real coordinator.
+                    // Default to epoch 0, because a coordinator epoch above the one that the partition knows would
+                    // fence the real coordinator.
                     coordinator_epoch: coordinator_epoch.unwrap_or(0),
                     transaction_version: 0,
                 }],
@@ -187,7 +189,7 @@ impl Client {
     }
 }
 
-/// The result for each requested partition.
+/// Splits a DescribeProducers response into one result for each requested partition.
 fn by_partition(
     requested: Vec<(String, PartitionId)>,
     response: &Result<DescribeProducersResponse, ClientError>,

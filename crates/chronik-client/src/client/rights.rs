@@ -93,11 +93,12 @@ impl Client {
         })
     }
 
-    /// Whether this user may describe a group that no ACL names, and so probably all groups.
+    /// Whether this user probably may describe all groups. The check uses a made-up group name that no ACL is expected
+    /// to mention.
     pub fn may_describe_any_group(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
         Box::pin(async move {
-            // Every node checks the permission before anything else, so the coordinator is not needed. FindCoordinator
-            // is avoided because it could create `__consumer_offsets`.
+            // Any node can serve this check, because every node checks the permission before it checks whether it is
+            // the coordinator. FindCoordinator is avoided because it could create `__consumer_offsets`.
             let request = m::DescribeGroupsRequest {
                 groups: vec![Str::from_static("__no_such_group")],
                 ..Default::default()
@@ -149,7 +150,8 @@ impl Client {
             let lists = cluster.brokers.values().map(|broker| async move {
                 let response = self.connection(&broker.addr).await?.ask(request).await?;
                 ClientError::check(api, "", response.error_code, None)?;
-                // Before Kafka 3.2, a denied request returns an empty result without an error code.
+                // Treat an empty result as a denial, because Kafka before 3.2 reports a denied request that way,
+                // without an error code.
                 let denied = response
                     .results
                     .is_empty()
@@ -169,8 +171,8 @@ impl Client {
         group: &'a str,
     ) -> BoxFuture<'a, Result<bool, ClientError>> {
         Box::pin(async move {
-            // Every node checks the permission before anything else. The heartbeat has no effect, because no group has
-            // this member.
+            // Test the permission with a heartbeat to any node, since every node checks the permission first. The
+            // heartbeat has no effect, because no group has this member.
             let request = m::HeartbeatRequest {
                 group_id: group.into(),
                 member_id: Str::from_static("__no_such_member"),

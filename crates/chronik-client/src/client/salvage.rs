@@ -16,7 +16,8 @@ use crate::error::ClientError;
 
 /// The request timeout. It is long because a node reads whole logs before it responds.
 const RESPONSE_MAX: Duration = Duration::from_secs(6 * 3600);
-/// How long the other replicas get to repair their logs from the replica that has dropped a range.
+/// How long to wait, after one replica has dropped a corrupt range, for the other replicas to repair their logs from
+/// that replica.
 const REPAIR_MAX: Duration = Duration::from_secs(15);
 
 /// The corrupt ranges that the nodes report.
@@ -34,8 +35,9 @@ fn overlap(one: &DamagedRange, other: &DamagedRange) -> bool {
 }
 
 impl DamageReport {
-    /// Returns the ranges to drop. If ranges overlap on several replicas, only the range that ends first is dropped,
-    /// because its replica still has the records in the remainder of the other ranges.
+    /// Returns the ranges to drop. If the lost ranges of several replicas overlap, only the range that ends first is
+    /// dropped. The replica with that range still has the records after it, so the other replicas can repair their logs
+    /// from that replica.
     pub fn lost(&self) -> Vec<&(NodeId, DamagedRange)> {
         let rank = |(node, range): &(NodeId, DamagedRange)| {
             (
@@ -151,7 +153,8 @@ impl Client {
         let addr = self
             .addr_of(node)
             .ok_or(ClientError::Options("it is not running"))?;
-        // The shared connection is used first, so that an unresponsive node is detected within the usual timeout.
+        // Pick the version on the shared connection, which has the usual timeout, so that an unresponsive node is
+        // detected early. The request itself then gets its own connection with a long timeout.
         let version = self.connection(&addr).await?.pick(ApiKey::SalvageLogs)?;
         let mut options = self.options().connection.clone();
         options.request_timeout = RESPONSE_MAX;

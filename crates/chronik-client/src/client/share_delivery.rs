@@ -1,5 +1,5 @@
-//! DescribeShareDelivery: how many records the leaders have delivered to a share group, and whether the group loses
-//! dead letters.
+//! DescribeShareDelivery: how many records the leaders have delivered to a share group, and whether records fail to
+//! reach the group's dead-letter topic.
 //!
 //! Apache Kafka and earlier Chronik releases lack the API, and are treated as nodes that have nothing to report.
 
@@ -27,9 +27,9 @@ pub struct ShareDelivery {
     pub delivered: i64,
     /// The number of deliveries of records that had been delivered before.
     pub redelivered: i64,
-    /// Dead letters that were written.
+    /// The number of records that were written to the dead-letter topic.
     pub letters_written: i64,
-    /// Records that were archived without their dead letter.
+    /// The number of records that were archived without being written to the dead-letter topic.
     pub letters_dropped: i64,
     /// The reason why dead letters cannot be written to the dead-letter topic.
     pub fault: Option<String>,
@@ -53,8 +53,8 @@ impl ShareDelivery {
     /// Describes the fault as a finding. The finding is a problem if [`Self::is_dropping`] is set, and otherwise a
     /// warning.
     pub fn finding(&self) -> Option<Finding> {
-        // The texts are escaped, because any user can choose these names and the sentence is printed next to commands
-        // in backticks.
+        // Escape the group name and the fault text, which contain names that any user can choose. The message is
+        // printed next to commands in backticks, so a name must not be able to pass for a command.
         let plain = |text: &str| text.escape_debug().to_string().replace('`', "\\u{60}");
         let group = plain(&self.group);
         let fault = plain(self.fault.as_ref()?);
@@ -86,8 +86,8 @@ impl From<DescribedDelivery> for ShareDelivery {
 }
 
 impl Client {
-    /// Returns the sum over the nodes that respond, or `None` if no node responds. With `await_metadata`, the nodes
-    /// first apply all pending configuration changes.
+    /// Returns a share group's delivery statistics, summed over the nodes that respond, or `None` if no node responds.
+    /// With `await_metadata`, the nodes first apply all pending configuration changes.
     pub fn share_delivery<'a>(
         &'a self,
         group: &'a str,

@@ -78,7 +78,7 @@ impl Client {
         })
     }
 
-    /// Deletes the state that a share group without members has for a topic.
+    /// Deletes a share group's offsets and other state for one topic. The group must have no members.
     pub fn delete_share_group_offsets<'a>(
         &'a self,
         group: &'a str,
@@ -168,7 +168,7 @@ pub(super) fn offsets_request(groups: &[Str]) -> m::DescribeShareGroupOffsetsReq
     }
 }
 
-/// The start offsets and lags of a group in a response.
+/// Extracts a share group's start offsets and lags from its entry in a DescribeShareGroupOffsets response.
 pub(super) fn positions(
     group: &m::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup,
 ) -> Result<Positions, ClientError> {

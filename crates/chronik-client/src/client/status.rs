@@ -1,8 +1,8 @@
 //! Calls about the cluster itself: its nodes and their disks, the metadata quorum, and the replication state of
 //! partitions.
 //!
-//! Each request is sent once, to the node at the given address if there is one, because the nodes' views may differ and
-//! the caller wants to detect that. Fields that only Chronik reports are `None` for other servers.
+//! Each request is sent once, without retries. If the caller passes an address, the request goes to that node, so that
+//! the caller can detect when the nodes' views differ. Fields that only Chronik reports are `None` for other servers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,9 +78,9 @@ pub struct NodeImage {
     pub clock_ahead_ms: i64,
     /// The uncertainty of `clock_ahead_ms`, which is half the request's round-trip time.
     pub clock_error_ms: i64,
-    /// The causes that have stalled the node's requests for too long, each with the time waited.
+    /// The causes for which requests on the node have been waiting too long, each with the time waited.
     pub stalls: Vec<(String, Duration)>,
-    /// The nodes that this node expects to be voters, because they are listed or were added.
+    /// The nodes that this node expects to be voters, because they are configured as voters or were added later.
     pub intended_voters: Vec<NodeId>,
     /// The node's resource budgets; empty for a node that does not report them.
     pub budgets: Vec<NodeBudget>,
@@ -88,15 +88,16 @@ pub struct NodeImage {
     pub pending_stage: Option<String>,
     /// Whether the node is serving without having applied the files of `chronik.apply`.
     pub has_unapplied_files: bool,
-    /// Whether the cluster differs from the files of `chronik.apply` in ways that a node start does not correct.
+    /// Whether the cluster's state differs from the `chronik.apply` files in ways that restarting a node would not
+    /// correct.
     pub has_drifted_files: bool,
     /// How far the node's clock is ahead of the voters' median, in milliseconds. Set only if the node has suspended
     /// time-based deletion because of this skew.
     pub excessive_skew_ms: Option<i64>,
     /// The node's faulty links to other nodes.
     pub links: Vec<FaultyLink>,
-    /// The partitions that the node leads and whose writes are not being committed, by topic, each with the followers
-    /// that the writes wait for.
+    /// The partitions that this node leads but cannot commit writes for, grouped by topic. Each partition maps to the
+    /// followers that its writes are waiting for.
     pub stalled_partitions: BTreeMap<String, BTreeMap<PartitionId, Vec<NodeId>>>,
     /// Whether the node is cut off from metadata updates.
     pub is_cut_off: bool,
@@ -163,8 +164,8 @@ pub struct ReplicatedPartition {
     pub adding: Vec<NodeId>,
     /// The eligible leader replicas, which are outside the ISR but have all committed records, and so may be elected.
     pub elr: Vec<NodeId>,
-    /// While the partition has no leader: the replicas to elect from if no replica has all committed records. They may
-    /// lack some records.
+    /// The last known ELR, which is set only while the partition has no leader. If no replica has all committed
+    /// records, the leader is elected from these replicas, although they may lack some records.
     pub last_known_elr: Vec<NodeId>,
     /// The minimum ISR size for a write with `acks=all`. Only Chronik reports it.
     pub min_isr: Option<usize>,
@@ -211,7 +212,8 @@ impl Client {
         })
     }
 
-    /// Returns how current the metadata of the node at `addr` is, or `None` if the node does not report it.
+    /// Returns the report of the node at `addr` about its metadata and health, or `None` if the node does not provide
+    /// one.
     pub fn node_image<'a>(
         &'a self,
         addr: &'a str,
@@ -290,7 +292,8 @@ impl Client {
             let ends = self.positions_at(addr, partitions, super::OffsetSpec::Latest);
             for topic in ends.await?.topics {
                 let failed = topic.partitions.iter().filter(|partition| {
-                    // A healthy follower responds with a different error code.
+                    // Only a storage error means that the replica is offline. A healthy follower fails the request too,
+                    // but with another error code.
                     partition.error_code == ErrorCode::KafkaStorageError.code()
                 });
                 let failed: Vec<_> = failed
@@ -311,8 +314,9 @@ impl Client {
         addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, ReplicatedTopic>, ClientError>> {
         Box::pin(async move {
-            // Reassignments are listed both before and after the topics, so that a new replica does not appear to lag
-            // if its move begins or ends in between. Apache Kafka does not list them while it has no controller.
+            // List the reassignments both before and after the topics. Otherwise a new replica would appear to lag if
+            // its move began or ended between the requests. Errors are ignored, because Apache Kafka cannot list
+            // reassignments while it has no controller.
             let list = m::ListPartitionReassignmentsRequest::default();
             let before = self.send_at(addr, &list).await.ok();
             let mut topics = BTreeMap::<String, ReplicatedTopic>::new();

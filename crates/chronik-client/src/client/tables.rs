@@ -19,8 +19,8 @@ use crate::health::TablesStatus;
 const RESPONSE_MAX: Duration = Duration::from_secs(4);
 
 impl Client {
-    /// Returns the status of the tables of these topics, or of all tables. With `commit_now`, the tables of topics that
-    /// the user may read commit their new records immediately.
+    /// Returns the status of the tables of these topics, or of all tables if `topics` is `None`. With `commit_now`,
+    /// each table commits its new records immediately, provided that the user may read its topic.
     pub fn tables<'a>(
         &'a self,
         topics: Option<&'a [String]>,
@@ -72,7 +72,8 @@ impl Client {
         })
     }
 
-    /// Starts an erasure on the table's writer, or polls its progress.
+    /// Starts erasing rows from a table, or polls the progress of an erasure. The request goes to the node that writes
+    /// the table.
     pub fn erase_table_rows<'a>(
         &'a self,
         request: &'a EraseTableRowsRequest,
@@ -101,7 +102,8 @@ impl Client {
         })
     }
 
-    /// Returns an empty response for Apache Kafka and earlier Chronik releases, which have no tables.
+    /// Sends DescribeTables to the node at `addr`. Returns an empty response for Apache Kafka and earlier Chronik
+    /// releases, which have no tables.
     async fn tables_at(&self, addr: &str, request: &Request) -> Result<Response, ClientError> {
         let connection = self.connection(addr).await?;
         match connection.pick(ApiKey::DescribeTables) {

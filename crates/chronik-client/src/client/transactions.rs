@@ -185,7 +185,8 @@ impl Client {
         Box::pin(async move {
             let request = m::InitProducerIdRequest {
                 transactional_id: Some(id.into()),
-                // No transaction runs with this timeout; it only has to be one that every broker accepts.
+                // Use the smallest timeout, so that every broker accepts it. No transaction ever runs with this
+                // timeout.
                 transaction_timeout_ms: 1,
                 ..Default::default()
             };

@@ -44,7 +44,7 @@ pub struct TrimFailure {
 }
 
 impl TrimFailure {
-    /// The message for a user, with `cause` as the text of the error.
+    /// Formats the failure as a message for the user, with `cause` as the text of the error.
     pub fn describe(&self, topic: &str, cause: &str) -> String {
         let mut text = format!("cannot trim {topic}-{}: {cause}", self.partition);
         if !self.trimmed.is_empty() {
@@ -104,8 +104,8 @@ impl Client {
         offsets: &'a [(PartitionId, Offset)],
     ) -> BoxFuture<'a, Result<BTreeMap<PartitionId, Offset>, TrimFailure>> {
         Box::pin(async move {
-            // All partitions are trimmed concurrently first, because a tiered partition takes some seconds. Partitions
-            // that fail are then retried one by one.
+            // First trim all partitions concurrently, because trimming a tiered partition takes several seconds. Then
+            // retry the failed partitions one by one.
             let mut starts = self.try_delete_records(topic, offsets).await;
             for &(partition, offset) in offsets {
                 if starts.contains_key(&partition) {

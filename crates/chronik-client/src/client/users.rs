@@ -45,9 +45,9 @@ pub struct StoredCredential<'a> {
 /// A delegation token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// The user name of a login with the token.
+    /// The token id, which is the user name when logging in with the token.
     pub id: String,
-    /// The password of a login with the token: its HMAC in Base64.
+    /// The token's HMAC in Base64, which is the password when logging in with the token.
     pub hmac: Secret,
     /// The principal of a client that logs in with the token.
     pub owner: String,
@@ -64,7 +64,8 @@ impl Client {
     pub fn users(&self) -> BoxFuture<'_, Result<BTreeMap<String, ScramCredentials>, ClientError>> {
         Box::pin(async move {
             let api = ApiKey::DescribeUserScramCredentials;
-            // An empty list means all users. Kafka sends no response to a denied request with a null list.
+            // Request all users with an empty list rather than a null list, because Kafka sends no response at all if
+            // it denies a request with a null list.
             let request = m::DescribeUserScramCredentialsRequest {
                 users: Some(Vec::new()),
             };
@@ -114,8 +115,9 @@ impl Client {
         })
     }
 
-    /// Creates or replaces one credential of each of these users. The server must support level 11 of
-    /// `chronik.version`, because any other server would give the users random passwords.
+    /// Creates or replaces one credential for each of these users, from stored keys instead of passwords. The server
+    /// must support level 11 of `chronik.version`. Any other server would ignore the keys and store the random
+    /// placeholder password in the request.
     pub fn set_stored_credentials<'a>(
         &'a self,
         credentials: &'a [StoredCredential<'a>],
@@ -285,7 +287,7 @@ fn hmac_bytes(token: &DelegationToken) -> Bytes {
     decoded.unwrap_or_default().into()
 }
 
-/// A period on the wire, where -1 selects the broker's default.
+/// Converts a period to milliseconds for a request. `None` becomes -1, which selects the broker's default.
 fn millis(period: Option<Duration>) -> i64 {
     let millis = |period: Duration| i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
     period.map_or(-1, millis)

@@ -1,7 +1,8 @@
 //! Determines whether a listener closed a connection because it uses a different security protocol.
 //!
-//! A broker gives no reason when a client skips the login, or starts TLS on a plaintext port. One more
-//! connection, which carries no credentials, distinguishes these cases from a broker that is stopping.
+//! A broker gives no reason when it disconnects a client that skips the login, or that starts TLS on a plaintext port.
+//! To distinguish these cases from a broker that is shutting down, the client probes the listener with one more
+//! connection, which carries no credentials.
 
 use std::io::ErrorKind;
 

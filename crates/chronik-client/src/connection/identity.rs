@@ -1,8 +1,10 @@
 //! Checks that a connection has reached the cluster and the node that its address is meant for.
 //!
-//! An advertised address can lead to the wrong broker, for example behind a tunnel or a port mapping. A broker checks
-//! both ids in ApiVersions, before the login (KIP-1242). Out of scope: the node id check for older brokers. For them
-//! only the cluster id is checked, with a Metadata request after the login.
+//! An advertised address can lead to the wrong broker, for example behind a tunnel or a port mapping. The client
+//! therefore sends the expected cluster id and node id in ApiVersions, and the broker checks them before the login
+//! (KIP-1242).
+//! Out of scope: checking the node id of older brokers. For those, only the cluster id is checked, with a Metadata
+//! request after the login.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

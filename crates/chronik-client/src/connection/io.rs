@@ -33,7 +33,7 @@ pub(super) async fn read(mut reader: impl AsyncRead + Unpin, shared: &Shared) ->
         };
         let id = i32::from_be_bytes(*id);
         match shared.take(id) {
-            // The caller may have dropped its future.
+            // A failed send is ignored, because the caller may have dropped its response future.
             Some(sender) => drop(sender.send(Ok(frame))),
             None => return shared.closed(format!("response with unknown correlation ID {id}")),
         }
@@ -57,7 +57,8 @@ async fn frame(
     if is_first && size.to_be_bytes().starts_with(&TLS_ALERT) {
         return Err(shared.insecure(SecurityError::TlsRequired));
     }
-    // Four printable characters would be a frame size above 500 MB, so they indicate a text protocol.
+    // If all four size bytes are printable characters, the server is using a text protocol. As a frame size, they would
+    // mean more than 500 MB.
     let is_printable = |byte: &u8| matches!(byte, b' '..=b'~');
     if is_first && size.to_be_bytes().iter().all(is_printable) {
         let addr = shared.addr.clone();

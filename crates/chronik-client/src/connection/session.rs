@@ -1,7 +1,7 @@
 //! The SASL session of a connection: the login, and re-authentication before it expires (KIP-368).
 //!
-//! A broker closes the connection if another request arrives in the middle of a SASL exchange, so
-//! other requests are held back for that time and then sent in their order.
+//! A broker closes the connection if another request arrives in the middle of a SASL exchange. Other requests are
+//! therefore held back during the exchange, and then sent in their original order.
 //! Out of scope: brokers older than Kafka 1.0, which lack SaslAuthenticate.
 
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::security::scram;
 use crate::{ClientError, Sasl, SecurityError, TokenError};
 
 const HANDSHAKE_VERSION: i16 = 1;
-/// Kafka refuses to re-authenticate a connection twice within a second.
+/// The minimum time between two re-authentications. Kafka refuses to re-authenticate a connection twice within a
+/// second.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(1100);
 
 pub(super) struct Session {
@@ -66,14 +67,14 @@ impl Session {
                 self.authenticate(message.expose().to_owned()).await?
             }
             Sasl::OAuthBearer { tokens } => {
-                // The token is fetched before the handshake, so that no request is held back while the identity
-                // provider responds.
+                // Fetch the token before the handshake, because the handshake holds back other requests and they should
+                // not have to wait for the identity provider.
                 let token = tokens.token().await.map_err(|error| self.no_token(error))?;
                 self.handshake().await?;
                 let message = format!("n,,\x01auth=Bearer {}\x01\x01", token.expose());
                 let last = self.authenticate(message).await?;
                 if !last.auth_bytes.is_empty() {
-                    // The challenge is an error, which the client must acknowledge (RFC 7628).
+                    // A non-empty server challenge reports an error, which the client must acknowledge (RFC 7628).
                     let _ = self.authenticate("\x01".to_owned()).await;
                     return Err(self.rejected(&String::from_utf8_lossy(&last.auth_bytes)));
                 }
@@ -85,14 +86,14 @@ impl Session {
         Ok(lifetime.filter(|ms| *ms > 0).map(Duration::from_millis))
     }
 
-    /// Re-authenticates at three quarters of each lifetime. A failure closes the connection.
+    /// Re-authenticates whenever three quarters of the session's lifetime have passed. A failure closes the connection.
     pub(super) async fn renew(self, mut lifetime: Duration) {
         loop {
             tokio::time::sleep((lifetime / 4 * 3).max(RENEWAL_INTERVAL_MIN)).await;
             let next = match self.log_in().await {
                 Ok(next) => next,
-                // The error is `Closed`, because requests that were sent earlier may have taken effect. The next
-                // connection then reports the rejected login.
+                // Fail pending requests with `Closed` rather than a login error, because they may already have taken
+                // effect. The next connection attempt then reports the rejected login.
                 Err(error) => {
                     return self
                         .shared
@@ -104,7 +105,8 @@ impl Session {
         }
     }
 
-    /// Begins an exchange, which holds back other requests until the login has succeeded.
+    /// Sends SaslHandshake to begin a SASL exchange. Other requests are held back from now until the login has
+    /// succeeded.
     async fn handshake(&self) -> Result<(), ClientError> {
         self.shared.hold();
         let mechanism = self.sasl.mechanism();

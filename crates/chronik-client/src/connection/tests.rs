@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
 
-/// The server's end.
+/// The server's end of the pipe, which the tests control.
 struct Peer(DuplexStream);
 
 impl Peer {

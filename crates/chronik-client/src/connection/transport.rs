@@ -15,7 +15,8 @@ use crate::ClientError;
 /// The length of a frame's size prefix.
 const SIZE_BYTES: usize = 4;
 
-/// Carries requests instead of a socket. The transport is responsible for authentication and encryption.
+/// A replacement for the socket that carries a connection's requests. The transport is responsible for authentication
+/// and encryption.
 pub trait Transport: fmt::Debug + Send + Sync {
     /// Delivers a request to the node at an address and returns its response, both without the size
     /// prefix. An error closes the connection.
@@ -75,7 +76,7 @@ pub(super) async fn carry(
         };
         let id = response.first_chunk().copied().map(i32::from_be_bytes);
         match id.and_then(|id| shared.take(id)) {
-            // The caller may have dropped its future.
+            // A failed send is ignored, because the caller may have dropped its response future.
             Some(sender) => drop(sender.send(Ok(response))),
             None => return shared.closed("response with an unknown correlation ID".into()),
         }

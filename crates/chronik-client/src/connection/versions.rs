@@ -1,8 +1,8 @@
 //! Negotiates API versions with ApiVersions, and picks the version to use.
 //!
-//! A server that does not support the client's version of ApiVersions responds in version 0 with the versions that it
-//! supports (KIP-511), and the client retries. Chronik's own APIs are not listed in the response; the client derives
-//! them from the feature `chronik.version`.
+//! If a server does not support the client's version of ApiVersions, it lists its supported versions in a version 0
+//! response (KIP-511), and the client retries. Chronik's own APIs are not listed in the response. The client infers
+//! them from the server's supported level of the feature `chronik.version`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -14,12 +14,14 @@ use crate::{
     node_at,
 };
 
-/// The time lag is computed for at most this many partitions, starting with the largest offset lag.
+/// The maximum number of partitions for which the time lag is computed. The partitions with the largest offset lag come
+/// first.
 const TIMED_PARTITIONS_MAX: usize = 64;
-/// The timeout of each step. The description is still useful without the result of a slower step.
+/// The timeout for each step of collecting a group's details. A step that takes longer is skipped, because the group's
+/// description is still useful without it.
 const STEP_MAX: Duration = Duration::from_secs(2);
-/// How many offsets are read to find the oldest unread record. The committed offset may point at a transaction marker,
-/// so one is not enough.
+/// How many offsets are read to find the oldest unread record. Reading one offset is not enough, because the committed
+/// offset may point at a transaction marker.
 const TIMED_OFFSETS: i64 = 8;
 /// Kafka's code for the ACL operation Read.
 const READ: i8 = 3;
@@ -110,8 +112,8 @@ impl Client {
         insight
     }
 
-    /// Reads the last stable offsets. They are read after the end offsets, so a last stable offset below the end
-    /// indicates an open transaction and not a race.
+    /// Reads the last stable offsets. This must happen after the end offsets were read. A last stable offset below the
+    /// end offset then proves an open transaction, and cannot be caused by records appended between the two reads.
     async fn stable_offsets(&self, rows: &[&Progress<'_>]) -> BTreeMap<NamedPartition, i64> {
         let wanted: BTreeSet<_> = rows
             .iter()
@@ -139,8 +141,8 @@ impl Client {
         let mut ranges = Vec::new();
         for row in rows {
             let (topic, partition) = row.partition_key.clone();
-            // The position is taken from the offsets, not from the lag, because a share group's lag excludes finished
-            // records.
+            // Start at the committed offset instead of subtracting the lag from the end offset, because a share group's
+            // lag does not count records that are already finished.
             if let Some((next, end)) = row.committed.max(start(row)).zip(row.end())
                 && rights.get(&topic).is_some_and(|rights| !rights.lacks(READ))
             {

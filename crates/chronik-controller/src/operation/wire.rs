@@ -134,7 +134,7 @@ impl Usage {
         });
     }
 
-    /// Reads what [`Self::write`] wrote.
+    /// Decodes disk usage that was encoded by [`Self::write`].
     pub fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let disks = r.list(|r| Ok((r.node()?, Disk::read(r)?)))?;
         let sizes = r.list(|r| Ok(((TopicId::new(r.uuid()?), read_partition(r)?), r.u64()?)))?;

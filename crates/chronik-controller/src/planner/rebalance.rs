@@ -83,9 +83,10 @@ impl Planner<'_> {
             && self.capacity_problem(index, to).is_none()
     }
 
-    /// Moves replicas of one topic until its per-node counts differ by at most one. With `level_totals`, it also moves
-    /// a replica from a node that has one more replica of the topic than another node and too many replicas in total.
-    /// Returns whether any replica moved.
+    /// Moves replicas of one topic until its per-node counts differ by at most one. Returns whether any replica moved.
+    ///
+    /// With `level_totals`, this also evens out the nodes' total replica counts. A replica then moves from a node with
+    /// too many replicas in total to a node that has one replica fewer of this topic.
     fn level_topic(&mut self, topic: usize, targets: &[NodeId], level_totals: bool) -> bool {
         let mut exhausted = BTreeSet::new();
         let mut has_moved = false;
@@ -124,8 +125,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Picks the replica whose size best evens out the two nodes' bytes along with their replica counts. A follower is
-    /// preferred, because clients do not notice when a follower moves.
+    /// Picks the replica of `topic` to move from `from` to `to`. It chooses by size, so that evening out the two nodes'
+    /// replica counts also evens out their bytes. A follower is preferred, because clients do not notice when a
+    /// follower moves.
     fn replica_to_move(&self, topic: usize, from: NodeId, to: NodeId, gap: u64) -> Option<Index> {
         let giver = &self.nodes[&from];
         let taker = &self.nodes[&to];
@@ -169,8 +171,9 @@ impl Planner<'_> {
         true
     }
 
-    /// Returns the two replicas whose exchange leaves the smallest gap in bytes between the nodes, provided that the
-    /// exchange closes at least a tenth of the gap.
+    /// Picks one replica on each node to exchange, so that the remaining gap in bytes between the nodes is as small as
+    /// possible. Returns `None` if the best exchange closes less than a tenth of the gap, or less than
+    /// [`BYTES_GAIN_MIN`].
     fn best_exchange(&self, full: NodeId, other: NodeId, gap: u64) -> Option<(Index, Index)> {
         let count = |node: NodeId, topic| self.nodes[&node].count(topic);
         let movable = |from: NodeId, to: NodeId| {
@@ -243,7 +246,8 @@ impl Planner<'_> {
         has_changed
     }
 
-    /// For each topic that stays unbalanced because a node lacks capacity, reports one replica that should have moved.
+    /// Reports the topics that stay unbalanced because a node lacks capacity. For each such topic, one replica that
+    /// should have moved is marked as unplaced.
     fn report_uneven_topics(&mut self, targets: &[NodeId]) {
         for topic in 0..self.topics.len() {
             let count = |node: &&NodeId| self.nodes[*node].count(topic);

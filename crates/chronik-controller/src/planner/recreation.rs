@@ -11,8 +11,8 @@ use crate::operation::{Move, Plan};
 use crate::record::{MetadataRecord, PartitionRegistration};
 
 impl Planner<'_> {
-    /// Returns the plan and the records that recreate the partitions that `is_lost` selects. Each partition keeps its
-    /// replication factor if there are enough nodes.
+    /// Recreates the partitions for which `is_lost` returns `true`, and returns the plan and its metadata records. Each
+    /// partition keeps its replication factor if there are enough nodes.
     pub(crate) fn recreate(
         mut self,
         is_lost: impl Fn(&TopicImage, &PartitionRegistration) -> bool,
@@ -52,8 +52,8 @@ impl Planner<'_> {
                 bytes: 0,
             });
         }
-        // Only the node loads of this plan are used. Its records are dropped, because there is no data to replicate and
-        // so no move to queue.
+        // `finish` is called only to compute the node loads. The records that it returns would queue moves, and are
+        // dropped because a recreated partition has no data to replicate.
         let (plan, _) = self.finish(MoveCause::Reassign);
         (Plan { moves, ..plan }, records)
     }

@@ -36,8 +36,9 @@ pub struct QuotaAlteration {
 }
 
 impl QuotaAlteration {
-    /// Validates an entry as a client sent it: entity types with their names, and keys with their
-    /// values. A name of `None` is the default entity, and a value of `None` removes the key.
+    /// Parses and validates one entry of a client's request. `entity` has pairs of entity type and name, where a name
+    /// of `None` is the default entity. `ops` has pairs of quota key and value, where a value of `None` removes the
+    /// key.
     pub fn parse<'a>(
         entity: impl Iterator<Item = (&'a str, Option<&'a str>)>,
         ops: impl Iterator<Item = (&'a str, Option<f64>)>,
@@ -58,7 +59,8 @@ impl QuotaAlteration {
                 (None, Some(_)) => {
                     return Err(invalid(format!("Invalid configuration key {name}")));
                 }
-                // Kafka does not validate the name of a key that is being removed and is not set.
+                // Removing an unknown key is ignored, because Kafka does not validate the name when it removes a key
+                // that is not set.
                 (None, None) => {}
             }
         }

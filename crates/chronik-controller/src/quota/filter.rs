@@ -16,7 +16,7 @@ const MATCH_ANY: i8 = 2;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuotaFilter {
     components: BTreeMap<&'static str, Match>,
-    /// Whether the filter rejects entities that have parts beyond its components.
+    /// Whether the filter rejects an entity that has an entity type which `components` does not mention.
     is_strict: bool,
 }
 
@@ -29,7 +29,8 @@ enum Match {
 }
 
 impl QuotaFilter {
-    /// Validates a filter as a client sent it: entity type, match type and name of each component.
+    /// Parses and validates the filter of a client's request. Each item of `given` is one component: its entity type,
+    /// match type and name.
     pub fn parse<'a>(
         given: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
         is_strict: bool,
@@ -80,7 +81,8 @@ impl QuotaFilter {
 fn parse_match(kind: &str, match_type: i8, name: Option<&str>) -> ItemResult<Match> {
     let message = match (match_type, name) {
         (MATCH_EXACT, Some(name)) => {
-            // An IP address can be written in several ways, and entities store the canonical form.
+            // Convert an IP address to its canonical form, because it can be written in several ways and entities store
+            // only that form.
             let address = parse_address(name).filter(|_| kind == IP);
             let name = address.map_or_else(|| name.to_owned(), |address| address.to_string());
             return Ok(Match::Exact(Some(name)));

@@ -357,7 +357,7 @@ fn read_earlier(version: u8, snapshot: u8) {
     }
     let mut w = Writer::default();
     w.u8(snapshot);
-    // The snapshot has no applied index, last decision, cluster, features or brokers, and it has one topic.
+    // Write a snapshot with one topic, and with no applied index, last decision, cluster, features or brokers.
     w.bytes.extend([0; 3]);
     w.bytes.extend([0; 8]);
     w.count(1);

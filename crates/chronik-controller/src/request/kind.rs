@@ -3,7 +3,7 @@
 //! ```text
 //! head of a request or a response: kind u8, version u8
 //! ```
-//! All kinds are generated from one table, so that no `match` on them can miss a new kind.
+//! The enum and its conversions are generated from one table, so that a new kind cannot be left out of any of them.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 

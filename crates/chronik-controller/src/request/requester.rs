@@ -1,4 +1,5 @@
-//! The client behind a request that a node forwards to the controller (Kafka: `Envelope`).
+//! The envelope that identifies the original client when a node forwards a request to the controller (Kafka:
+//! `Envelope`).
 //!
 //! ```text
 //! envelope: kind u8 (30), version u8, principal, address as text, request
@@ -40,7 +41,7 @@ impl ControllerRequest {
         w.bytes
     }
 
-    /// Reads what [`Self::encode_for`] wrote.
+    /// Decodes a request that was encoded by [`Self::encode_for`], along with its requester if it has an envelope.
     pub fn decode_with_requester(bytes: &[u8]) -> Result<(Self, Option<Requester>), DecodeError> {
         let Some(enveloped) = bytes.strip_prefix(&ENVELOPE) else {
             return Ok((Self::decode(bytes)?, None));

@@ -86,7 +86,7 @@ impl ControllerRequest {
         w.bytes
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes a request that was encoded by [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let kind = RequestKind::read_head(&mut r, "controller request")?;

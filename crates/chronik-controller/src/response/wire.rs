@@ -5,9 +5,8 @@
 //! result:   ok bool, then the value, or an error: code i16, message option string
 //! ```
 //! Upholds invariant I14: malformed bytes are refused, and decoding allocates no more memory than the bytes could hold.
-//! Out of scope: a length and a checksum, which belong to the enclosing message; and a partition's ongoing reassignment,
-//! which
-//! the leader does not need because it serves all assigned replicas.
+//! Out of scope: a length and a checksum, which belong to the enclosing message. A partition's ongoing reassignment is
+//! not encoded either, because the leader serves all assigned replicas and does not need to know about it.
 
 #[cfg(test)]
 mod tests;
@@ -128,7 +127,7 @@ impl ControllerResponse {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes a response that was encoded by [`Self::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let kind = RequestKind::read_head(&mut r, "controller response")?;

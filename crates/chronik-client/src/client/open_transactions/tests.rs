@@ -28,7 +28,7 @@ fn open(starts: &[(i64, i64)]) -> Vec<OpenTransaction> {
     OpenTransaction::of_partition(&key(), &starts.iter().map(producer).collect::<Vec<_>>())
 }
 
-/// Producer 1 has the partition in its transaction, and producer 2 does not.
+/// Builds a coordinator report in which producer 1 has the partition in its transaction, and producer 2 does not.
 fn coordinated(incomplete: Option<&'static str>) -> Coordinated {
     let described = |id: i64| DescribedTransaction {
         transactional_id: format!("id-{id}"),

@@ -27,16 +27,16 @@ pub struct NodeBackup {
     pub lag: Duration,
     /// The partition with the oldest record that is not in the store yet.
     pub lagging_partition: Option<String>,
-    /// The time since the node last stored an upload round, which includes the groups' offsets; `None` before the first
-    /// round.
+    /// The time since the node last completed a periodic upload, which includes the groups' offsets. It is `None`
+    /// before the first upload.
     pub round_age: Option<Duration>,
-    /// Whether `lag` or `round_age` exceeds two intervals.
+    /// Whether `lag` or `round_age` exceeds twice the upload interval.
     pub is_behind: bool,
     /// The error of the last upload attempt, if it failed.
     pub error: Option<String>,
     /// Topics whose first backup is not finished; at most 1,000.
     pub incomplete_topics: Vec<String>,
-    /// Partitions that have recently lost records which are still in the store; at most 1,000.
+    /// Partitions that have recently lost records, but whose backup still has those records. At most 1,000 are listed.
     pub shortened_partitions: Vec<String>,
 }
 

@@ -6,7 +6,8 @@ use super::{Move, MoveProgress, NodeLoad, Plan};
 use crate::json;
 
 impl Plan {
-    /// The moves, each node before and after, and the partitions that cannot be placed.
+    /// Converts the plan to JSON: the moves, each node's load before and after them, and the partitions that cannot be
+    /// placed.
     pub fn json(&self) -> json::Plan<'_> {
         let load = |load: NodeLoad| json::Load {
             replicas: load.replicas,
@@ -35,7 +36,7 @@ impl Plan {
 }
 
 impl Move {
-    /// The partition, its replicas before and after, and the bytes to replicate.
+    /// Converts the move to JSON: the partition, its replicas before and after, and the bytes to replicate.
     pub fn json(&self) -> json::Move<'_> {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
         json::Move {
@@ -49,7 +50,7 @@ impl Move {
 }
 
 impl MoveProgress {
-    /// The move with its state.
+    /// Converts the move and its progress to JSON.
     pub fn json(&self) -> json::MoveProgress<'_> {
         json::MoveProgress {
             planned: self.planned.json(),

@@ -10,7 +10,7 @@ use super::super::status::nodes;
 use super::backup::NodeBackup;
 use super::operation::{Move, count};
 
-/// The operations of a cluster at one moment.
+/// The state of a cluster's nodes and partition moves at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Operations {
     /// The address of the node that responded. That node's metadata is at least as recent as this state.
@@ -62,7 +62,8 @@ pub struct NodeState {
     pub tls_faults: Vec<String>,
     /// The problems with the node's disk, each worded to complete a sentence about the node.
     pub disk_faults: Vec<String>,
-    /// The name of the cause, if the node has stepped aside because it was slowing down the others.
+    /// Set if the node has stepped aside, that is, given up its leaderships because it was slowing down other nodes.
+    /// The value names the cause.
     pub aside_cause: Option<String>,
     /// The node's backup status; `None` if the node has no store or did not respond.
     pub backup: Option<NodeBackup>,
