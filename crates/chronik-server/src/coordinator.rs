@@ -1,22 +1,24 @@
 //! The coordinator runtime: loads and unloads shards, and routes requests to them.
 //!
-//! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. A
-//! task loads the log, and then owns the state (`shard`) until another node becomes the leader. Followers keep their
-//! own state up to date (`warm`). Upholds invariant I9: other nodes return NOT_COORDINATOR, and a loading shard returns
-//! COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range is loaded again after the range is repaired
-//! or salvaged.
+//! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. On
+//! the leader, a task loads the log and then owns the state until another node becomes the leader (see the `shard`
+//! module). Followers keep their own state up to date (see the `warm` module). Upholds invariant I9: other nodes return
+//! NOT_COORDINATOR, and a loading shard returns COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range
+//! is loaded again after the range is repaired or salvaged.
 //!
 //! The runtime is generic over the state machine (`served_shard`); `groups` adapts the group coordinator. A state
 //! machine may write transactional batches and markers, and replays them in the order of the log.
 //!
-//! A request finds its shard here. The shard's task (`shard`) has `chronik-coordinator` decide, appends the records as
-//! one batch and replays them, so that state and log never differ. It responds once the high watermark has passed them.
+//! This module routes each request to its shard's task. The task passes the request to the state machine in
+//! `chronik-coordinator`, which returns the records to write. The task appends these records as one batch and replays
+//! them, so that the state always matches the log. It responds once the high watermark has passed the records.
 //!
 //! A new kind of coordinator needs:
 //! - its state machine (`CoordinatorShard`), and its topic and log messages (`ServedShard`);
 //! - a `CoordinatorRuntime`, which `tasks/metadata_publisher.rs` notifies of changes;
-//! - its topic's configuration (`internal_topics.rs` of `chronik-settings`), its missing replicas
-//!   (`tasks/partition_maintenance.rs`) and its lookup (`api/find_coordinator.rs`).
+//! - its topic's configuration (`internal_topics.rs` of `chronik-settings`);
+//! - code that adds its topic's missing replicas (`tasks/partition_maintenance.rs`);
+//! - support in FindCoordinator (`api/find_coordinator.rs`).
 
 pub(crate) mod client_reason;
 mod groups;
@@ -56,8 +58,8 @@ use warm::Warm;
 /// The most requests that are queued for one shard's task. Further requests wait in their connections.
 const QUEUE_MAX: usize = 1024;
 
-/// How long a request waits for a shard before it gets COORDINATOR_LOAD_IN_PROGRESS. Most loads are faster, so their
-/// clients need no retry.
+/// How long a request waits for a shard to load before it fails with COORDINATOR_LOAD_IN_PROGRESS. Most loads finish
+/// within this time, so clients rarely have to retry.
 const LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The shards of one coordinator that this node serves.
@@ -81,7 +83,7 @@ struct Shard<S: ServedShard> {
     /// The leader epoch in which this node began to lead.
     since: LeaderEpoch,
     commands: mpsc::Sender<Command<S>>,
-    /// `None` while the shard is loading.
+    /// The statistics of the load, or `None` while the shard is still loading.
     loaded: watch::Receiver<Option<LoadStats>>,
 }
 
@@ -233,7 +235,8 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             .topic_by_id(topic)
             .and_then(|topic| topic.partition(partition));
         let replica = self.replicas.get(topic, partition);
-        // `led_since` ignores a leadership that dates from before this process registered.
+        // `led_since` is `None` if the metadata made this node the leader before the current process registered, so no
+        // shard is started for such a leadership.
         let since = replica
             .as_ref()
             .ok()
@@ -265,7 +268,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         };
         let warm = warm.remove(&partition).filter(|warm| warm.follows(topic));
         let shard = self.start_shard(image, replica, since, Predecessor::Follower(warm));
-        // This command is queued before any request. The queue is new, so it has space.
+        // Queues `Elected` ahead of any request. The queue is new, so it has space and the send cannot fail.
         let _ = shard
             .commands
             .try_send(Command::Elected(Box::new(image.clone())));

@@ -1,9 +1,10 @@
 //! A node's diagnostics: findings (detected problems), events and alerts.
 //!
-//! In each round, a node checks its own groups, clients and disk (`checks`, `groups`), and merges the other nodes'
-//! ledgers of findings into its own. One node, the watcher, then reads the cluster's status and updates the ledger
-//! (`watcher`), and sends alerts for the changes (`sender`). Requests to other nodes go through an internal client.
-//! Out of scope: the rules (`chronik-findings`), and ACLs (`api`).
+//! The checks run periodically, in rounds. In each round, a node checks its own groups, clients and disk (see the
+//! `checks` and `groups` modules). Every node keeps a ledger, which records findings and their alerts, and merges the
+//! other nodes' ledgers into its own. One node, called the watcher, then reads the cluster's status, updates the ledger
+//! (see `watcher`), and sends alerts for the changes (see `sender`). Requests to other nodes go through an internal
+//! client. Out of scope: the rules (`chronik-findings`), and ACLs (`api`).
 
 mod checks;
 mod groups;
@@ -33,9 +34,10 @@ use crate::registry::Registry;
 use crate::tables::NodeAccess;
 use crate::telemetry::health::Stage;
 
-/// After this many rounds, a restarted node has detected all its earlier findings again.
+/// The number of check rounds that a restarted node needs to detect all its earlier findings again.
 const WARM_ROUNDS: u64 = 10;
-/// The time limit of a step, so that a hung disk or node does not block the other steps.
+/// The time limit of each part of a check round, such as checking the groups or the logs. It keeps a hung disk or node
+/// from blocking the other parts.
 const STEP_MAX: Duration = Duration::from_secs(25);
 
 pub(crate) struct Diagnostics {
@@ -46,8 +48,8 @@ pub(crate) struct Diagnostics {
     evaluator: Mutex<GroupEvaluator>,
     forecast: Mutex<Forecast>,
     state: Mutex<State>,
-    /// Allows only one thread at a time to read the logs, because a hung write holds a log's lock and would block every
-    /// reader.
+    /// Allows only one thread at a time to read the partition logs. A hung write holds its log's lock, so without this
+    /// limit every further read would block another thread.
     reading_logs: Arc<tokio::sync::Mutex<()>>,
     /// Held while `diagnostics.json` is written.
     saving: tokio::sync::Mutex<()>,
@@ -181,7 +183,7 @@ impl Diagnostics {
         }
     }
 
-    /// Applies `change` to the ledger, and schedules a save if the ledger's milestones have changed.
+    /// Applies `change` to the ledger. Schedules a save of `diagnostics.json` if the change should survive a restart.
     pub(crate) fn with_ledger<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
         let ledger = &mut self.state.lock().ledger;
         let before = ledger.milestones();

@@ -1,5 +1,5 @@
-//! Monitors this node's disk and its links to other nodes. A node that slows down the others is made to step aside
-//! (decision 0059).
+//! Monitors this node's disk and its links to other nodes. A node that slows down the others is made to step aside: it
+//! gives up leaderships and leaves ISRs where other replicas can take over (decision 0059).
 //!
 //! | module | job |
 //! |---|---|
@@ -62,8 +62,8 @@ impl ClusterHealth {
         }
     }
 
-    /// The brokers that have had a repeated fault within `span`, so that leaderships returned to them would probably
-    /// move away again.
+    /// Returns the brokers that have had a repeated fault within `span`. Leaderships that were moved back to these
+    /// brokers would probably have to move away again.
     pub(crate) fn relapsing(&self, span: Duration) -> Vec<NodeId> {
         if !self
             .node
@@ -79,7 +79,8 @@ impl ClusterHealth {
             .relapsing(self.node.env.clock.now(), span)
     }
 
-    /// Returns `Some` while this node is cut off and redirects its clients to other nodes.
+    /// Returns `Some` while this node is cut off, which means that it receives no metadata, and is redirecting its
+    /// clients to other nodes.
     pub(crate) fn steering(&self) -> Option<CutOff> {
         let since = self.node.health.cut_off_since()?;
         if !self
@@ -107,8 +108,8 @@ impl ClusterHealth {
         Some(CutOff { since, others })
     }
 
-    /// Whether a partition that this node leads has had uncommitted records at the same high watermark for the last two
-    /// samples.
+    /// Whether commits are stalled on a partition that this node leads: it had uncommitted records in the last two
+    /// samples, and its high watermark has not moved.
     pub(crate) fn is_commit_stalled(
         &self,
         key: TopicIdPartition,
@@ -144,9 +145,11 @@ impl ClusterHealth {
     async fn watch(self: &Arc<Self>, raft: &RaftNode, session: Duration) {
         let node = &self.node;
         let clock = &self.node.env.clock;
-        // Raft's image is used, because the published image waits for this node's disk.
+        // Read the metadata image directly from Raft. The image that the node publishes is delayed when this node's
+        // disk is slow.
         let mut images = raft.image();
-        // A single node has nothing to monitor, unless it has to clear a fault from the metadata.
+        // Wait until there is a second broker, or a fault to clear from the metadata. Until then, a single node has
+        // nothing to monitor.
         let has_work = images.wait_for(|image| {
             image.brokers().nth(1).is_some() || image.brokers().any(|broker| broker.has_fault())
         });

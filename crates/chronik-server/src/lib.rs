@@ -1,7 +1,8 @@
 //! The node: listeners, the APIs, partitions on this node, the controller, start-up and shutdown.
 //!
-//! This crate is a thin I/O layer around the pure crates. `node/construct.rs` constructs everything in dependency
-//! order, and no stage waits for consensus. Out of scope: flags and environment variables, which the binary handles.
+//! This crate is a thin I/O layer around the crates that hold the logic and do no I/O. `node/construct.rs` constructs
+//! all components in dependency order, and none of its stages waits for the Raft quorum. Out of scope: flags and
+//! environment variables, which the binary handles.
 
 mod api;
 mod append;

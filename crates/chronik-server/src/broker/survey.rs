@@ -1,4 +1,5 @@
-//! The state of the nodes and of partition moves, from current metadata and from the nodes' reports.
+//! A snapshot of the state of the nodes and of partition moves, built from the current metadata and from the reports
+//! that the nodes send.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use chronik_types::{CollectBTree, NodeId, PartitionId};
 use super::Broker;
 use super::node_reports::{NodeReport, Scope, reports};
 
-/// A node that takes longer to report counts as down.
+/// How long to wait for a node's report. A node that takes longer counts as down.
 const REPORT_MAX: Duration = Duration::from_secs(1);
 /// How long the controller may take to confirm that the metadata is current.
 const BARRIER_MAX: Duration = Duration::from_secs(2);
@@ -78,7 +79,8 @@ impl Survey {
         backups
     }
 
-    /// Whether a node is active and has sent its report. A node whose version cannot report only has to be active.
+    /// Whether a node is active and has sent its report. A node that runs a version too old to send reports only has to
+    /// be active.
     fn is_up(&self, node: NodeId) -> bool {
         self.image.broker(node).is_some_and(|broker| {
             broker.is_active() && (self.reports.contains_key(&node) || !reports(broker))

@@ -30,12 +30,13 @@ const FORMAT: MessageFormat = MessageFormat {
     what: "a TLS report",
     version: 0,
 };
-/// A node that takes longer to respond counts as down.
+/// How long to wait for a node's response. A node that takes longer counts as down.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
 
 type Chain = Vec<CertificateDer<'static>>;
 
-/// The certificate that a node wants to present at its internal host.
+/// A certificate that a node wants to present on its internal listener, with the host name that the certificate must be
+/// valid for.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Candidate {
     pub(crate) host: String,
@@ -52,7 +53,8 @@ pub(crate) struct Verdict {
 }
 
 impl Broker {
-    /// The status of this node and of the others that respond; empty if this node has no TLS.
+    /// Returns the TLS status of this node and of each other node that responds. The result is empty if this node has
+    /// no TLS.
     pub(crate) async fn tls_statuses(&self) -> BTreeMap<NodeId, TlsStatus> {
         let mut statuses = BTreeMap::new();
         if self.security.tls.listeners().is_empty() {

@@ -1,12 +1,14 @@
-//! Hides a client's reason for joining or leaving a group from users who may not describe the topics that it names.
+//! Hides the reason that a client gave for joining or leaving a group, if the reason names a topic that the viewing
+//! user may not describe.
 //!
-//! A reason is free text, and the Java consumer puts topic names into it. Every word is treated as a possible topic
-//! name, even of a deleted topic, because comparing the words with the existing topics would reveal which topics exist.
+//! A reason is free text, and the Java consumer puts topic names into it. Every word is therefore authorized as if it
+//! were a topic name, whether or not such a topic exists or has been deleted. Checking only the names of existing
+//! topics would reveal which topics exist.
 
 /// The prefix of the client's reason in the text of a group event.
 const MARK: &str = "client reason: ";
 
-/// Only an event text longer than this can have a truncated reason.
+/// The length in bytes above which the reason in an event's text may have been truncated.
 const TRUNCATED_BYTES_MIN: usize = 256;
 
 /// The prefixes of the Java consumer's reasons. They contain no topic names, so any user may see them.

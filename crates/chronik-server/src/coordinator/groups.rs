@@ -30,7 +30,8 @@ use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
 
-/// A longer group id is truncated in the node's log, and its group is not evaluated for findings.
+/// The longest group id that is handled in full. A longer id is truncated in the node's log, and `chronik-findings`
+/// does not evaluate its group.
 const NAME_CHARS_MAX: usize = 512;
 
 /// The group coordinator's adapter to the runtime.

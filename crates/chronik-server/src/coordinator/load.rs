@@ -1,10 +1,11 @@
 //! Replays a shard's log into its state. A follower replays continuously, so that little is left to load when it
 //! becomes the leader.
 //!
-//! Only committed records are replayed. A new leader loads up to the log end offset that it had at its election, and
-//! waits until that offset is committed. An unreadable record or a corrupt range is counted and skipped, so that the
+//! Only committed records are replayed. A new leader waits until the log end offset that it had at its election is
+//! committed, and loads up to that offset. An unreadable record or a corrupt range is counted and skipped, so that the
 //! rest of the shard stays available. The transaction markers of a skipped range are replayed from the log's indexes.
-//! If another replica has the range, that replica becomes the leader once it is in sync.
+//! If another replica may have an intact version of the range, the range is not skipped: this node resigns, and that
+//! replica becomes the leader once it is in sync.
 //!
 //! A range is corrupt if its bytes are invalid, or if the device repeatedly fails to read it. Other errors, such as too
 //! many open files, may be transient and are retried without a limit.
@@ -22,22 +23,24 @@ use tokio::sync::oneshot;
 use super::served_shard::{ServedShard, ShardEvent};
 use crate::replica::partition::{FetchWaiter, Partition, PartitionError, Positions};
 
-/// The bytes that one step reads and replays.
+/// How many bytes one call of `Loaded::step` reads and replays.
 const STEP_BYTES: usize = 1 << 20;
 /// The limit of a batch's decompressed size.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// The backoff after a failed read.
 const RETRY: Duration = Duration::from_secs(1);
-/// The first wait for a repair, which doubles up to [`RETRY`]. It is short because a repair without other replicas
-/// fails at once.
+/// The initial wait for the repair of a corrupt range. The wait doubles up to [`RETRY`]. It starts short because the
+/// repair fails at once if there is no other replica, and the load can then continue.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The retries after a device error, before the range counts as corrupt.
 const RETRIES: u32 = 5;
 /// How many unreadable records and corrupt ranges are logged. Further ones are only counted.
 const REPORTED_MAX: u64 = 10;
-/// The interval between a follower's replays. No request waits for them, so many commits share one read.
+/// The interval between a follower's replays. No request waits for these replays, so the follower pauses to cover many
+/// commits with one read.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a follower keeps an unchanged state when memory is scarce.
+/// How long a follower waits for new records before it checks again whether memory is scarce, in which case it drops
+/// its state.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// A shard's state, and the progress of the replay.
@@ -51,7 +54,8 @@ pub(super) struct Loaded<S> {
     pub(super) damaged: u64,
     /// All corrupt ranges of the log, collected when the first range is skipped.
     survey: Option<Vec<CorruptRange>>,
-    /// When the replay reaches this leader epoch, the state is notified that earlier records are lost.
+    /// Set if the log may have lost records of leader epochs before this one. The state is notified of the loss when
+    /// the replay reaches this epoch.
     lost_before: Option<LeaderEpoch>,
     /// The offset at which a read failed although the log found no corruption there.
     reread_at: Option<Offset>,
@@ -61,14 +65,14 @@ pub(super) struct Loaded<S> {
     next: Offset,
     /// The leader epoch of the record before `next`.
     epoch: Option<LeaderEpoch>,
-    /// See [`Partition::rebuilds`]. It is compared because a rebuilt log has the same leader epochs but lacks
-    /// tombstones.
+    /// The value of [`Partition::rebuilds`] when the replay began. If it changes, the replay must start over. Comparing
+    /// leader epochs would not detect a rebuild, because a rebuilt log has the same epochs but lacks tombstones.
     rebuilds: u64,
 }
 
 /// Why a replay cannot continue now.
 enum Stopped {
-    /// Another replica may have the range that is corrupt here.
+    /// The next range is corrupt on this node, and another replica may have it intact.
     Damaged,
     /// A replica outside the ISR and the ELR may still repair the corrupt range.
     Repairing,
@@ -107,8 +111,8 @@ pub(super) async fn load<S: ServedShard>(
         let at = loaded.next;
         match result {
             Ok(()) => continue,
-            // The loop ends when another replica becomes the leader. If the other replicas are removed instead, the
-            // range is skipped.
+            // Resign so that an intact replica takes over, which ends this loop. If the other replicas are removed
+            // instead, a later iteration skips the range.
             Err(Stopped::Damaged) => {
                 S::log_event(partition.partition, ShardEvent::Unusable { offset: at });
                 partition.resign();
@@ -130,7 +134,8 @@ pub(super) async fn load<S: ServedShard>(
                 };
                 S::log_event(partition.partition, event);
             }
-            // A leader skips corrupt ranges and is never truncated, so this node has lost the leadership.
+            // On a leader, corrupt ranges are skipped and the log is never truncated. These errors therefore mean that
+            // this node is no longer the leader, so the load is abandoned.
             Err(Stopped::Unread(
                 ReadError::Corrupt { .. }
                 | ReadError::UnknownOutcomes { .. }
@@ -183,8 +188,9 @@ pub(super) async fn keep_warm<S: ServedShard>(
             let has_more = loaded.next < upto;
             if has_more { Duration::ZERO } else { PAUSE }
         } else {
-            // No checksum covers a batch's leader epoch. A corrupt epoch fails `matches_log` until it is repaired, so
-            // the replay pauses before it starts over.
+            // The log no longer matches the state, so start over, but only after a pause. No checksum covers a batch's
+            // leader epoch, so a corrupt epoch keeps failing `matches_log` until it is repaired. Without the pause, the
+            // replay would spin.
             loaded = Loaded::new(settings.clone(), partition);
             RETRY
         };
@@ -267,8 +273,9 @@ impl<S: ServedShard> Loaded<S> {
         }
     }
 
-    /// Whether the log still has the replayed records. After an unclean election it may have been truncated and
-    /// rewritten in a later epoch. If the last epoch matches, so do all earlier records.
+    /// Whether the log still contains the records that were replayed. After an unclean election, the log may have been
+    /// truncated and rewritten in a later leader epoch. Comparing the epoch of the last replayed record is enough: if
+    /// it matches, all earlier records match too.
     fn matches_log(&self, partition: &Partition) -> bool {
         let offsets = partition.log_offsets();
         let last = || partition.epoch_at(Offset::new(self.next.get() - 1));
@@ -277,7 +284,8 @@ impl<S: ServedShard> Loaded<S> {
             && (self.next <= offsets.log_start || last() == self.epoch)
     }
 
-    /// Replays the next committed records below `upto`. A leader's log is never truncated meanwhile.
+    /// Replays the next committed records below `upto` on a blocking thread. `leads` is whether this node is the
+    /// leader, whose log cannot be truncated during the replay.
     async fn step(
         self,
         partition: &Arc<Partition>,
@@ -303,7 +311,7 @@ impl<S: ServedShard> Loaded<S> {
                 return Ok(());
             }
             Err(ReadError::Corrupt { .. }) if leads => return self.skip_corrupt(partition, upto),
-            // A bad sector fails on every read.
+            // A bad sector fails on every read, so the range is treated as corrupt once the retries are used up.
             Err(ReadError::File(error)) if leads && error.is_device_failure() => {
                 if self.failures == RETRIES {
                     return self.skip_corrupt(partition, upto);
@@ -330,7 +338,8 @@ impl<S: ServedShard> Loaded<S> {
                 let bytes = read.batches.slice(start..start + header.size());
                 header.checksum_matches(&bytes).then_some((header, bytes))
             });
-            // After a follower stops here, the next leader loads the whole log and reports the loss.
+            // Stop at a corrupt batch. A follower then discards its state. If it is elected later, it loads the whole
+            // log and reports the lost records.
             let Some((header, bytes)) = whole else {
                 return Err(Stopped::Damaged);
             };
@@ -352,8 +361,9 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// Reads from `next`. On the leader, it returns only intact batches, and rereads around corruption if necessary: an
-    /// ordinary read begins at an index entry, and fails at any corrupt batch between that entry and `next`.
+    /// Reads batches starting at `next`. On the leader, it returns only intact batches. An ordinary read begins at an
+    /// index entry, and fails at any corrupt batch between that entry and `next`. The leader therefore repeats a
+    /// suspect read with `read_around_damage`.
     fn read(&self, partition: &Partition, upto: Offset, leads: bool) -> Result<LogRead, ReadError> {
         let offsets = self.next..upto;
         let read = partition.read_for_replay(offsets.clone(), STEP_BYTES);
@@ -380,7 +390,8 @@ impl<S: ServedShard> Loaded<S> {
             None => partition.offset_after_corrupt(offset)?,
         };
         if self.survey.is_none() {
-            // The survey fails while the log waits for a checkpoint.
+            // Listing the corrupt ranges fails while the log waits for a checkpoint. Return `Repairing` in that case,
+            // so that the load retries.
             self.survey = Some(
                 partition
                     .survey_damage_now()
@@ -410,8 +421,9 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// Returns the corrupt range at an offset, or an error if another replica or the store may still have its records.
-    /// Returns `None` if reads fail but the log finds no corruption.
+    /// Confirms that the records at `at` cannot be recovered, and returns their corrupt range. Returns an error if
+    /// another replica or the store may still have the records. Returns `None` if reads fail but the log finds no
+    /// corruption.
     fn confirm_lost(
         &mut self,
         partition: &Partition,
@@ -439,7 +451,8 @@ impl<S: ServedShard> Loaded<S> {
         let producer = ProducerId::new(header.producer_id);
         let is_transactional = header.is_transactional();
         if header.is_control() {
-            // Compaction empties a marker only after all records of its transaction are gone.
+            // A control batch that compaction has emptied can be ignored, because compaction empties it only after all
+            // records of its transaction are gone.
             if let Some(control) = ControlRecord::of_batch(bytes) {
                 self.shard.replay_marker(producer, control.result);
             }

@@ -54,17 +54,18 @@ pub(crate) struct RegistryCoordinator {
     runtime: CoordinatorRuntime<RegistryShard>,
     /// The topic that the registry owns. Locked while the shard is started or stopped.
     topic: Mutex<Option<TopicId>>,
-    /// How many times the registry's topic may have lost records. It is set before a shard starts, so that it is never
-    /// older than the log.
+    /// How many times the registry's topic may have lost records. It is updated before a shard starts, so that it
+    /// counts every loss in the log that the shard loads.
     losses: Mutex<u32>,
     /// The memory limit of the state.
     bytes_max: usize,
     writes: Arc<Semaphore>,
-    /// Permits for lookups and compatibility checks. They parse schemas, so they are separate from `reads` and cannot
-    /// delay consumers.
+    /// Permits for lookups and compatibility checks. These requests parse schemas, which is slow. They do not share the
+    /// `reads` permits, so that they cannot delay the GET requests of consumers.
     checks: Arc<Semaphore>,
     reads: Arc<Semaphore>,
-    /// Permits for schema id checks. Producers wait for these checks, so they do not queue behind HTTP requests.
+    /// Permits for schema id checks. Producers wait for these checks, so the checks have their own permits and do not
+    /// queue behind HTTP requests.
     id_checks: Arc<Semaphore>,
 }
 
@@ -103,8 +104,8 @@ impl RegistryCoordinator {
         self.runtime.read_state(PARTITION, status).await.ok()
     }
 
-    /// Checks the schema id in `usage`, if there is one. An accepted id stays valid while the returned offset stays the
-    /// same.
+    /// Checks the schema id in `usage`, if there is one. Also returns an offset that changes whenever an id may have
+    /// been removed from a subject. The caller may cache an accepted id while that offset stays the same.
     pub(crate) async fn check_id(
         &self,
         usage: Option<SchemaUse>,
@@ -236,7 +237,8 @@ impl RegistryCoordinator {
             return Ok(RegistryResponse::error(500, 50001, text));
         }
         if !skips.is_empty() {
-            // The caller retries the request, which then gets an id above the skipped ids.
+            // Append only the records that skip possibly lost ids, then return `NotLeader` to make the caller retry.
+            // The retried request gets an id above the skipped ids.
             let failure = self
                 .append(end, skips)
                 .await
@@ -246,7 +248,8 @@ impl RegistryCoordinator {
         Ok(self.append(end, records).await?.unwrap_or(response))
     }
 
-    /// Requests a snapshot that does not wait for an uncommitted change.
+    /// Returns the shard request for a read-only snapshot. It selects the state at the high watermark, so that the read
+    /// does not wait for an uncommitted change.
     fn read_request(&self) -> Request {
         let topic = *self.topic.lock();
         let held = topic.and_then(|id| self.runtime.replicas.get(id, PARTITION).ok());

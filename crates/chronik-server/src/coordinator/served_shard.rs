@@ -14,7 +14,8 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// Called while the log is read: the next record, or the log's end, is at this offset.
     fn advance_to(&mut self, _offset: Offset) {}
 
-    /// Called after the log is read, if it starts after offset 0. Compaction never moves the log start offset.
+    /// Called after the log is read, if it starts after offset 0. This means that retention or a trim has deleted
+    /// records, because compaction never moves the log start offset.
     fn prefix_removed(&mut self, _log_start: Offset) {}
 
     /// Called while the log is read: records from this offset on are corrupt or unreadable.
@@ -23,7 +24,7 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// Called while the log is read: a salvage or an unclean election has removed records before this point.
     fn records_lost(&mut self) {}
 
-    /// Called after each request or deadline.
+    /// Writes the state machine's pending notices to the node's log. Called after each request or deadline.
     fn log_notices(&mut self) {}
 
     /// Logs an event of a partition's shard. Each state machine words its own messages, because the operator's next

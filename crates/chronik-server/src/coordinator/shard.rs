@@ -1,4 +1,5 @@
-//! The task that owns one shard: it decides, appends, and responds after the commit.
+//! The task that owns one shard. It passes each request to the state machine, appends the resulting records, and
+//! responds once they are committed.
 //!
 //! ```text
 //! load ─► request or deadline ─► decide ─► append (one batch) ─► finish ─► answers
@@ -59,7 +60,8 @@ pub(super) enum Command<S: ServedShard> {
     /// Newer metadata, for a state machine that reads it.
     Metadata(Arc<dyn ClusterMetadata>),
     TopicsDeleted(Vec<(Str, TopicId)>),
-    /// The image in which this node became the leader. No record in the log is based on newer metadata.
+    /// The metadata image in which this node became the leader. The shard uses it to find deleted topics, which is safe
+    /// because no record in the log is based on newer metadata.
     Elected(Box<MetadataImage>),
     /// Runs a function on the state.
     Inspect(Box<dyn FnOnce(&S) + Send>),
@@ -69,7 +71,8 @@ pub(super) enum Command<S: ServedShard> {
 pub(super) enum Predecessor<S> {
     /// The follower, which may have replayed most of the log.
     Follower(Option<Warm<S>>),
-    /// An earlier task of the same leadership. It may append until this channel closes.
+    /// An earlier task that served the shard in the same leadership. That task may still append until this channel
+    /// closes, so the new task waits for it to close.
     Task(watch::Receiver<Option<LoadStats>>),
 }
 
@@ -151,8 +154,8 @@ impl<S: ServedShard> ShardTask<S> {
 /// An uncommitted append, and the responses that wait for it and for all earlier appends.
 struct Uncommitted<R> {
     committed: Committed,
-    /// When the waiting responses time out; `None` once they have. The append is still pending then, and later
-    /// responses still wait for it.
+    /// When the waiting responses time out, or `None` once they have. A timeout does not cancel the append, so later
+    /// responses still wait for its commit.
     until: Option<Instant>,
     answers: Vec<(Respond<R>, R)>,
 }
@@ -198,8 +201,9 @@ impl<S: ServedShard> Serving<S> {
                 Event::Command(None) => return,
                 Event::Command(Some(command)) => {
                     self.handle_command(command);
-                    // A shard that is never idle must still run its timers. Queued commands go first, because a queued
-                    // heartbeat has arrived in time.
+                    // Run the timers after a number of commands, so that they also run on a shard that is never idle.
+                    // Otherwise commands go before timers, so that a session does not expire while its heartbeat waits
+                    // in the queue.
                     self.in_a_row += 1;
                     if self.in_a_row >= COMMANDS_IN_A_ROW {
                         self.run_timers();
@@ -207,7 +211,8 @@ impl<S: ServedShard> Serving<S> {
                     }
                 }
                 Event::Committed(Ok(())) => self.release(Ok(())),
-                // The state includes records that may never be committed, so it is discarded.
+                // This node has lost the leadership. Discard the state, because it includes records that may never be
+                // committed.
                 Event::Committed(Err(LeadershipLost)) => return,
                 Event::CommitTimeout => self.expire_commits(),
                 Event::Deadline => self.run_timers(),

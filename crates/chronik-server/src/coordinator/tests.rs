@@ -205,7 +205,7 @@ async fn a_shard_responds_after_the_commit_and_rolls_back_a_failed_append() {
     assert_eq!(node.add(4).await, Ok(refused));
     assert_eq!(node.add(0).await, Ok(Ok(5)));
 
-    // After another node has led, the state is read from the log.
+    // The leader epoch jumps to 2, as if another node had led in between, so the state is reloaded from the log.
     node.decide(changed(led(2, &[NODE, OTHER]))).await;
     assert_eq!(node.add(0).await, Ok(Ok(5)));
 

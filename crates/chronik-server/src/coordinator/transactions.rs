@@ -3,9 +3,9 @@
 //! Out of scope: the state machine (`chronik-coordinator`), the request handlers (`api/transactions`), and the sending
 //! of markers (`tasks/transaction_markers`).
 //!
-//! The response to EndTxn is sent once the prepare record is committed. `tasks/transaction_markers.rs` then takes the
-//! markers to each partition's leader, after which the shard appends the complete record and serves the requests that
-//! have waited (decision 0025).
+//! The response to EndTxn is sent once the prepare record is committed. `tasks/transaction_markers.rs` then sends the
+//! markers to each partition's leader. After that, the shard appends the record that completes the transaction, and
+//! serves the requests that were waiting for it (decision 0025).
 
 mod eviction;
 mod marker_source;

@@ -1,4 +1,5 @@
-//! Collects the input for a node's rules: certificates, addresses, the disk, and the sizes of partitions.
+//! Collects the data that the rules of `chronik-findings` need to check this node: certificates, addresses, the disk,
+//! and the sizes of partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -14,7 +14,7 @@ use chronik_types::{NodeId, Offset, PartitionId, TRANSACTION_STATE};
 use super::Diagnostics;
 use crate::tables::NodeAccess;
 
-/// One committed offset is evaluated for each this many bytes of the memory budget.
+/// Limits how many committed offsets are evaluated: the limit is the memory budget divided by this many bytes.
 const BUDGET_BYTES_PER_OFFSET: usize = 2048;
 /// Samples are collected until they have this many offsets, and are then evaluated together.
 const BATCH_OFFSETS: usize = 4000;

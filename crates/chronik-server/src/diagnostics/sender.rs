@@ -1,5 +1,5 @@
-//! The requests to `chronik.alerts.url` and `chronik.alerts.heartbeat.url`. Errors and log lines never contain a URL's
-//! path.
+//! Sends alerts to `chronik.alerts.url` and heartbeats to `chronik.alerts.heartbeat.url`. Errors and log lines never
+//! contain a URL's path.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ use super::Diagnostics;
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The longest `Retry-After` that is obeyed.
 const PAUSE_MAX: Duration = Duration::from_secs(900);
-/// For this many rounds after a failed request, a node leaves the sending to a node that has had no failure.
+/// For this many check rounds after a failed request, other nodes without such a failure are preferred as the watcher,
+/// which sends the alerts.
 const FAILURE_ROUNDS: i64 = 20;
 const HEARTBEAT_ROUNDS: u32 = 2;
 
@@ -187,7 +188,7 @@ impl Diagnostics {
         loop {
             tokio::time::sleep(self.interval() * HEARTBEAT_ROUNDS).await;
             if self.state.lock().is_watcher {
-                // A failure is logged, and becomes a finding.
+                // The result is ignored, because `deliver` logs a failure and records it for a finding.
                 let _ = self.deliver(receiver, None).await;
             }
         }

@@ -23,7 +23,8 @@ impl Diagnostics {
         loop {
             clock.sleep_until(next).await;
             next = clock.now() + self.interval();
-            // A node older than 0.5.0 would deny the internal client's requests, and so would appear unhealthy.
+            // Skip this round if any unfenced node is older than 0.5.0. Such a node would deny the internal client's
+            // requests, and so would appear unhealthy.
             let image = self.node.image();
             if image.brokers().any(|broker| {
                 !broker.fenced && !image.node_supports(broker.node, ChronikVersion::SingleSignOn)

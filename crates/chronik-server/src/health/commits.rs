@@ -13,7 +13,7 @@ use crate::replica::replication::{TopicIdPartition, Transfer};
 /// follower.
 const FACTOR: u32 = 8;
 
-/// A leader whose commits wait for less than this keeps up with its load.
+/// The commit wait below which a leader counts as keeping up with its load.
 const PROMPT: Duration = Duration::from_millis(125);
 
 /// The state from the most recent samples.
@@ -22,18 +22,20 @@ pub(super) struct Commits {
     /// For each partition with uncommitted records: its high watermark, and since when it has been unchanged.
     pub(super) uncommitted: BTreeMap<TopicIdPartition, (Offset, Instant)>,
     sent: u64,
-    /// Moving averages: the bytes that are sent to followers per sample, and the longest wait.
+    /// The moving average of the bytes that are sent to followers per sample. `wait` is the moving average of the
+    /// longest commit wait.
     throughput: u64,
     wait: Duration,
 }
 
 impl Commits {
-    /// Returns the longest commit wait for each follower. A follower that has stepped aside is measured as if commits
-    /// still waited for it. The same applies to a follower that must catch up to replace it in the ISR, because if both
-    /// are slow, this leader is the cause.
+    /// Returns the longest commit wait for each follower. Two kinds of followers are measured even if commits do not
+    /// wait for them. The first is a follower that has stepped aside. The second is a follower that must catch up to
+    /// replace such a follower in the ISR. It is measured because if both followers are slow, the cause is this leader.
     ///
-    /// Waits during a bulk transfer are ignored, unless another leader reaches the same throughput without waiting
-    /// (`best_throughput`).
+    /// Waits during a bulk transfer are ignored, because the load explains them. They do count if another leader
+    /// reaches the same throughput without waiting. `best_throughput` is the highest such throughput of the other
+    /// leaders.
     pub(super) fn sample(
         &mut self,
         node: &Broker,
@@ -98,7 +100,7 @@ impl Commits {
         longest
     }
 
-    /// The throughput of this leader if it keeps up with its load, and otherwise 0.
+    /// Returns this leader's replication throughput if its commits wait for less than [`PROMPT`], and otherwise 0.
     pub(super) fn prompt_throughput(&self) -> u64 {
         if self.wait < PROMPT {
             self.throughput

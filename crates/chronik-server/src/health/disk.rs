@@ -47,7 +47,7 @@ impl DiskHealth {
         self.monitor.lock().fault()
     }
 
-    /// Returns this disk's latency to a peer, which compares it with its own.
+    /// Serves a peer's request for this disk's latency. The peer compares the result with the latency of its own disk.
     pub(crate) fn respond(&self) -> Bytes {
         wire::encode(self.monitor.lock().reported())
     }

@@ -1,4 +1,4 @@
-//! The links and partitions of this node that make no progress, for the status and the metrics.
+//! Reports this node's faulty links and stalled partitions, for the cluster status and the metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +73,8 @@ impl ClusterHealth {
                 );
                 ("full", detail, true)
             } else if overloaded.contains(id) {
-                // The overloaded node reports this link itself, with the names of its clients.
+                // Skip the link, because the overloaded peer reports it itself and can name the clients that cause the
+                // load.
                 return None;
             } else if peer.link.is_intermittent(now) {
                 (

@@ -1,4 +1,5 @@
-//! Keeps this node's samples and its peers' reports, and passes them to the supervisor.
+//! Keeps this node's health samples and its peers' reports. It passes them to the supervisor, which decides which nodes
+//! should step aside.
 //!
 //! The part of a wait that is caused by network distance, a catch-up or a pause of this process does not count against
 //! a peer.
@@ -28,25 +29,26 @@ use crate::replica::replication::Transfer;
 const FAILURE_BEYOND_SESSION: Duration = Duration::from_millis(2500);
 /// How much longer than a broker session the waits must last before they count as a stall.
 const STALL_BEYOND_SESSION: Duration = Duration::from_millis(3500);
-/// Work that is blocked on a new connection retries within this time.
+/// Work that cannot open a new connection retries within this time. If no work has been blocked for longer than this,
+/// no work needs a new connection.
 const BLOCKED_SPAN: Duration = Duration::from_secs(6);
 /// A peer's report is ignored once it is older than this.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
-/// The number of round trips that a follower's lag spans on a healthy link, and the longest round trip that is
-/// attributed to network distance.
+/// A follower's lag of up to `ROUND_TRIPS` round trips is normal on a healthy link. A round trip of up to
+/// `ROUND_TRIP_MAX` is attributed to network distance.
 const ROUND_TRIPS: u32 = 4;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// The cap on a slow probe's delay. A slow probe is not a stall, but it shows which of the two nodes in a stall has the
-/// slow links.
+/// The cap on the delay that is recorded for a slow probe, so that a slow probe does not count as a stall. The delay is
+/// still recorded because, when replication between two nodes stalls, it shows which of them has the slow links.
 const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
-/// The waits that are tolerated during a catch-up: for the node that is catching up, and for the other nodes, which
-/// serve it.
+/// The waits that are tolerated during a catch-up. `CATCH_UP_ALLOWANCE` applies to the node that is catching up, and
+/// `SERVING_ALLOWANCE` to the other nodes, which send it the data.
 const CATCH_UP_ALLOWANCE: Duration = Duration::from_secs(5);
 const SERVING_ALLOWANCE: Duration = Duration::from_secs(1);
-/// A node that lacks committed metadata and applies none for this long is cut off.
+/// A node counts as cut off if it is behind the committed metadata and has applied no record for this long.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
-/// Replaces [`BEHIND_MAX`] for a node that is due to step aside or has a failing link, because the missing metadata may
-/// move its leaderships.
+/// The shorter limit that is used instead of [`BEHIND_MAX`] if this node is due to step aside or has a failing link.
+/// The metadata that such a node lacks may have moved its leaderships to other nodes.
 const SUSPECT_BEHIND_MAX: Duration = Duration::from_secs(1);
 
 /// The measurements of one sample.
@@ -88,11 +90,11 @@ pub(super) struct Peer {
     pub(super) link: WaitHistory,
     pub(super) commits: WaitHistory,
     failure: Option<Failure>,
-    /// The shortest round trip so far. Small messages count too, because otherwise low bandwidth would be mistaken for
-    /// distance.
+    /// The shortest round trip so far, which estimates the network distance. Small messages are measured as well as
+    /// probes, because with probes alone low bandwidth would be mistaken for distance.
     round_trip: Option<Duration>,
-    /// How much longer than `round_trip` the last probe took. The next field has the same for the last two large
-    /// probes, which are sent on new connections.
+    /// How much longer than `round_trip` the last probe took. `large_probe_delays` holds the same measure for the last
+    /// two large probes, which are sent on new connections.
     probe_delay: Duration,
     large_probe_delays: [Duration; 2],
     report: Option<(Report, Instant)>,
@@ -229,8 +231,8 @@ impl Monitor {
         let quorum = &sample.quorum;
         self.awake_since.take_if(|_| sample.late > SAMPLE_INTERVAL);
         let awake = now.since(*self.awake_since.get_or_insert(now));
-        // A catch-up does not count for a node with a fault: it is outside its ISRs, so all that it replicates may
-        // already be committed.
+        // A node with a fault never reports that it is catching up. It is outside its ISRs, so everything that it
+        // replicates may already be committed, which looks like a catch-up.
         let is_catching_up = node
             .replicas
             .replication()
@@ -357,7 +359,8 @@ impl Monitor {
                 .record(now, if is_dormant { Duration::ZERO } else { failing });
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
-            // Waits are ignored while this node is cut off, because its followers may have moved to another leader.
+            // Ignore commit waits while this node is cut off from the metadata, because its followers may have moved to
+            // another leader without its knowledge.
             let waited = sample
                 .commits
                 .get(id)

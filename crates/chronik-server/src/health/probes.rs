@@ -128,8 +128,8 @@ impl Prober {
         }
     }
 
-    /// The interval is shorter while commits are stalled, because a node may soon step aside, which needs new
-    /// connections.
+    /// Returns how often a probe opens a new connection. The interval is shorter while commits are stalled, because a
+    /// node may soon have to step aside, and that works only if new connections can be opened.
     fn reconnect_interval(&self) -> Duration {
         let now = self.now();
         if self.with_peer(|peer| peer.commits.has_current_stall(now)) == Some(true) {

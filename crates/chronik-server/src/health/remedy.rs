@@ -52,8 +52,8 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
     }
 }
 
-/// Submits each broker's status to the controller. It is submitted again after each metadata change, which may have
-/// added the broker to an ISR.
+/// Submits to the controller whether each broker should step aside. The statuses are submitted again after each
+/// metadata change, because the change may have put a broker that is stepped aside back into an ISR.
 async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
     let mut published = None;
@@ -62,8 +62,8 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let assessment = assessments.borrow().clone();
         let image = Arc::clone(&raft.image().borrow());
         let state = Some((assessment.clone(), image.applied()));
-        // Nothing is submitted during a handover, because an entry that the unhealthy controller cannot replicate would
-        // delay it.
+        // Submit nothing while this controller is handing over its role. It is unhealthy, so it may be unable to
+        // replicate a new Raft entry, and that entry would delay the handover.
         let is_handing_over = assessment.aside.contains_key(&node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
@@ -104,7 +104,8 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     }
 }
 
-/// Submits this node's own disk fault, as a controller of an older release expects from each node.
+/// Submits this node's own disk fault to the controller, and returns whether that is done. A controller of an older
+/// release expects each node to submit its own fault.
 async fn publish_own_disk_fault(
     node: &Broker,
     image: &MetadataImage,
@@ -121,8 +122,8 @@ async fn publish_own_disk_fault(
     }
 }
 
-/// The status to submit for each broker. Returning brokers come first, so that at most a minority is ever stepped
-/// aside.
+/// Returns the status to submit for each broker. Brokers that should no longer be stepped aside come first, so that at
+/// no point is more than a minority of the brokers stepped aside.
 fn statuses<'a>(
     image: &'a MetadataImage,
     assessment: &Assessment,
@@ -150,7 +151,8 @@ fn statuses<'a>(
         let of_waits =
             wanted.cause.or(broker.aside).is_some() && image.has_level(ChronikVersion::Progress);
         let mut both = [of_disk, of_waits.then_some(status)];
-        // The new cause is set before the old cause is cleared, so that the broker does not return in between.
+        // When the cause changes, set the new cause before clearing the old one. Otherwise the broker would briefly
+        // have no cause and would rejoin its ISRs.
         if wanted.disk_fault.is_none() {
             both.reverse();
         }

@@ -1,4 +1,5 @@
-//! The report that a probe and its response carry. It is sent to every node that supports level 20.
+//! The health report that a link probe and its response carry. It is sent to every node that supports level 20 of
+//! `chronik.version`.
 //!
 //! ```text
 //! report: version u8, option broker epoch u64, metadata end u64, throughput u64, is catching up bool, own waits,
@@ -19,7 +20,7 @@ use crate::broker::message_format::MessageFormat;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Version {
     First = 0,
-    /// For nodes that support level 26.
+    /// Adds the disk fault and the traffic to clients. Sent to nodes that support level 26 of `chronik.version`.
     WithDiskAndClients = 1,
 }
 
@@ -45,7 +46,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Pads the report to at least `bytes`.
+    /// Encodes the report, padded to at least `bytes` bytes.
     pub(super) fn encode(&self, version: Version, bytes: usize) -> Bytes {
         version.format().encode(|w| {
             w.option(self.broker_epoch.map(BrokerEpoch::get), Writer::u64);

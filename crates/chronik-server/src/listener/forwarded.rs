@@ -162,8 +162,9 @@ impl Forwarded {
         }
     }
 
-    /// Serves a Kafka request in its own task, which ends when this future is dropped. Otherwise, a caller that stops
-    /// polling could hold a permit that other clients wait for.
+    /// Serves a Kafka request in its own task, which ends when this future is dropped. The separate task keeps the
+    /// request running even if the caller stops polling. A suspended request could otherwise hold a permit that other
+    /// clients are waiting for.
     async fn serve_kafka(self, node: Arc<Services>, request: Bytes) -> Result<Bytes, String> {
         let (_waiting, given_up) = oneshot::channel::<()>();
         task::detached(async move {
@@ -246,7 +247,7 @@ impl Forwarded {
 /// Serves the request of another node's console.
 pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes, String> {
     let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
-    // The login is checked here too, because the forwarding node may not require one.
+    // Enforce this node's login requirement, because the forwarding node may be configured without one.
     if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
         return Err("the node requires a login".to_owned());
     }
@@ -281,7 +282,8 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
     };
     let response = reply.into_bytes().await.map_err(|e| e.to_string())?;
     drop(held);
-    // There is no next request to throttle, so a quota delays the response instead.
+    // Apply a quota by delaying this response. A real connection would be muted instead, but here there is no next
+    // request to hold back.
     if let Some(until) = connection.mute.until() {
         node.env.clock.sleep_until(until).await;
     }

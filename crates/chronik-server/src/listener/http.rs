@@ -117,7 +117,7 @@ fn recovery_text(progress: &Progress) -> String {
     )
 }
 
-/// `None` while the node starts, and for a route that needs no login.
+/// The client of a request. It is `None` while the node starts, and for a route that needs no login.
 type MaybeViewer = Option<Extension<Viewer>>;
 
 async fn metrics(State(pages): State<Pages>, viewer: MaybeViewer) -> Response {
@@ -202,8 +202,8 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
     }
 }
 
-/// The host names that the listener accepts. Only a loopback listener checks the name, because clients on other
-/// machines use names that the node cannot know.
+/// The values of the `Host` header that the listener accepts. Only a listener on a loopback address restricts them. Any
+/// other listener accepts every name, because clients on other machines use names that the node cannot know.
 fn accepted_hosts(address: SocketAddr) -> Hosts {
     if address.ip().to_canonical().is_loopback() {
         Hosts::KnownOrPrivate
@@ -212,8 +212,8 @@ fn accepted_hosts(address: SocketAddr) -> Hosts {
     }
 }
 
-/// Rejects requests from the pages of other web sites. The health checks reveal nothing sensitive, so they are served
-/// under any host name.
+/// Rejects requests that a browser sends on behalf of another web site. `/livez` and `/readyz` reveal nothing
+/// sensitive, so they are served under any host name.
 async fn check_site(
     State(guard): State<Arc<(Guard, Hosts)>>,
     request: Request,
@@ -242,8 +242,8 @@ pub(crate) async fn serve(
     let guard = Arc::new((guard, accepted_hosts(address)));
     let router = router(pages.clone()).layer(middleware::from_fn_with_state(guard, check_site));
     let router = match console {
-        // The console is added after the login and guard layers, because it has its own login and applies the guard
-        // more strictly.
+        // Add the console after the login and `check_site` layers, so that they do not apply to it. The console has its
+        // own login and a stricter cross-site check.
         Some(console) => router.fallback_service(console(Gateway(pages))),
         None => router,
     };

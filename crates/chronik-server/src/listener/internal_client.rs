@@ -1,5 +1,5 @@
-//! Serves the requests of a client inside this node, which has its own principal: the table writer, `chronik.apply` or
-//! the diagnostics.
+//! Serves the requests of a client that runs inside this node under its own principal. Such clients are the table
+//! writer, `chronik.apply` and the diagnostics.
 //!
 //! The requests always run on the node's runtime, because the table writer's threads have a low priority and must not
 //! hold the node's locks.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A pipelined request (Produce) is admitted while earlier responses are pending. Any other request waits until the
-//! queue is empty. Upholds invariant I14: a client's memory use is covered by its frames' reservations, and a client
+//! queue is empty. Upholds invariant I14: each request frame reserves the memory that its client uses, and a client
 //! that does not read its responses is disconnected when other clients need that memory. Out of scope: the request
 //! handlers.
 
@@ -40,10 +40,10 @@ use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::Reservation;
 use crate::services::Services;
 
-/// The most accepted connections of a listener whose tasks have not started yet, as for each of Kafka's network
-/// threads. On a saturated node, further connections wait in the kernel's backlog, so that a flood of handshakes and
-/// logins cannot queue up in front of connected clients. The permit is released when the connection's task starts, so a
-/// silent client holds no permit.
+/// The limit on a listener's connections that are accepted but whose tasks have not started yet. Kafka has the same
+/// limit for each network thread. On a saturated node, further connections wait in the kernel's backlog, so that a
+/// flood of handshakes and logins cannot delay the clients that are already connected. A connection stops counting once
+/// its task starts, so silent clients cannot use up the limit.
 const UNSTARTED_MAX: usize = 20;
 
 /// Why a connection ended.
@@ -310,8 +310,8 @@ async fn serve(
         End::Refused(Refused::NoCluster | Refused::StaleAcls | Refused::CutOff)
             | End::Login(Failure::Unavailable(_))
     ) {
-        // The connection is reset, because franz-go interprets an orderly close after its first request as missing
-        // SASL, and stops retrying.
+        // Reset the connection instead of closing it normally. If a connection is closed normally after its first
+        // request, franz-go concludes that SASL is required and stops retrying.
         connection.writer.reset();
     } else {
         connection.writer.close().await;
@@ -398,7 +398,8 @@ impl Connection {
         }
     }
 
-    /// Delays the first request of an application that connected beyond the connection limit, until it gets a slot.
+    /// If the connection is beyond the connection limit, delays its first request until a regular slot is free.
+    /// Requests from an operator's tool are not delayed.
     async fn wait_for_slot(&mut self, frame: &Frame) {
         if let Some(overflow) = self.overflow.take() {
             Box::pin(overflow.admit(frame)).await;
@@ -415,8 +416,9 @@ impl Connection {
         }
         let node = Arc::clone(&self.node);
         let info = Arc::clone(&self.info);
-        // A first request may wait for an election. If this process were killed meanwhile, the kernel would close the
-        // connection in an orderly way and franz-go would stop retrying, so the socket is set to reset instead.
+        // While the first request is being admitted, make any close of the socket a reset. This request may wait for an
+        // election. If the process were killed meanwhile, the kernel would otherwise close the connection normally, and
+        // franz-go would stop retrying.
         let is_first = frame.api_key != chronik_protocol::ApiKey::ApiVersions.code()
             && !std::mem::replace(&mut self.has_admitted, true);
         if is_first {

@@ -110,8 +110,8 @@ impl PeerContext {
         let key = PeerApiKey::from_code(request.key);
         let mut caller = *accepted;
         let mut verdict = Admission::of(self, &caller);
-        // A member of an older version forwards the join request of any node, so the joining node is checked instead of
-        // the caller.
+        // For a join request, check the joining node instead of the caller. The caller may be a member that runs an
+        // older version, which forwards the join request of any node.
         if verdict == Admission::Admitted && key == Some(PeerApiKey::Join) {
             caller.peer.member = Join::decode(&request.body).ok()?.member;
             verdict = Admission::of(self, &caller);
@@ -161,8 +161,8 @@ pub(crate) async fn accept(context: PeerContext, listener: TcpListener) {
         // A dual-stack socket reports IPv4 peers as IPv4-mapped IPv6 addresses.
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let Some(slot) = unauthenticated.admit(peer.ip()) else {
-            // This address has too many unauthenticated connections. A node will reconnect. The refusal is not logged,
-            // because there may be many.
+            // Drop the connection, because its address already has too many unauthenticated connections. If the caller
+            // is a real node, it will reconnect. Refusals are not logged, because there may be many.
             continue;
         };
         let context = context.clone();
@@ -242,17 +242,19 @@ async fn serve(
     });
     let ended = tokio::select! {
         ended = repoll(exchange) => ended,
-        // The node has opened newer connections on this channel, so it is still running.
+        // Newer connections from the same node have replaced this one. The node is therefore still running, so this is
+        // not reported as a disconnect.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
     };
-    // The end of a connection is no sign that the node is down if the connection was a probe's, was not admitted, or
-    // was closed by this node because of a corrupt message.
+    // A closed connection normally suggests that the peer is down. Do not draw that conclusion if the connection
+    // carried probes, if the caller was not admitted, or if this node closed it because of a corrupt message.
     if !shows_presence() || ended.as_ref().is_err_and(frame::is_corrupt) {
         return ended.map_err(HandshakeError::from);
     }
     context.peers.note_ended(peer.member.node_id);
-    // Raft's heartbeats use this channel, so the Raft leader may be down. Broker heartbeats use `Control`.
+    // Raft's heartbeats use this channel, so notify Raft that its leader may be down. Broker heartbeats use `Control`,
+    // which is handled below.
     if channel == Channel::Heartbeat {
         let raft = context.raft.clone();
         chronik_io::task::spawn(async move { raft.leader_lost(peer.member).await });
@@ -436,7 +438,8 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
                 chronik_io::task::spawn(async move { formation.handle_form(&body).await });
             accepted.await.map_err(|error| error.to_string())?
         }
-        // Two clusters may have the same secret, and an address may now belong to a node of the other cluster.
+        // Refuse callers from another cluster. The secret does not rule them out: two clusters may share a secret, and
+        // an address may have passed from a node of one cluster to a node of the other.
         Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
         Some(PeerApiKey::Submit) => {
             let responded = controller_client::answer(&context.controller, body).await;

@@ -1,10 +1,10 @@
 //! Console sessions that work on every node.
 //!
-//! Up to three nodes hold a session, and its token names them. A request is accepted if a majority of the
-//! holders still has the session and finds its credential valid. A logout removes the session from so
-//! many holders that no majority is left, so a holder that missed the logout cannot revive it.
-//! Only nodes that have registered with support for level 6 of `chronik.version` are sent requests.
-//! Out of scope: any cache or stored state.
+//! Up to three nodes, called its holders, keep a session in memory, and its token names them. A request is accepted if
+//! a majority of the holders still has the session and finds its credential valid. A logout removes the session from
+//! enough holders that the rest are not a majority. A holder that missed the logout therefore cannot revive the
+//! session. Only nodes that have registered with support for level 6 of `chronik.version` are sent requests. Out of
+//! scope: any cache or stored state.
 
 pub(crate) mod refresh;
 mod token;
@@ -32,12 +32,14 @@ use crate::peer::{Channel, PeerApiKey};
 const HOLDERS_MAX: usize = 3;
 /// How long a login or a logout waits for a holder's response.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a resume waits for a holder's response. It is longer because the holder may have to wait for metadata.
+/// How long a request that resumes a session waits for a holder's response. It is longer than [`CHANGE_TIMEOUT`]
+/// because the holder may have to wait for metadata.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits for the refresh of a single sign-on, which may be tried twice.
 const REFRESH_WAIT_MAX: Duration = Duration::from_secs(13);
 const REFRESH_POLL: Duration = Duration::from_millis(100);
-/// After this long without contact with a controller, a node no longer expects a holder that is down to be fenced.
+/// After this long without contact with a controller, a holder that does not respond is assumed to be down. Without a
+/// controller, the metadata would never show that holder as fenced.
 const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why the holders of a session do not accept a request.
@@ -51,7 +53,8 @@ pub(super) enum Refusal {
     Overdue,
 }
 
-/// Begins a session. Its holders are this node and up to two of the next nodes, if they confirm it.
+/// Begins a session and returns its token. The holders are this node and up to two nodes that follow it in id order. A
+/// node that does not confirm the session is not made a holder.
 pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
     let own = node.config.node_id;
     let mut others = candidates(node);
@@ -70,7 +73,8 @@ pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
                 .insert(key, session, node.env.clock.now());
             return token;
         }
-        // A node that responds late could record the session after the logout, so it is left out of the next token.
+        // Retry with a new token that omits the nodes that did not confirm. Such a node might still store the session
+        // late, after the user has logged out.
         let mut responses = responses.iter();
         others.retain(|_| responses.next().is_some_and(is_confirmed));
         join_all(others.iter().map(|id| call(node, *id, key, Request::End))).await;
@@ -170,7 +174,7 @@ async fn check(
     let sessions = &node.security.sessions;
     let session = sessions.get(&key, node.env.clock.now());
     let session = session.filter(|session| session.origin.admits(origin))?;
-    // The holder also waits for the metadata of the login, because the user may not exist in older metadata.
+    // Also wait for the metadata that was current at the login, because the user may not exist in older metadata.
     let mut images = node.image.clone();
     let needed = applied.max(session.applied);
     let is_current = async {
@@ -179,7 +183,8 @@ async fn check(
             .await
             .is_ok()
     };
-    // This timeout is longer than the caller's, so that the caller does not mistake the wait for a refusal.
+    // Wait longer than the caller does. Giving up returns a refusal, so the caller must time out first and treat this
+    // holder as not responding.
     if timeout(2 * RESUME_TIMEOUT, is_current).await != Ok(true) {
         return None;
     }
@@ -224,8 +229,8 @@ async fn gather(
     Err(Refusal::Final)
 }
 
-/// Whether a holder that did not respond may still be running. It is false after the quorum is lost, so that users can
-/// log in again on the remaining nodes.
+/// Whether a holder that did not respond may still be running. Returns false once the Raft quorum is lost, so that the
+/// session counts as ended and the user can log in again on the remaining nodes.
 fn may_be_running(node: &Broker, holder: NodeId) -> bool {
     let contact_ago = node.image_age().contact_ago;
     contact_ago.is_some_and(|ago| ago < CONTROLLER_SILENCE_MAX)

@@ -24,8 +24,8 @@ pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 /// The controller's sessions with the brokers.
 pub(crate) struct BrokerSessions {
     timing: SessionTiming,
-    /// A longer gap in activity means that this process was paused. It is at most half a session, so that an undetected
-    /// pause cannot expire a broker.
+    /// The longest normal gap between two updates of the table. A longer gap means that this process was paused. The
+    /// limit is at most half a session, so that a pause too short to be detected cannot expire a broker.
     silence_max: Duration,
     table: Mutex<Table>,
     /// Notified when a session ends before its timeout.
@@ -100,8 +100,9 @@ impl BrokerSessions {
         self.lock().note_activity(self.silence_max, now);
     }
 
-    /// Records how long ago a majority of the voters last responded. If the controller itself is cut off, missing
-    /// heartbeats mean nothing, so all timeouts restart.
+    /// Restarts all session timeouts if a majority of the voters has not responded for two thirds of a session. `ago`
+    /// is the time since a majority last responded. The controller itself is then cut off, so missing heartbeats do not
+    /// show that brokers are down.
     pub(crate) fn note_quorum_contact(&self, ago: Duration) {
         if ago > self.timing.timeout * 2 / 3 {
             self.lock().restart();
@@ -130,8 +131,10 @@ impl BrokerSessions {
         }
     }
 
-    /// Called when this node becomes the controller. All brokers become suspects. The previous controller, `before`,
-    /// keeps at least two fifths of a session to find the new controller.
+    /// Starts tracking sessions when this node becomes the controller. Every unfenced broker is marked as possibly
+    /// down, so that it is checked. `before` is the previous controller and the time of its last Raft heartbeat. Its
+    /// session counts from that time, but at least two fifths of a session remain, so that it can find the new
+    /// controller.
     pub(crate) fn begin(
         &self,
         image: &MetadataImage,
@@ -149,8 +152,8 @@ impl BrokerSessions {
                 .filter(|s| s.broker_epoch == broker.broker_epoch);
             let heard = known.map_or(heard, |known| known.heard.max(heard));
             let timeout = self.timeout_of(broker);
-            // After a longer silence, this node was probably paused itself, so the previous controller gets a full
-            // session.
+            // Carry over the previous controller's session only if it has been silent for less than a session. A longer
+            // silence probably means that this node was paused, so the previous controller then gets a full session.
             if now.since(heard) < timeout {
                 let session = Session {
                     broker_epoch: broker.broker_epoch,
@@ -390,7 +393,8 @@ mod tests {
         let image = two_brokers();
         sessions.expired(&image, at(1));
         assert_eq!(sessions.expired(&image, at(60)), (vec![], Some(at(69))));
-        // After a pause, a heartbeat may arrive before the next check, when the sessions have only just ended.
+        // After a pause of the controller, a heartbeat may arrive before the next check. The pause must still be
+        // detected, although the sessions have only just run out.
         sessions.heard(ONE, BROKER_EPOCH, at(70));
         assert_eq!(sessions.expired(&image, at(70)), (vec![], Some(at(79))));
     }

@@ -2,8 +2,9 @@
 //!
 //! The active controller logs a change once, when it is applied. For a large request, the first changes get their own
 //! lines and the rest are counted. For configurations only the names are logged, because a value may be a secret. If
-//! the controller loses its leadership while a change is in flight, the change may take effect without being logged. A
-//! preceding line names the client, if the receiving node's audit log does so too.
+//! the controller loses its leadership while a change is in flight, the change may take effect without being logged.
+//! The changes are preceded by a line that names the client, but only if the audit log of the node that received the
+//! request names the client too.
 
 use chronik_controller::{
     ConfigAlteration, ControllerRequest, ControllerResponse, ItemResult, PartitionResults,

@@ -4,10 +4,11 @@
 //! request:  empty
 //! response: version u8, time i64 (milliseconds since 1970)
 //! ```
-//! The clock is trusted while it is close to the voters' median, for any time that the unresponsive voters might have.
+//! The clock is trusted while it is close to the voters' median, whatever the clocks of unresponsive voters may show.
 //! The last reading of a voter still counts while that voter is down. The request goes only to voters that have
 //! registered with support for level 6 of `chronik.version`. Older voters count as agreeing.
-//! Out of scope: the suspension itself, which affects everything that reads [`Clock::trusted_wall`].
+//! Out of scope: suspending deletion while the clock is not trusted, which affects everything that reads
+//! [`Clock::trusted_wall`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ const RESPONSE_MAX: Duration = Duration::from_secs(1);
 /// The latest reading of one voter's clock.
 #[derive(Clone, Copy, Debug)]
 enum Reading {
-    /// The voter is this node, or is too old to report its clock.
+    /// The voter counts as agreeing with this node's clock, because it is this node or runs a version too old to report
+    /// its clock.
     Agrees,
     /// The offset of the voter's clock from this node's monotonic clock, in milliseconds.
     Offset(i64),
@@ -88,7 +90,8 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
                 }
                 () = clock.sleep_until(asked_at + RESPONSE_MAX) => None,
             };
-            // A response that was read after a pause of this process is outdated.
+            // Discard a reading that is processed much too late. This process was then paused, so the time in the
+            // response is outdated.
             let is_recent = clock.now().since(asked_at) <= RESPONSE_MAX * 2;
             readings.extend(reading.filter(|_| is_recent).map(|reading| (node, reading)));
         }
@@ -112,8 +115,8 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     }
 }
 
-/// The bounds of the voters' median: a majority of `voters` is at or below `min_ms`, and a majority is at or above
-/// `max_ms`.
+/// Computes bounds on the median of the voters' clocks, which hold whatever the clocks of voters without a reading
+/// show. A majority of `voters` is at or below `min_ms`, and a majority is at or above `max_ms`.
 fn reference(voters: usize, readings: &[Reading]) -> WallReference {
     let offsets = readings.iter().filter_map(|reading| match reading {
         Reading::Offset(offset) => Some(*offset),
@@ -132,7 +135,8 @@ fn reference(voters: usize, readings: &[Reading]) -> WallReference {
     }
 }
 
-/// Logs when the suspension begins or ends; returns whether the clock is skewed now.
+/// Logs when time-based deletion is suspended or resumed because of clock skew. Returns whether the clock is skewed
+/// now.
 fn log_change(clock: &Clock, was_skewed: bool) -> bool {
     let skew = clock.excessive_skew_ms();
     match (skew, was_skewed) {

@@ -1,8 +1,8 @@
 //! The only way to change metadata: `submit(request).await`, on any node.
 //!
-//! The response arrives once the controller has applied the entry. It has the entry's index, so that the caller can
-//! wait for its own image. Other nodes forward the request to the controller. A request is retried only if it was
-//! certainly not applied.
+//! The response arrives once the controller has applied the change's log entry. It includes the entry's index, so that
+//! the caller can wait until this node's metadata image has the change. A node that is not the controller forwards the
+//! request. A request is retried only if it was certainly not applied.
 //!
 //! ```text
 //! response of another node: 0, index u64, response | 1, leader (option i32) | 2 too large | 3 stopping
@@ -116,7 +116,8 @@ impl ControllerClient {
         let replaced = leadership.wait_for(|now| now.leader.is_some_and(|m| m.node_id != leader));
         let responded = tokio::select! {
             responded = call => responded,
-            // A controller whose machine is down never responds, so the outcome is unknown.
+            // Stop waiting once another controller is elected, because the old one never responds if its machine is
+            // down. The outcome of the request is then unknown.
             _ = replaced => return Err(unknown),
         };
         match responded {

@@ -6,10 +6,11 @@
 //!        └───────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Upholds invariant I15. The task starts deciding once its own barrier entry of this term is applied. Each batch names
-//! the decision that it is based on, and after any rejection the task restarts with a new barrier. A response without
-//! records also waits for the batch or a read barrier, because it may depend on an uncommitted record. Requests that
-//! have not reached the log are decided again after the next barrier, or sent to the next leader.
+//! Upholds invariant I15. In each term, the task first proposes a barrier entry, and starts deciding only once that
+//! entry is applied. Each batch names the earlier decision that it is based on. If any batch is rejected, the task
+//! restarts with a new barrier. A response that produces no records may still depend on an uncommitted record, so it
+//! waits for its batch to commit, or for a read barrier. Requests that have not reached the log are decided again after
+//! the next barrier, or sent to the next leader.
 //!
 //! The task also fences brokers whose session has expired. Fencing is an ordinary decision, made on the same image that
 //! the sessions were checked against. If most voters respond to Raft but their heartbeats do not arrive, the controller
@@ -46,8 +47,8 @@ const BARRIER_RETRY: Duration = Duration::from_millis(20);
 
 /// How long a handover may take.
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
-/// For this long after a handover, this node fences silent brokers instead of handing over again. With long sessions
-/// the interval is extended, so that every voter can have had the controller's role.
+/// After a handover, this node does not hand over again for at least this long, and fences silent brokers instead. With
+/// long sessions the interval is extended, so that every other voter has time to try being the controller first.
 const HANDOVER_INTERVAL_MIN: Duration = Duration::from_secs(20);
 
 /// How often the sessions are checked while it is unknown whether other brokers have died too.
@@ -157,7 +158,7 @@ struct TermEnded;
 impl Runtime {
     async fn run(mut self) {
         while let Some(term) = self.leadership_won().await {
-            // However a term ends, the next term begins with its own barrier.
+            // Whatever ended the work, `lead` starts over with a new barrier the next time this node is the leader.
             let TermEnded = self.lead(term).await;
         }
     }
@@ -184,11 +185,12 @@ impl Runtime {
     }
 
     async fn lead(&mut self, term: u64) -> TermEnded {
-        // Once the metadata has a history, each controller's barrier carries a random mark, so that nodes can detect a
-        // forked log (`history.rs` of `chronik-controller`).
+        // If the metadata tracks its history, the barrier carries a random mark that identifies this controller's term.
+        // Nodes use these marks to detect a forked log (see `history.rs` in `chronik-controller`).
         let mut has_history_mark = self.raft.image().borrow().history().is_some();
         let Ok(barrier) = self.propose_barrier(term, has_history_mark).await else {
-            // This node may have lost the leadership without knowing it yet, or be handing it over.
+            // Pause before the retry. The barrier may have failed because this node has lost the leadership without
+            // knowing it yet, or is handing it over.
             tokio::time::sleep(BARRIER_RETRY).await;
             return TermEnded;
         };
@@ -257,7 +259,8 @@ impl Runtime {
         }
     }
 
-    /// Serves the other requests while fencings and registrations wait for a silent broker's heartbeat, or for the end
+    /// Decides only the queued requests that cannot shrink an ISR. The others, such as fencings and registrations, stay
+    /// queued. Used while the controller waits to learn whether a silent broker is alive, from its heartbeat or the end
     /// of its session.
     async fn decide_without_isr_changes(
         &mut self,
@@ -293,8 +296,9 @@ impl Runtime {
         self.raft.propose(term, entry).await
     }
 
-    /// Returns the unfenced brokers whose session has expired or that have restarted, and whether to wait because other
-    /// brokers may have died at the same time. An ordinary failover does not wait.
+    /// Returns the unfenced brokers whose session has expired or that have restarted. The flag is true if the
+    /// controller should wait before it changes ISRs, because other brokers may have died at the same time. The flag is
+    /// false in an ordinary failover, which is therefore not delayed.
     fn departed(
         &self,
         image: &MetadataImage,
@@ -429,7 +433,8 @@ impl Runtime {
         }
     }
 
-    /// A request to be unfenced counts as a heartbeat. Otherwise the broker would be fenced again at once.
+    /// Treats a request to be unfenced as a heartbeat. Otherwise the broker's session would still be expired, and it
+    /// would be fenced again at once.
     fn renew_session_on_unfence(&self, request: &ControllerRequest) {
         if let ControllerRequest::UpdateBrokerStatus(of) = request
             && of.status == WantedStatus::Unfenced
@@ -458,7 +463,7 @@ impl Runtime {
         let mut changes = Vec::new();
         while let Some(submission) = self.queued.pop_front() {
             if submission.reply.is_closed() {
-                // The caller has timed out, and has reported a failure.
+                // Skip the request, because its caller has timed out and has already reported a failure.
                 continue;
             }
             if self.attempts.is_overtaken(&submission.request) {
@@ -555,7 +560,8 @@ struct Fencing {
 }
 
 impl Fencing {
-    /// Logs the fencing only if it was committed, which a controller without a quorum cannot do.
+    /// Logs the fencing if it was committed. A controller without a quorum cannot commit it, and must not log that the
+    /// broker was fenced.
     fn log_if_committed(mut self) {
         if let Ok(Ok(_)) = self.answer.try_recv() {
             let Self {

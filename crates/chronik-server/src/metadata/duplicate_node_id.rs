@@ -1,9 +1,10 @@
 //! Limits how long a process retries while another process with a different data directory holds its node id.
 //!
-//! The other process may have just died, in which case this process gets the id once the other's session expires. If
-//! the other process is alive, this process would take the id at the other's next restart, and the data in the other
-//! directory would count as lost. So this process exits after a timeout, as a Kafka broker does. Out of scope: a time
-//! limit for a process that is refused for another reason, or that finds no cluster.
+//! The process retries for a while because the other process may have just died, which frees the id when its session
+//! expires. Retrying forever would be dangerous if the other process is alive. This process would take the id at the
+//! other's next restart, and the data in the other's directory would count as lost. So this process exits after a
+//! timeout, as a Kafka broker does. Out of scope: a time limit for a process that is refused for another reason, or
+//! that finds no cluster.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use chronik_types::Instant;
 /// Tracks how long this process has been refused because its node id is in use.
 pub(crate) struct Duplicate {
     env: Env,
-    /// `initial.broker.registration.timeout.ms`
+    /// How long refusals are tolerated before the process exits (`initial.broker.registration.timeout.ms`).
     max: Duration,
     /// When the current unbroken series of refusals began.
     since: Option<Instant>,

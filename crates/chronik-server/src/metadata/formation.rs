@@ -12,10 +12,11 @@
 //! - it drops its own proposal for the proposal of a lower node id, unless it has begun its own cluster;
 //! - it drops another voter's proposal once the proposing directory belongs to a different cluster.
 //!
-//! Upholds invariant I4: any two majorities of a voter list share a voter, which can have accepted only one of their
-//! clusters. A directory that has any part of a metadata log never forms a cluster. An empty directory that finds such
-//! a node adopts its cluster id and requests membership, as does a node that was started with `--join`. A single node
-//! takes the same path with a list of one voter. Out of scope: later changes of the voters (`membership`).
+//! Upholds invariant I4: any two majorities of a voter list share a voter, and that voter accepts only one cluster, so
+//! two clusters cannot both form. A node whose directory has any part of a metadata log never forms a cluster. If a
+//! node with an empty directory finds such a node, it adopts that node's cluster id and requests membership. A node
+//! that was started with `--join` does the same. A single node takes the same path with a list of one voter. Out of
+//! scope: later changes of the voters (see the `membership` module).
 
 mod messages;
 #[cfg(test)]
@@ -171,7 +172,8 @@ impl Formation {
         loop {
             let then = clock.now() + LEADER_CONTACT_TIMEOUT;
             clock.sleep_until(then).await;
-            // A late wake-up means that this process was paused, which explains the missing contact.
+            // A late wake-up means that this process was paused. The pause explains the lack of contact with the
+            // leader, so no join request is sent this time.
             let has_slept = clock.now() > then + PAUSE;
             let others = self.all_others();
             if has_slept || others.is_empty() || self.raft.metrics().is_led(LEADER_CONTACT_TIMEOUT)
@@ -221,7 +223,8 @@ impl Formation {
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {
             why = match self.join_existing(voter, other).await {
-                // This response comes from the leader, so it is final. Another voter may be unable to reach the leader.
+                // Return at once, because only the leader gives this response and so it is final. After other outcomes
+                // the next voter is tried, since this one may just be unable to reach the leader.
                 duplicate @ Waiting::Duplicate(_) => return duplicate,
                 Waiting::Refused(why) => why,
                 Waiting::For(_) | Waiting::ForFirst(_) | Waiting::ForLog => {
@@ -342,7 +345,8 @@ impl Formation {
         if !self.are_enough(reachable, now.since(since)) {
             return Err(Waiting::For(missing));
         }
-        // Form is sent only to voters with higher ids, because only those drop their own proposals for it.
+        // If a voter with a lower id is reachable, leave the forming to it. A voter drops its own proposal only for one
+        // from a lower id, so Form is sent only to voters with higher ids.
         if let Some((first, _)) = known.iter().find(|(voter, _)| voter.node_id < me.node_id) {
             return Err(Waiting::ForFirst(first.node_id));
         }
@@ -370,7 +374,8 @@ impl Formation {
         Ok(())
     }
 
-    /// How many voters must accept, this one included. Any two such groups share a voter.
+    /// How many voters must accept a proposal, including this one. Any two sets of that size share a voter, so only one
+    /// proposal can succeed.
     fn needed(&self) -> usize {
         if self.with_majority {
             self.voters.len() / 2 + 1
@@ -384,9 +389,10 @@ impl Formation {
         reachable == self.voters.len() || (reachable >= self.needed() && waited >= ABSENT_MAX)
     }
 
-    /// Drops the accepted proposal if the directory that proposed it now belongs to another cluster or to none, because
-    /// it will then never form that cluster. `before` is what this node had accepted when it sent its introductions.
-    /// The responses do not apply to anything that it accepted later.
+    /// Drops the proposal that this node has accepted, if its initiator now belongs to another cluster or to none. The
+    /// initiator will then never form the proposed cluster. `before` is what this node had accepted when it sent its
+    /// introductions. Only that proposal can be dropped, because the responses in `known` say nothing about a proposal
+    /// that was accepted later.
     async fn drop_abandoned_proposal(&self, before: Membership, known: &[(&Voter, Introduction)]) {
         let has_left = known.iter().any(|(_, other)| {
             before.initiator == Some(other.member) && other.cluster_id != before.cluster_id
@@ -414,8 +420,8 @@ impl Formation {
         for (voter, response) in requested {
             let response = tokio::time::timeout(RESPONSE_MAX, response).await;
             if response.is_err() {
-                // An introduction needs no decision and no disk access, so a timeout means that the connection is dead,
-                // even if TCP has not noticed.
+                // Close the connection. Responding to an introduction needs neither the controller nor the disk, so a
+                // timeout means that the connection is dead, even if TCP has not noticed.
                 self.peers.hang_up(voter.node_id, Channel::Control);
             }
             let heard = response.ok().and_then(Result::ok);
@@ -476,7 +482,8 @@ impl Formation {
     async fn choose(&self) -> Result<ClusterId, Waiting> {
         let chosen = *self.data_dir.cluster_id().borrow();
         let cluster_id = chosen.unwrap_or_else(|| ClusterId::new(self.env.rng.uuid()));
-        // If another voter proposed the stored id, this fails, so that the id is not used for a second cluster.
+        // Record this voter as the initiator. This fails if the stored cluster id came from another voter's proposal,
+        // which prevents that id from being used for a second cluster.
         let wanted = Membership {
             cluster_id: Some(cluster_id),
             initiator: Some(self.raft.member()),
@@ -527,9 +534,10 @@ impl Formation {
         Err(Waiting::Refused(why.to_owned()))
     }
 
-    /// Whether this directory has proposed a cluster itself but has not begun it. The first entry is durable before any
-    /// other node receives it, so an empty log after a crash means that the cluster was not begun. The exception is a
-    /// directory with partitions, which has lost its metadata log.
+    /// Whether this node has proposed a cluster itself but has not begun it by writing the first log entry. That entry
+    /// is durable before any other node receives it, so an empty log after a crash means that the cluster was not
+    /// begun. The exception is a directory that holds partitions: there, an empty log means that the metadata log was
+    /// lost.
     fn is_only_proposed(&self, was: Membership) -> bool {
         was.initiator == Some(self.raft.member())
             && !self.has_begun.load(Ordering::SeqCst)
@@ -597,8 +605,9 @@ impl Formation {
     }
 }
 
-/// The initial voters, which are all listed voters. An absent voter gets the zero directory id. The first directory
-/// that it joins with takes over its vote, as after a disk replacement.
+/// Returns the initial Raft voters, which include every listed voter. A voter that is absent gets the zero directory id
+/// as a placeholder. When that node joins, its real directory takes over the placeholder's vote, as after a disk
+/// replacement.
 fn first_voters(listed: &[Voter], reachable: &[Member]) -> BTreeMap<Member, Address> {
     let voter = |voter: &Voter| {
         let absent = Member {

@@ -18,7 +18,8 @@ use crate::metadata::controller_client::REPLACED;
 use crate::metadata::quorum::address_of;
 use crate::peer::{Channel, PeerApiKey, Peers};
 
-/// After this time without a response the connection is replaced, or earlier in a short session.
+/// How long to wait for a heartbeat's response before the connection is replaced. The limit is lower if the session
+/// timeout is short.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// The backoff while the controller does not respond.
 const RETRY: Duration = Duration::from_millis(100);
@@ -108,8 +109,9 @@ impl HeartbeatSender {
         }
     }
 
-    /// Sends one heartbeat. While the worker threads are stalled, or a vote waits for a slow sync, this node
-    /// does not notice a new controller, so the heartbeat goes to all voters.
+    /// Sends one heartbeat to the controller, or to all voters if `is_stalled`. A node is stalled if its worker threads
+    /// are blocked, or if its Raft vote waits for a slow sync. It would then not notice that another voter has become
+    /// the controller.
     async fn send(&self, broker_epoch: BrokerEpoch, is_stalled: bool) -> Outcome {
         let me = self.raft.member();
         let quorum = self.raft.metrics();

@@ -4,10 +4,10 @@
 //! an empty directory ─(any node)─► leader: learner ─► image ─► registers as a broker
 //!     its node id votes under another directory? ─► the new directory takes over that vote
 //! ```
-//! The leader makes one change at a time, and then checks again. A change that an earlier leader began is
-//! finished first, because two majorities are needed until then. Upholds invariant I4: a wiped disk is a new member,
-//! so it never votes on behalf of the old directory, whose log it lacks.
-//! `voters` adds the changes that operators request.
+//! The leader makes one change at a time, and then checks again. It first finishes any change that an earlier leader
+//! began, because until then every commit needs a majority of both the old and the new voters. Upholds invariant I4:
+//! a node with a wiped disk is a new member, so it never votes on behalf of its old directory, whose log it lacks.
+//! The `voters` module adds the changes that operators request.
 
 mod voters;
 
@@ -35,8 +35,8 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 const BEHIND_MAX: u64 = 100;
 /// The pause between checks of a learner that is catching up, and after a failed change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long an unresponsive learner may stay unregistered before it counts as gone, which means that its node has
-/// another directory or was removed.
+/// How long a learner may stay both unregistered and unresponsive before it counts as gone. Its node is then assumed to
+/// use another directory, or to have been removed.
 const REGISTER_MAX: Duration = Duration::from_secs(60);
 /// A removed node stays a learner for this long, so that it learns of its removal if it is running.
 const REMOVED_MAX: Duration = Duration::from_secs(1);
@@ -130,8 +130,8 @@ pub(crate) async fn handle_join(
         return Ok(Joined::Replaced.encode());
     }
     let Some(leader) = leader.filter(|_| leadership.is_local || !join.is_forwarded) else {
-        // The new address is recorded even without a leader, because voters whose addresses changed together cannot
-        // elect one until they reach each other.
+        // Record the member's new address even though there is no leader. If the addresses of several voters changed at
+        // the same time, they cannot elect a leader until they know how to reach each other.
         if is_member && !join.broker_epoch.is_some_and(is_stale) {
             peers.note_address(join.member, join.address);
         }
@@ -203,7 +203,7 @@ enum Change {
     Forget(Member),
     /// Hands the leadership of the metadata log over to this voter.
     HandOver(Member),
-    /// A change waits for a member to catch up or to respond.
+    /// A change is needed, but must wait for a member to catch up or to respond.
     NotYet,
 }
 
@@ -483,7 +483,8 @@ pub(crate) mod tests {
         let joined = quorum(&[(1, 1, true, 9), (4, 44, false, 9), (5, 5, false, 0)]);
         assert_eq!(next(&joined, false), None);
         assert_eq!(next(&joined, true), Some(Change::Forget(member(5, 5))));
-        // The learner with the other directory may be about to register.
+        // The learner whose directory is not the registered one is kept until it is gone, because it may be about to
+        // register.
         let two = quorum(&[(1, 1, true, 9), (4, 4, false, 9), (4, 44, false, 9)]);
         assert_eq!(next(&two, false), None);
         assert_eq!(next(&two, true), Some(Change::Forget(member(4, 4))));

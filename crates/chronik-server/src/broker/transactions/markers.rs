@@ -12,8 +12,8 @@ use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
 impl Broker {
-    /// Has `node` append each marker to its partitions. Returns one code per marker and partition;
-    /// a node that is down or fenced counts as NOT_LEADER_OR_FOLLOWER.
+    /// Makes `node` append each marker to the partitions that are listed with it. Returns one error code per marker and
+    /// partition. If the node is down or fenced, every code is NOT_LEADER_OR_FOLLOWER.
     pub(crate) async fn write_markers(
         &self,
         node: NodeId,
@@ -37,7 +37,7 @@ impl Broker {
         results.collect()
     }
 
-    /// Serves the request of a coordinator on another node.
+    /// Serves a WriteMarkers request from a transaction coordinator on another node.
     pub(crate) async fn serve_write_markers(&self, body: &[u8]) -> Result<Bytes, String> {
         let markers = wire::decode_markers(body).map_err(|error| error.to_string())?;
         let codes = self.write_local_markers(&markers).await;

@@ -61,7 +61,7 @@ impl Broker {
         }
     }
 
-    /// Serves the request of a partition leader on another node.
+    /// Serves a CheckPartitions request from a partition leader on another node.
     pub(crate) async fn serve_check_partitions(&self, body: &[u8]) -> Result<Bytes, String> {
         let request = CheckPartitions::decode(body).map_err(|error| error.to_string())?;
         Ok(wire::encode_codes(&self.check_locally(&request).await))
@@ -75,7 +75,8 @@ impl Broker {
         !has_transactions || self.confirm_metadata().await
     }
 
-    /// Returns `None` if there is no coordinator or it does not respond.
+    /// Sends the check to the transaction's coordinator, on this node or another one. Returns `None` if there is no
+    /// coordinator or it does not respond.
     async fn check_with_coordinator(&self, request: &CheckPartitions) -> Option<Vec<ErrorCode>> {
         let image = self.image();
         let shard = self
@@ -105,8 +106,8 @@ impl Broker {
     }
 }
 
-/// Translates the coordinator's error code for a produce response, where the producer would take the original code to
-/// be about the partition leader.
+/// Translates the coordinator's error code for use in a produce response. Without the translation, the producer would
+/// assume that the code refers to the partition leader.
 const fn to_produce_error(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

@@ -1,4 +1,5 @@
-//! The peer messages of transactions. They are sent only from level 4 of `chronik.version`.
+//! The messages that nodes exchange for transactions. They are sent only once `chronik.version` is at level 4 or
+//! higher.
 //!
 //! ```text
 //! CheckPartitions: version u8, transactional id string, producer id i64, epoch i16, protocol u8, partitions

@@ -1,4 +1,4 @@
-//! All committed offsets of a shard, for the backup.
+//! Reads all committed offsets of a shard, so that they can be backed up.
 
 use std::sync::Arc;
 

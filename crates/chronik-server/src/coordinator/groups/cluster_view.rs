@@ -57,7 +57,8 @@ impl ClusterMetadata for ClusterView {
         let interval = value("heartbeat.interval.ms");
         GroupTiming {
             session_timeout,
-            // A node's settings may have changed since the group's values were validated.
+            // The heartbeat interval must be shorter than the session timeout. It may no longer be if the node's
+            // settings have changed since the group's values were validated, so fall back to a third of the timeout.
             heartbeat_interval: if interval < session_timeout {
                 interval
             } else {

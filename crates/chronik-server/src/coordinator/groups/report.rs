@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::GroupCoordinator;
 
-/// The most lag series, and the most group series, in one scrape, because each series adds load to the operator's
+/// The limit on lag series in one scrape, and separately on per-group series. Each series adds load to the operator's
 /// Prometheus.
 const SERIES_MAX: usize = 10_000;
 /// The longest group name in a label, in bytes.
@@ -161,8 +161,9 @@ impl GroupCoordinator {
                 for committed in offsets.unwrap_or_default() {
                     let topic = &committed.topic;
                     let partition = committed.partition;
-                    // Skips groups that the first pass has reported, because their last member may have left since.
-                    // Also skips offsets of a deleted topic, which are removed with the topic.
+                    // Skips groups that the first pass has already reported. A group appears in both passes if its last
+                    // member leaves in between. Also skips offsets of a deleted topic, which are removed with the
+                    // topic.
                     let is_reported =
                         of == OffsetsOf::GroupsWithout && reported.contains(&committed.group);
                     let known = image.topic(topic);
@@ -195,7 +196,7 @@ impl GroupCoordinator {
         scrape.gauge("group_lag_left_out", help, left_out);
     }
 
-    /// The page of `/groups`: every group, or one with its events.
+    /// Builds the `/groups` page. It shows every group, or only `group` together with its events.
     pub(crate) async fn page(&self, image: &MetadataImage, group: Option<&str>) -> Value {
         let shards = match group {
             Some(group) => self.partition_for(image, group).into_iter().collect(),
@@ -243,7 +244,8 @@ impl GroupCoordinator {
         with_events: bool,
         limit: &mut usize,
     ) -> Value {
-        // Until a classic group is stable, its members have the assignment of an earlier generation, or none.
+        // Shows a classic group's assignment only once the group is stable. Until then, its members have the assignment
+        // of an earlier generation, or none.
         let is_assigned = view.group_type != "classic"
             || view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
@@ -296,8 +298,9 @@ impl GroupCoordinator {
         page
     }
 
-    /// The start and end offsets of a partition according to this node's replica, leader or follower. Returns `None` if
-    /// the replica is not in the ISR, because it may lack most of the log, which would hide the lag.
+    /// Returns the start and end offsets of a partition according to this node's replica, whether it is the leader or a
+    /// follower. Returns `None` if the replica is not in the ISR. Such a replica may lack most of the log, so the lag
+    /// would look too small.
     fn bounds(
         &self,
         image: &MetadataImage,
@@ -369,9 +372,9 @@ struct LogBounds {
 }
 
 impl LogBounds {
-    /// The end offset from which a group's lag is computed. A follower's high watermark trails the leader's, so a group
-    /// may have committed an offset above it. Up to the log end offset, such a group counts as at the end, not beyond
-    /// it.
+    /// Returns the end offset from which a group's lag is computed. This is normally the high watermark. A follower's
+    /// high watermark trails the leader's, so a group may have committed a higher offset. The committed offset is then
+    /// used instead, capped at the log end offset, so that the lag is 0 rather than negative.
     fn end(self, committed: Offset) -> Offset {
         self.high_watermark.max(committed.min(self.log_end))
     }

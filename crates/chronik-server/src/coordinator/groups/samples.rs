@@ -12,7 +12,8 @@ use chronik_types::PartitionId;
 
 use super::{GroupCoordinator, NAME_CHARS_MAX};
 
-/// The history of one group takes as much memory as the history of this many offsets.
+/// What one group costs in the sampling budget, which is counted in offsets. The recorded samples of a group take as
+/// much memory as those of this many offsets.
 const GROUP_WEIGHT: usize = 16;
 
 impl GroupCoordinator {
@@ -46,7 +47,8 @@ impl GroupCoordinator {
             }
             (readings, left_out)
         };
-        // A shard that is loading or unloading is evaluated in a later round, or by another node.
+        // A shard that is loading or unloading returns no samples. Its groups are sampled the next time, or by their
+        // new coordinator.
         let (readings, mut left_out) = self
             .runtime
             .read_state(shard, read_state)

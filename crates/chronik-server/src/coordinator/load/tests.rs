@@ -221,7 +221,8 @@ async fn a_standby_pauses_while_a_leader_epoch_is_corrupt_and_continues_after_th
         keep_warm::<GroupShard>(&clock, &partition, &Settings::default(), stopped).await
     });
 
-    // Paused time advances only while every task waits, so the limit must be in real time.
+    // The test's timeout runs in real time. Tokio's paused clock advances only while every task waits, so it would
+    // never advance if the standby were spinning.
     let (expire, expired) = oneshot::channel();
     std::thread::spawn(|| {
         std::thread::sleep(Duration::from_secs(30));

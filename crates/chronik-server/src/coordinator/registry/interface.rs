@@ -38,7 +38,8 @@ pub trait RegistryState: Send {
     /// Applies the next record. An unreadable record blocks writes.
     fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>);
 
-    /// Blocks writes because records from `offset` on are missing: their ids could be given out again.
+    /// Blocks writes because records from `offset` on are missing. A write could otherwise reuse a schema id that those
+    /// records had assigned.
     fn mark_damaged(&mut self, offset: i64, reason: &str);
 
     /// The reason why writes are blocked, if they are.
@@ -53,8 +54,8 @@ pub trait RegistryState: Send {
     /// them.
     fn missing_id_records(&self) -> Vec<RegistryRecord>;
 
-    /// Returns the records that skip the ids that the topic may have held before it lost records `_losses` times.
-    /// Returns none if the log already has these records.
+    /// Returns records that advance the next schema id past any ids that the topic's lost records may have assigned.
+    /// `_losses` is how many times the topic has lost records. The result is empty if the log already has such records.
     fn skip_lost_ids(&self, _topic: chronik_types::TopicId, _losses: u32) -> Vec<RegistryRecord> {
         Vec::new()
     }
@@ -84,8 +85,8 @@ pub struct RegistryEnvironment {
     pub cluster_id: String,
     /// Whether the user may read the subjects of a topic.
     pub may_read: Box<dyn Fn(&str) -> bool + Send>,
-    /// Whether the user may register schemas under a topic's subjects. It is checked for the topic that an alias leads
-    /// to.
+    /// Whether the user may register schemas under a topic's subjects. If a subject is an alias, this is checked for
+    /// the topic of the alias's target.
     pub may_write: Box<dyn Fn(&str) -> bool + Send>,
     /// Whether a topic validates its payloads against the schemas of a subject.
     pub validates_payloads: Box<SubjectPredicate>,
@@ -188,7 +189,7 @@ pub struct RegistryAccess {
 pub enum RegistryRight {
     /// No permission beyond logging in. The response contains only what the user may read.
     Login,
-    /// The Read or Write permission on this topic.
+    /// Either the Read or the Write permission on this topic.
     ReadTopic(String),
     /// The permission for this operation on this topic.
     Topic(String, AclOperation),

@@ -23,11 +23,12 @@ pub(super) struct RegistryShard {
     state: Box<dyn RegistryState>,
     /// The offset of the next record; once loaded, the log end offset.
     next: Offset,
-    /// The offset after the last record that added no version, and so may have removed one.
+    /// The offset after the last record that did not add a schema version. Such a record may have removed a version, so
+    /// cached id checks are invalid once this offset changes.
     changed: Offset,
     /// The state before the latest append. It serves reads until that append is committed.
     previous: Option<Snapshot>,
-    /// The records of open transactions. A tool that mirrored the topic may have written it with transactions.
+    /// The records of open transactions. The log can contain transactions if a mirroring tool wrote it.
     pending: BTreeMap<ProducerId, Vec<Pending>>,
     /// Batches that a new leader appends on its own, in this order and before any other batch.
     due: VecDeque<Vec<Record>>,

@@ -10,12 +10,13 @@ use super::super::Shard;
 use super::super::shard::Command;
 use super::{TransactionCoordinator, unexpected};
 
-/// A weak handle to a shard, which does not keep the shard running. It never reaches the shard of a later term, in
-/// which the same sequence numbers refer to other transactions.
+/// A weak handle to a shard, which does not keep the shard running. It is valid for one coordinator term only. It never
+/// reaches the shard of a later term, because that shard uses the same sequence numbers for other transactions.
 #[derive(Clone)]
 pub(crate) struct MarkerSource {
     shard: Weak<Shard<TransactionShard>>,
-    /// Partitions refuse markers of an older coordinator epoch.
+    /// The epoch that is written into each marker. A partition refuses a marker whose coordinator epoch is older than
+    /// one that it has seen.
     pub(crate) coordinator_epoch: LeaderEpoch,
 }
 
@@ -46,7 +47,7 @@ impl MarkerSource {
                 Ok(Reply::Markers(transactions)) => return Some(transactions),
                 Ok(Reply::Failed(_)) | Err(ErrorCode::NotCoordinator) => return None,
                 Ok(other) => unexpected(&other),
-                // The records are not committed yet.
+                // The prepare records are not committed yet, so send the request again.
                 Err(_) => {}
             }
         }
@@ -54,7 +55,8 @@ impl MarkerSource {
 
     /// Reports that every partition has a transaction's marker.
     pub(crate) async fn complete(&self, sequence: u64) {
-        // If the term has ended, the next coordinator sends the markers again.
+        // The result is ignored: if this node is no longer the coordinator, the next coordinator sends the markers
+        // again.
         self.submit(Request::MarkersWritten { sequence }).await;
     }
 

@@ -93,7 +93,8 @@ async fn shortage(
     is_short.then_some(DiskFault::Quota)
 }
 
-/// Writes and removes a test file. While there are no appends, nothing else would show that a quota is still exhausted.
+/// Writes and removes a test file, to check whether the disk quota is still exhausted. Nothing else would show this
+/// while there are no appends.
 async fn write_new_file(node: &Broker) -> io::Result<()> {
     let disk = Arc::clone(&node.env.disk);
     let path = node.data_dir.path.join(SPACE_PROBE_FILE);

@@ -1,8 +1,10 @@
-//! Writes and reads one byte on each of the node's devices, about once a second while another broker could take over.
+//! Probes each of the node's devices by writing and reading one byte, about once a second. The probes run only while
+//! another active broker could take over this node's partitions.
 //!
-//! The probes do the same work on every node, whatever its load, so their latencies are comparable. The journal's own
-//! writes cannot replace them: they miss a hang of the data directory, which may be on another device, and a hang of
-//! the journal's device while the journal waits for a file.
+//! The probes do the same work on every node, whatever its load, so their latencies are comparable. Timing the
+//! journal's own writes would not be enough, because it would miss two kinds of hang. The data directory may hang while
+//! the journal is on another device. And the journal's device may hang while the journal is waiting for a file instead
+//! of writing.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +34,8 @@ pub(super) struct Probes {
 
 struct Probe {
     path: PathBuf,
-    /// A probe for [`WaitCause::DiskRead`] reads. Every other probe writes and syncs.
+    /// Selects the operation: with [`WaitCause::DiskRead`] the probe reads, and with any other cause it writes and
+    /// syncs.
     cause: WaitCause,
     last: Mutex<Outcome>,
 }

@@ -34,8 +34,8 @@ pub(super) async fn watch(node: &Broker) {
     }
 }
 
-/// Returns the metadata log's directory if it has been removed. The log checks its own file too, but only when the
-/// metadata changes.
+/// Returns the metadata log's directory if it has been removed. The metadata log also detects the removal of its own
+/// file, but only when the metadata changes, so this periodic check is needed as well.
 fn removed_metadata_log(node: &Broker) -> Option<std::path::PathBuf> {
     let dir = node.data_dir.path.join("metadata");
     matches!(node.env.disk.exists(&dir), Ok(false)).then_some(dir)

@@ -1,4 +1,4 @@
-//! The peer message with a node's disk latency. It is sent to every node that supports level 16.
+//! The peer request for a node's disk latency. It is sent to every node that supports level 16 of `chronik.version`.
 //!
 //! ```text
 //! request:  version u8

@@ -50,8 +50,8 @@ pub(super) fn traffic_history(node: &Broker) -> Value {
     node.history.traffic.lock().report()
 }
 
-/// A group's history. The samples are sums over the group's topics, so the list is empty unless the user may describe
-/// the group and all its topics.
+/// Reports a group's recorded lag and offsets. Each sample is a sum over the group's topics and cannot be filtered by
+/// topic. The list is therefore empty unless the user may describe the group and all its topics.
 pub(super) fn group_history(node: &Broker, caller: Caller<'_>, group: &str) -> Value {
     let image = node.image();
     let now = node.env.clock.now();
@@ -82,7 +82,7 @@ pub(super) fn client_metrics(node: &Broker, id: Uuid) -> Value {
         .report_instance(node.env.clock.now(), id)
 }
 
-/// Without Describe on the cluster, a user gets only its own denials.
+/// Reports the latest authorization denials. A user without Describe on the cluster sees only its own denials.
 pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
     let is_restricted = !node.may(caller, AclOperation::Describe, Resource::CLUSTER);
     node.security

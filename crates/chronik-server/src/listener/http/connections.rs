@@ -1,7 +1,8 @@
 //! The HTTP listener's connections: limited in number, in memory and in time. Upholds invariant I14.
 //!
-//! A connection serves one request, or several for the schema registry. When all slots are taken, the oldest connection
-//! is closed, so that stalled clients cannot make a health check fail. Connections without a request are closed first.
+//! A connection serves one request, except that connections to the schema registry are kept alive. At the connection
+//! limit, a new connection replaces the oldest one, so that stalled clients cannot make a health check fail.
+//! Connections that have no request in progress are closed first.
 
 use std::collections::VecDeque;
 use std::io;
@@ -43,8 +44,8 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reuse {
     Never,
-    /// The connection stays open until it has been idle for [`CONNECTION_TIMEOUT`], or until the first response after
-    /// it has reached that age.
+    /// The connection is closed once it has been idle for [`CONNECTION_TIMEOUT`]. A busy connection that is older than
+    /// this timeout is closed after its next response.
     KeepAlive,
 }
 
@@ -214,8 +215,8 @@ async fn serve(
     });
     let connection = http1::Builder::new()
         .keep_alive(is_kept)
-        // With vectored writes, a body is retained instead of copied until it is sent, so the console's memory
-        // accounting covers it until then.
+        // With vectored writes, hyper holds on to the original body until it is sent, instead of copying it. The body
+        // therefore counts against the console's memory budget for that whole time.
         .writev(true)
         .max_buf_size(REQUEST_BYTES_MAX)
         .timer(TokioTimer::new())

@@ -33,7 +33,8 @@ pub(super) fn add_metrics(scrape: &mut Scrape, node: &Broker) {
     }
 }
 
-/// Every registered node has an entry, so that a series does not appear and disappear as leaderships move.
+/// Returns the lag of each follower node. Every registered node has an entry, even with no lag, so that its series does
+/// not appear and disappear as leaderships move.
 fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
     let image = node.image();
     let now = node.env.clock.now();

@@ -1,7 +1,8 @@
 //! The node's interface for a console: the HTTP login, and requests to any node as the logged-in user.
 //!
-//! A [`ConsoleUser`] comes only from a login or its session, and every request carries its principal and address.
-//! Out of scope: the console itself, which the binary supplies; the simulation runs without it.
+//! A [`ConsoleUser`] can be obtained only by logging in or by resuming a session. Every request that it sends carries
+//! the user's principal and address. Out of scope: the console itself, which the binary supplies; the simulation runs
+//! without it.
 
 mod single_sign_on;
 
@@ -61,8 +62,8 @@ pub struct ConsoleUser {
     peer: SocketAddr,
     is_authenticated: bool,
     account: Option<Account>,
-    /// The session that this login may begin. It is `None` for a user who resumed a session, so that a session cannot
-    /// extend itself.
+    /// The session that `begin_session` would start for this login. It is `None` for a user who resumed a session, so
+    /// that an existing session cannot be used to start a new one and outlive its expiry.
     session: Option<Session>,
 }
 
@@ -116,8 +117,8 @@ impl Gateway {
         })
     }
 
-    /// Ends a session on every node. No login is required, because the nodes that hold the session may be unable to
-    /// confirm it.
+    /// Ends a session on every node. The token alone is enough, without a login, so that a user can log out even when
+    /// the nodes that hold the session cannot confirm it.
     #[must_use]
     pub fn end_session<'a>(
         &'a self,
@@ -204,7 +205,8 @@ impl ConsoleUser {
         self.is_authenticated
     }
 
-    /// After a single sign-on: the person's name, and whether the session can be refreshed.
+    /// Returns the person's display name, and whether the session can be refreshed. Returns `None` unless the user
+    /// logged in through single sign-on.
     #[must_use]
     pub fn account(&self) -> Option<(&str, bool)> {
         self.account

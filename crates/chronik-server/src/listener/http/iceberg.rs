@@ -32,7 +32,8 @@ async fn serve(viewer: MaybeViewer, method: &Method, uri: &Uri) -> CatalogRespon
             "the node has no chronik.table.url",
         );
     };
-    // Without metadata the list would be empty, and a client would conclude that its tables are gone.
+    // Respond with 503 until the node has metadata. The list of tables would otherwise be empty, and a client would
+    // conclude that its tables are gone.
     if !viewer.node.knows_its_cluster().await {
         return error(
             503,

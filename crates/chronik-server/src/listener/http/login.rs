@@ -1,8 +1,9 @@
 //! The HTTP login, and the ACL checks of the pages.
 //!
-//! If any client listener authenticates, every route except the probes needs Basic credentials, a Bearer token or a
-//! client certificate. They are accepted only if a Kafka listener would accept them from the same client. If no
-//! listener authenticates, the client is `User:ANONYMOUS`, to which ACLs apply too.
+//! If any client listener authenticates, every route except the health and restart probes needs Basic credentials, a
+//! Bearer token or a client certificate. These credentials are accepted only if a Kafka listener would accept them from
+//! the same client. If no listener authenticates, the client is `User:ANONYMOUS`, and ACLs still apply to that
+//! principal.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -106,8 +107,8 @@ impl Client {
         principal.filter(|_| self.logins(node).accepts_certificate)
     }
 
-    /// Whether the client may resume a session: this node must accept the session's original login from the client's
-    /// address.
+    /// Whether the client may resume a session. It may only if this node would accept the kind of login that began the
+    /// session, coming from the client's current address.
     pub(super) fn may_resume(&self, node: &Broker, grant: &Grant) -> bool {
         let logins = node.config.http_login(HttpClient {
             is_remote: !self.peer.ip().is_loopback(),
@@ -168,8 +169,9 @@ impl Viewer {
     }
 }
 
-/// Rejects requests for the groups, the catalog and the console from an address that may not open a Kafka connection.
-/// Probes and metrics are exempt, because their clients are not Kafka clients and so are not on an allow list.
+/// Rejects requests for `/groups`, the Iceberg catalog and the console's API if `max.connections.per.ip` is 0 for the
+/// client's address. Probes and metrics are exempt, because monitoring systems are not Kafka clients and so would not
+/// be on such an allow list.
 pub(super) async fn check_address(
     State(pages): State<Pages>,
     request: Request,
@@ -194,8 +196,9 @@ fn route(request: &Request) -> &str {
     request.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
-/// Adds a [`Viewer`] to the request. A request without a viewer proceeds only if its route needs no login, or if the
-/// node is still starting. A page that needs a viewer then responds with 503.
+/// Authenticates the client and adds a [`Viewer`] to the request. The request proceeds without a viewer only if its
+/// route needs no login, or if the node is still starting. In the latter case, a page that needs a viewer responds with
+/// 503.
 pub(super) async fn identify(
     State(pages): State<Pages>,
     mut request: Request,
@@ -256,7 +259,8 @@ pub(super) async fn log_in(
     let (mechanism, outcome) = match basic {
         Some((_, "")) => ("Basic", Err(Failure::EmptyPassword)),
         Some((user, password)) => {
-            // The login can begin a console session, which must end when the password changes.
+            // Passing `true` makes a later password change revoke this login, so that a console session that began with
+            // it ends too.
             let identity = node.check_password(&listeners, peer.ip(), user, password, true);
             ("Basic", identity.await)
         }

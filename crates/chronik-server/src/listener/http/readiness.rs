@@ -1,7 +1,7 @@
 //! `/can-restart` and `/caught-up`: probes for rolling restarts, about this node or the node in the path.
 //!
-//! The probes need no login. The reasons for a "no" contain topic names, so they are shown only with Describe on the
-//! cluster.
+//! The probes need no login. If the response is "no", the reasons are included only for a user with Describe on the
+//! cluster, because they contain topic names.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -38,7 +38,8 @@ async fn answer(
     blockers: fn(&Survey, NodeId) -> Vec<String>,
 ) -> Answer {
     let stage = pages.health.stage();
-    // Until the node is ready, the metadata describes its previous process.
+    // Respond with "no" until the node is ready, because until then the metadata still describes the node's previous
+    // process.
     let Some(node) = pages.node.get().filter(|_| stage == Stage::Ready) else {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("no: {stage}\n"));
     };

@@ -185,8 +185,8 @@ fn media_type(headers: &HeaderMap) -> &'static str {
         .unwrap_or(MEDIA_TYPES[0])
 }
 
-/// Charges a large response to the memory budget for responses until the client has read it. Small responses are
-/// bounded by the number of connections.
+/// Charges a large response to the memory budget for responses until the client has read it. Small responses are not
+/// charged, because the connection limit already bounds their total size.
 async fn charge(
     node: &Broker,
     response: RegistryResponse,
@@ -206,8 +206,8 @@ async fn charge(
         return Ok(RegistryResponse { status, body });
     }
     let replies = &node.budgets.replies;
-    // A response up to the size of a schema queues for memory along with the fetches. A larger response is a long list,
-    // and must leave half of the budget to the fetches.
+    // A response up to the maximum size of a schema waits for memory in the same queue as fetch responses. Anything
+    // larger is a long list. It gets memory only if half of the budget then remains free for fetches.
     let memory = if body.len() <= BODY_BYTES_MAX {
         timeout(WAIT_MAX, replies.reserve(body.len()))
             .await

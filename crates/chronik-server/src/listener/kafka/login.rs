@@ -181,14 +181,14 @@ impl Connection {
         let Identity {
             principal, source, ..
         } = success.identity;
-        // The credential is checked again, because a revocation during the exchange would have missed the session,
-        // which was not registered yet.
+        // Check the credential again. The session was not registered during the SASL exchange, so a revocation in that
+        // time would not have ended it.
         if source.is_revoked(self.node.image().credentials(), self.node.env.clock.wall()) {
             return Err(End::SessionRevoked);
         }
         *self.info.principal.lock() = principal;
-        // The cache of allowed topics is cleared, because keeping it would require comparing the old and new groups
-        // name by name.
+        // Clear the cache of allowed topics, because the principal's groups may have changed. Detecting a change would
+        // require comparing the old and new groups name by name.
         *self.info.allowed_topics.lock() = Default::default();
         *self.info.has_token_login.lock() = matches!(source, CredentialSource::DelegationToken(_));
         self.send(success.response).await
@@ -265,7 +265,8 @@ impl Connection {
             .chosen
             .insert((mechanism, Exchange::new(mechanism)));
         loop {
-            // The step may wait, so the message's memory reservation is held meanwhile.
+            // Keep the message's memory reservation until the SASL step has finished, because the step may have to
+            // wait.
             let (header, message, _reservation) = self.next_message(is_raw).await?;
             progress.received = node.env.clock.now();
             let step = exchange.step(&node, (&info.listener, info.peer.ip()), &message);
@@ -296,7 +297,7 @@ impl Connection {
         }
     }
 
-    /// Returns the first request that is not ApiVersions.
+    /// Responds to the ApiVersions requests that precede a login, and returns the first other request.
     async fn serve_api_versions(&mut self) -> Result<Frame, Stop> {
         for _ in 0..=API_VERSIONS_MAX {
             let frame = self.reader.next().await.map_err(End::Read)?;
@@ -371,8 +372,9 @@ impl Connection {
         }
     }
 
-    /// Builds the response to a failed login. None is sent with raw frames, which cannot carry an error, or for a
-    /// transient failure, which the client would treat as final.
+    /// Builds the response to a failed login. No response is sent if the client uses raw frames, because they cannot
+    /// carry an error. Nor is one sent for a transient failure, because the client would treat the error as final and
+    /// stop retrying.
     fn reject(&self, header: Option<Header>, mechanism: Mechanism, failure: Failure) -> Stop {
         let header = header.filter(|_| !matches!(failure, Failure::Unavailable(_)));
         let message = failure.client_message(mechanism, self.session.is_some());
@@ -421,7 +423,7 @@ impl Connection {
             frame.push([&size.to_be_bytes(), message.as_bytes()].concat().into());
             return Ok(frame);
         };
-        // Java clients convert the lifetime to nanoseconds, which must not overflow.
+        // Cap the lifetime, because Java clients convert it to nanoseconds, which must not overflow.
         let lifetime_ms = lifetime.map_or(0, |lifetime| lifetime.as_millis().min(1 << 41));
         let response = SaslAuthenticateResponse {
             auth_bytes: message.into(),

@@ -1,5 +1,5 @@
-//! Connections beyond the node's connection limit. They are accepted because an operator's tool would otherwise wait in
-//! the listener's backlog.
+//! Handles connections beyond the node's connection limit. The node accepts them so that an operator's tool can still
+//! connect, instead of waiting in the listener's backlog.
 //!
 //! ```text
 //! unknown ─(first request)─► an operator's tool: served      an application: waits ─► closed
@@ -18,12 +18,13 @@ use crate::net::Frame;
 use crate::resources::connection_slots::ConnectionSlots;
 use crate::resources::memory_budget::Reservation;
 
-/// How long a connection waits for a regular slot. Stalled clients lose their slots within this time.
+/// How long an overflow connection waits for a regular slot before it is closed. This is long enough for stalled
+/// clients to be disconnected, which frees their slots.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The minimum time that a connection gets for its handshake and first request while further connections wait.
 const UNKNOWN_MIN: Duration = Duration::from_secs(2);
-/// The minimum time that an operator's tool gets while further connections wait. It is limited because applications
-/// have admin clients too, which must not keep the slots.
+/// How long an operator's tool may keep its overflow slot while further connections wait. The time is limited because
+/// an application's admin client looks like such a tool, and must not occupy the slot indefinitely.
 const OPERATOR_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -57,7 +58,7 @@ impl Overflow {
                 };
             }
         });
-        // `self` is a sender, so the channel stays open.
+        // The wait cannot fail, because `self` holds a sender and so keeps the channel open.
         let _ = self
             .0
             .subscribe()

@@ -49,7 +49,8 @@ pub(super) async fn open(
     None
 }
 
-/// The error is `None` for a connection that sent nothing.
+/// Performs the TLS handshake. The error is the reason for a failure, or `None` if the client closed the connection
+/// without sending anything.
 async fn handshake(
     node: &Broker,
     tls: &TlsListener,
@@ -83,7 +84,7 @@ async fn handshake(
         error if error.is_peer_certificate_error() => refuse(None, error.to_string()),
         error => Some(error.to_string()),
     })?;
-    // On a SASL listener the login decides the principal.
+    // The certificate determines the principal only without SASL. On a SASL listener, the SASL login determines it.
     if let Some(subject) = established
         .peer_subject
         .filter(|_| !info.protocol.has_sasl())

@@ -1,9 +1,10 @@
 //! Decides what a connection may do if it has not authenticated with the cluster secret.
 //!
 //! Such connections exist only on loopback. A cluster that is open to every client admits them all. A cluster that
-//! restricts its clients, or is being given a secret, serves only callers that identify themselves as an existing
-//! member. Out of scope: proof of that identity, which needs the secret, and a way to learn of a leader that joined
-//! while this node was down, because only the leader describes the quorum.
+//! restricts its clients, or to which a secret is being added, serves only callers that identify themselves as an
+//! existing member. Out of scope: proving that identity, which needs the secret. Also out of scope: recognizing a Raft
+//! leader that joined while this node was down. This node cannot look it up, because only the leader describes the
+//! quorum.
 
 use chronik_controller::MetadataImage;
 use chronik_raft::{Member, QuorumState};
@@ -41,11 +42,12 @@ impl Admission {
     }
 
     fn in_quorum(quorum: &QuorumState, member: Member) -> Self {
-        // The leader counts too, because a node that replays the log from its start has not yet seen its leader become
-        // a member.
+        // The Raft leader is accepted even if it is not listed as a member. A node that replays the log from its start
+        // may not yet have reached the record that added the leader.
         let mut known = quorum.members.iter().map(|known| known.member);
         let is_known = quorum.leadership.leader == Some(member) || known.any(|m| m == member);
-        // The zero directory id is only a placeholder for a voter that was absent when the cluster formed.
+        // Never admit the zero directory id. It is only a placeholder for a voter that was absent when the cluster
+        // formed.
         if is_known && !member.directory_id.get().is_zero() {
             Self::Admitted
         } else if quorum.members.is_empty() {

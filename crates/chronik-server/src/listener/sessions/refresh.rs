@@ -78,7 +78,8 @@ async fn refresh(node: &Arc<Broker>, key: Digest, session: Session, claim: Claim
     let has_ended = match outcome {
         Ok(_) => false,
         Err(OidcError::Refused(_)) => true,
-        // After the last try the session ends, so that the user gets the login page, where a password still works.
+        // End the session if the provider is still unavailable on the last try. The user then gets the login page, and
+        // can log in with a password.
         Err(OidcError::Unavailable(_)) => sessions.is_last_try(&key, clock.now()),
     };
     renewal.advance(node.config.node_id, outcome.is_ok());

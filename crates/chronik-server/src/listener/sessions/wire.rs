@@ -19,9 +19,9 @@
 //! renewal:  subject string, option of a refresh token as a list of u8, generation u32, interval in ms u32,
 //!           list of holders i32
 //! ```
-//! Kinds 3 and above need level 19 of `chronik.version`. From level 22, a renewal may begin with an empty string, which
-//! is
-//! never a valid subject, followed by two bools: whether UserInfo had the person, and whether it had the groups.
+//! Kinds 3 and above need level 19 of `chronik.version`. From level 22, a renewal may begin with an empty string,
+//! which is never a valid subject. Two bools then follow: whether UserInfo had the person, and whether it had the
+//! groups.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The committed offsets of whole groups, for the history behind the console's charts.
+//! Reads all committed offsets of each group, for the recorded history that the console's charts show.
 
 use chronik_controller::MetadataImage;
 use chronik_coordinator::GroupShard;
@@ -30,7 +30,8 @@ impl GroupCoordinator {
                 let cut = read.get(left).map(|offset| &offset.group);
                 for group in read.chunk_by(|previous, other| previous.group == other.group) {
                     let name = &group[0].group;
-                    // The last member of a group may have left between the two passes.
+                    // Skips a group whose offsets were only partly read. Also skips a group that is already listed,
+                    // which happens if its last member left between the two passes.
                     if Some(name) != cut && groups.iter().all(|(seen, _)| seen != name.as_str()) {
                         let commits = group.iter().filter_map(of_existing_topic);
                         groups.push((name.to_string(), commits.collect()));

@@ -1,4 +1,4 @@
-//! The order of the shard's appends, and the offset that invalidates cached ids.
+//! Tests of the order of the shard's appends, and of the offset that invalidates cached schema ids.
 
 use chronik_types::Timestamp;
 
