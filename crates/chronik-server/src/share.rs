@@ -59,7 +59,8 @@ pub(crate) struct Shares {
     pub(crate) dead_letters_waiting: Notify,
     counters: Counters,
     activities: Mutex<Activities>,
-    /// The number of acquisitions so far, which orders partitions by their last acquisition.
+    /// The number of record acquisitions on this node so far. It serves as a logical clock that orders partitions by
+    /// their last acquisition.
     turns: AtomicU64,
     /// Suppresses repeated warnings for each group.
     warnings: LogOnce<String>,

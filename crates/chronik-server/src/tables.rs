@@ -1,11 +1,11 @@
 //! The node's role in Iceberg tables: which tables it writes, and what it reports about them.
 //!
-//! Invariant: assignments only spread the work, so it is safe if two nodes write the same table for a while. Out of
-//! scope: the writer and the catalog, which the binary supplies; the simulation runs without them.
+//! Invariant: tables are assigned to nodes only to spread the work, so it is safe if two nodes write the same table for
+//! a while. Out of scope: the writer and the catalog, which the binary supplies; the simulation runs without them.
 //!
-//! The path of a row: `chronik-tables` fetches records through `listener/internal_client.rs`, which admits the request
-//! with the writer's principal. It converts them to rows, has `chronik-iceberg` write the data files, and commits the
-//! table's next version.
+//! How a record becomes a row: `chronik-tables` fetches records through `listener/internal_client.rs`, which handles
+//! the request under the table writer's principal. `chronik-tables` then converts the records to rows, has
+//! `chronik-iceberg` write the data files, and commits the table's next version.
 
 mod positions;
 
@@ -31,7 +31,8 @@ use crate::broker::Broker;
 use crate::coordinator::registry::interface::{RegistryRequest, RegistryResponse};
 use crate::telemetry::health::Stage;
 
-/// Finding the assigned tables scans all topics, so the next scan waits this many times as long as the last one took.
+/// The interval between two scans for assigned tables, as a multiple of the last scan's duration. This limits the CPU
+/// cost, because each scan covers all topics.
 const ASSIGNMENT_PAUSE: u32 = 20;
 
 /// The tables that a node writes, by the names of their topics.
@@ -52,7 +53,8 @@ pub trait TableEngine: Send + Sync {
     /// Commits a table's new records without waiting for its commit interval.
     fn commit_now(&self, topic: &str);
 
-    /// Begins an erasure, or reports its progress. Returns `None` for a table that this engine does not write.
+    /// Begins to erase rows from a table, or reports the progress of that erasure. Returns `None` for a table that this
+    /// engine does not write.
     fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse>;
     /// Reads any table's columns from the store, and counts its rows before a time.
     fn inspect<'a>(
@@ -60,7 +62,8 @@ pub trait TableEngine: Send + Sync {
         topic: &'a str,
         before_ms: Option<i64>,
     ) -> BoxFuture<'a, Result<InspectTableResponse, String>>;
-    /// Serves a request to the REST catalog. `target` is the path below the catalog's own, with the query.
+    /// Serves a request to the REST catalog. `target` is the URL path relative to the catalog's base path, including
+    /// the query string.
     fn serve_catalog<'a>(
         &'a self,
         method: &'a str,

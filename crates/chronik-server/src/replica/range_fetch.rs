@@ -1,5 +1,5 @@
-//! The peer message by which a replica fetches a range of a partition from any other replica, to
-//! repair a corrupt segment. Sent only at feature level 2.
+//! The peer message that fetches a range of a partition from any other replica, to repair a corrupt segment. It
+//! requires feature level 2.
 //!
 //! ```text
 //! request:  topic uuid, partition i32, from i64, upto i64, witness option (offset i64, epoch i32),
@@ -8,9 +8,9 @@
 //! ```
 //!
 //! The response has every record that the replica holds from `from` up to the next offset. A response without a next
-//! offset means that the replica cannot supply the start of the range. Upholds invariant I2: two logs that have the
-//! same leader epoch at an offset have the same history up to that offset, and a replica responds with batches only if
-//! its history matches in this way.
+//! offset means that the replica cannot supply the start of the range. Upholds invariant I2: a replica responds with
+//! batches only if its log has the same history as the requester's. Two logs with the same leader epoch at an offset
+//! have the same history up to that offset.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,8 +36,9 @@ const RESPONSE_BYTES: usize = 256 << 10;
 pub(crate) struct RangeFetch {
     pub(crate) partition: TopicIdPartition,
     pub(crate) offsets: Range<Offset>,
-    /// The range's last offset or a later one, with its leader epoch in the requester's log. Without it,
-    /// only committed records are returned.
+    /// An offset and its leader epoch in the requester's log, which let the responder check that both logs have the
+    /// same history. The offset is the range's last one or later. If this is `None`, only committed records are
+    /// returned.
     pub(crate) witness: Option<(Offset, LeaderEpoch)>,
     /// How far the requester has compacted (decision 0032); `None` below feature level 6.
     pub(crate) compacted: Option<Compacted>,
@@ -46,7 +47,8 @@ pub(crate) struct RangeFetch {
 /// The response to a [`RangeFetch`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RangeResponse {
-    /// The batches may lack tombstones and markers below this offset, which is sampled after the batches were read.
+    /// The responder's removal offset, sampled after the batches were read. The batches may lack tombstones and markers
+    /// below it.
     pub(crate) removal: Option<Offset>,
     pub(crate) read: Option<LogRead>,
 }

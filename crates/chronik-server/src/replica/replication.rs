@@ -8,10 +8,10 @@
 //!    └─► proposals ─► the controller's AlterPartition
 //! ```
 //!
-//! One connection from a follower's node to a leader's node carries all partitions (`wire`), each as a stream. It is
-//! also the fetch session: the leader remembers each stream's next offset, and both sides send only changes, so an idle
-//! partition costs nothing. `chronik-replication` decides on the ISR and the high watermark. Out of scope: which
-//! partitions are replicated (`manager`).
+//! One connection from a follower's node to a leader's node carries all partitions, each as a stream (see the `wire`
+//! module). The connection also serves as the fetch session: the leader remembers each stream's next offset, and both
+//! sides send only changes, so an idle partition costs nothing. `chronik-replication` decides on the ISR and the high
+//! watermark. Out of scope: which partitions are replicated (`manager`).
 
 mod bulk;
 mod deadlines;
@@ -130,7 +130,7 @@ impl Replication {
         self.coordinates_cleanup.load(Ordering::Relaxed)
     }
 
-    /// Called once the cluster has feature level 6.
+    /// Makes replicas exchange their compaction progress. Called once the cluster has feature level 6.
     pub(crate) fn enable_cleanup(&self) {
         self.coordinates_cleanup.store(true, Ordering::Relaxed);
     }
@@ -171,8 +171,9 @@ impl Replication {
         self.full.read().clone()
     }
 
-    /// Updates the sets of brokers from the image. A broker that was fenced before this process registered does not
-    /// count as recently fenced, because the fencing may be old.
+    /// Updates the sets of brokers from the metadata image. `was_broker` is whether this process was already
+    /// registered. A broker that was fenced before then does not count as recently fenced, because its fencing may be
+    /// old.
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
         let active = || image.brokers().filter(|broker| broker.is_active());
         let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, BrokerEpoch>| {
@@ -193,7 +194,8 @@ impl Replication {
             &self.without_fault,
             without_fault.map(broker_epoch).collect_btree(),
         );
-        // The controller of an older release would refuse to add slow brokers to an ISR.
+        // Slow brokers may join an ISR only once all running nodes support health reports, because the controller of an
+        // older release would refuse them.
         let may_join = image
             .running_node_without(ChronikVersion::HealthReports)
             .is_none();

@@ -32,7 +32,7 @@ use schema_ids::{IDS, UsedSchemas};
 use crate::replica::error_code::Failure;
 use crate::replica::partition::{CurrentLeader, PartitionError, PartitionName, ProduceError};
 
-/// The records of a larger uncompressed batch are checked on a blocking thread.
+/// An uncompressed batch above this size is checked on a blocking thread.
 const INLINE_UNCOMPRESSED_BYTES: usize = 2 << 20;
 
 /// A produced batch, before validation.
@@ -181,8 +181,8 @@ impl BatchValidator<'_> {
         if how.codec != codec || !summary.has_sequential_offsets {
             return self.rebuild(batch, how, summary).await;
         }
-        // Retention, compaction and lookup by time trust the header. sarama before 1.45.1 leaves
-        // its max timestamp at -1.
+        // Correct the header's max timestamp and timestamp type if needed, because retention, compaction and lookup by
+        // time rely on them. For example, sarama before 1.45.1 leaves the max timestamp at -1.
         let is_correct = header.max_timestamp == summary.max_timestamp
             && header.timestamp_type() == TimestampType::CreateTime;
         if is_correct || rules.log_append_time {
@@ -197,7 +197,7 @@ impl BatchValidator<'_> {
         Ok(corrected.into())
     }
 
-    /// Whether a batch that [`Self::check`] has returned only deletes keys of a compacted topic.
+    /// Whether a batch holds only tombstones for a compacted topic. The batch must have passed [`Self::check`].
     pub(crate) async fn has_only_tombstones(&self, batch: Bytes) -> bool {
         if !self.rules.keys_required {
             return false;

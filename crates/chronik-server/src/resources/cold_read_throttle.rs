@@ -1,10 +1,10 @@
 //! Decides when a cold read, which is a read of old records, has to wait (decision 0009). By default there is no rate
 //! limit.
 //!
-//! While commits are slow during reads from the device, those reads take turns, two at a time. A commit then waits
-//! behind two reads instead of all of them. The device stays busy, so readers still get all the bandwidth that writers
-//! leave. Reads from the page cache never take turns. A rate that the operator has set applies to all cold reads while
-//! producers write.
+//! While commits are slow during reads from the device, only two such reads run at a time; the others wait for a turn.
+//! A commit then waits behind two reads instead of all of them. The device stays busy, so readers still get all the
+//! bandwidth that writers do not use. Reads from the page cache never take turns. If the operator has set a rate, it
+//! applies to all cold reads while producers are writing.
 //!
 //! A caller waits here before it reserves memory. Out of scope: deciding which reads are cold, which the log does.
 
@@ -27,8 +27,8 @@ pub(crate) const TURN: Duration = Duration::from_millis(20);
 const TURN_MAX: Duration = Duration::from_millis(250);
 /// If two reads from the device are further apart than this, slow commits between them are not attributed to reads.
 const SAMPLE_MAX: Duration = Duration::from_secs(2);
-/// How long reads keep taking turns after the last slow commit. They cannot stop at once, because the turns are what
-/// makes commits fast again.
+/// How long the concurrency of reads stays limited after the last slow commit. Fast commits do not lift the limit at
+/// once, because they may be fast only thanks to the limit.
 const CONGESTED_FOR: Duration = Duration::from_secs(30);
 /// The operator's rate applies for this long after a write.
 const QUIET: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ pub(crate) enum ReadSource {
     /// The records were appended a moment ago.
     #[default]
     Recent,
-    /// The records were evicted, and loading them from the store has already been throttled.
+    /// The records were evicted and have been loaded from the store again. The load has already been throttled.
     Loaded,
     /// The records are old, and in the page cache or the store.
     Old,

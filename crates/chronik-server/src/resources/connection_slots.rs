@@ -14,7 +14,8 @@ const GROWN_RECEIVE_BYTES: usize = 2 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionSlots {
     pub(crate) regular: Budget,
-    /// The pool for connections beyond the limit, which hold it until it is known whether they belong to an operator.
+    /// A small pool for connections beyond the limit. A connection is charged here until it is known whether it belongs
+    /// to an operator.
     pub(crate) overflow: Budget,
     /// The minimum charge of a connection, chosen so that a quarter of the file descriptors is left for the logs.
     charge_min: usize,
@@ -41,13 +42,15 @@ impl ConnectionSlots {
         })
     }
 
-    /// Returns one connection's share of the memory for socket buffers. That memory is as large as the regular pool.
+    /// Returns one connection's share of the kernel memory for socket buffers. The total of that memory equals the size
+    /// of the `regular` pool.
     fn socket_share(&self) -> usize {
         self.regular.total() / (self.regular.used() / self.charge(false)).max(1)
     }
 
-    /// Returns how many bytes of a response may wait in the socket of a client that does not read. A paused client
-    /// keeps the limit that it had, so the limit is capped to stop the first clients from taking all the memory.
+    /// Returns how many bytes of a response may wait in the socket of a client that does not read. The limit shrinks as
+    /// connections are added, but a client that has stopped reading keeps its old limit. The limit is therefore capped,
+    /// so that the first few clients cannot take all the memory.
     pub(crate) fn unsent_bytes_max(&self) -> usize {
         let bytes = self.socket_share().min(self.regular.total() / 128) / 2;
         1 << bytes.clamp(16 << 10, 4 << 20).ilog2()

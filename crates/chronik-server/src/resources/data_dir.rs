@@ -58,8 +58,8 @@ pub(crate) struct DataDir {
 pub(crate) struct Membership {
     /// The cluster that the directory belongs to.
     pub(crate) cluster_id: Option<ClusterId>,
-    /// The member that chose the cluster id, or from which this node learned it. That is this directory if it chose the
-    /// id itself.
+    /// The member that chose the cluster id, or from which this node learned it. If this node chose the id, the
+    /// initiator is this node itself.
     pub(crate) initiator: Option<Member>,
 }
 
@@ -234,7 +234,7 @@ impl DataDir {
         *self.membership.lock().await
     }
 
-    /// Writes `meta.properties` again if it was removed, because no node would start without it.
+    /// Writes `meta.properties` again if it was removed, because the node could not restart without it.
     pub(crate) async fn restore_identity(&self, env: &Env) -> io::Result<()> {
         let membership = self.membership.lock().await;
         if env.disk.exists(&self.path.join(FILE))? {
@@ -273,7 +273,8 @@ async fn write_identity(
         text += &format!("cluster.id={cluster_id}\n");
     }
     text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
-    // The initiator is left out if it is this directory itself, as in files of the first version.
+    // Omit the initiator if it is this directory itself. Files of the first version have no initiator, and are read the
+    // same way.
     let is_this_directory = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
     if let Some(by) = membership.initiator.filter(|by| !is_this_directory(by)) {
         text += &format!("chronik.formed.by.node={}\n", by.node_id);

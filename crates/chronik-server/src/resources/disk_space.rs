@@ -1,11 +1,11 @@
-//! Free disk space: below a reserve, produce is refused, while reads and metadata continue. `lifecycle`
-//! moves the leaderships to other nodes meanwhile.
+//! Tracks free disk space. While it is below a reserve, Produce requests are refused, but reads and metadata requests
+//! continue. The `lifecycle` module then moves the leaderships to other nodes.
 //!
 //! The reserve is for writes that free space or finish work in progress; see [`ReserveUse`]. Markers, internal topics
 //! and metadata may use all of it.
 //!
-//! The space that the journal will still grow by counts as used. Appends check the filesystem once a second, and sooner
-//! when they may have used up the free space. An idle node checks periodically.
+//! Space that the journal will need for its future growth counts as used. Appends check the filesystem once a second,
+//! and sooner when they may have used up the free space. An idle node checks periodically.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ const AGE_MAX_MS: i64 = 1000;
 const AGE_MAX_WHEN_FULL_MS: i64 = 10;
 /// The minimum space that an append is assumed to take, because it may create a directory and several files.
 const APPEND_BYTES_MIN: u64 = 16 << 10;
-/// A batch of up to this size may always extend into the reserve. The disk then counts as full.
+/// The minimum number of bytes by which the last admitted batch may extend into the reserve. The disk counts as full
+/// afterwards.
 const OVERSHOOT_BYTES_MIN: u64 = 2 << 20;
 /// How often the free space is checked on a node that gets no writes.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -46,11 +47,13 @@ pub(crate) fn filling_margin(total: u64) -> u64 {
 /// kinds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveUse {
-    /// Any follower appends records of a compacted topic, because only those records let it free that log's space.
+    /// A follower, in sync or not, appends records of a compacted topic. It needs the new records before compaction can
+    /// free space in that log.
     CompactedReplication,
     /// A leader appends tombstones to a compacted topic.
     Tombstones,
-    /// A follower that the high watermark waits for appends records that its leader has accepted.
+    /// A follower appends records that its leader has already accepted, while the high watermark waits for that
+    /// follower.
     Replication,
     /// Like [`Self::Replication`], for records of a transaction or records that precede a marker.
     TransactionReplication,
@@ -72,8 +75,9 @@ impl ReserveUse {
     }
 }
 
-/// Whether the free space is below the reserve. Once it has been, an eighth of the reserve more is required, because
-/// otherwise leaders would change with every segment that retention deletes.
+/// Whether the disk counts as full, because the free space is below the reserve. A disk that was full (`was_used`)
+/// stays full until the free space exceeds the reserve by an eighth. Without this margin, leaders would change with
+/// every segment that retention deletes.
 fn is_used(available: u64, reserve: u64, was_used: bool) -> bool {
     let more = if was_used { reserve / 8 } else { 0 };
     available < reserve.saturating_add(more)
@@ -121,7 +125,7 @@ impl DiskSpace {
         }
     }
 
-    /// Makes the space that the journal of these logs will still grow by count as used.
+    /// Counts the space that the journal of `logs` needs for its future growth as used.
     pub(crate) fn with_journal(self, logs: LogManager) -> Self {
         let logs = Some(logs);
         Self { logs, ..self }
@@ -153,7 +157,7 @@ impl DiskSpace {
 
     /// Whether the reserve has `bytes` for a write that [`Self::admits`] has refused.
     pub(crate) fn admits_from_reserve(&self, purpose: ReserveUse, bytes: usize) -> bool {
-        // The cached value is not used, because the writes since it was measured are not counted.
+        // Measure the free space again, because the cached value does not include the writes since it was taken.
         self.env.disk.space(&self.path).is_ok_and(|space| {
             let floor = purpose.floor(reserve_of(self.reserve, space));
             space.available >= floor.saturating_add(bytes as u64)
@@ -163,7 +167,7 @@ impl DiskSpace {
     /// Returns the bytes that rebuilds may still write. A rebuild that has `size` bytes leaves the same amount free for
     /// the other partitions, up to half of the reserve.
     pub(crate) fn free_bytes_for_rebuild(&self, size: u64) -> u64 {
-        // The cached value is not used, because a rebuild writes as fast as it can.
+        // Measure the free space again, because a rebuild writes so fast that the cached value is soon outdated.
         let space = self.env.disk.space(&self.path).ok();
         space
             .filter(|space| space.total > 0)
@@ -175,8 +179,8 @@ impl DiskSpace {
             })
     }
 
-    /// While the disk is full, returns the size above which an internal topic's active segment is rolled. The 100
-    /// internal partitions of the default settings then take less than half of the reserve.
+    /// While the disk is full, returns the size above which an internal topic's active segment is rolled. It is chosen
+    /// so that the active segments of the default 100 internal partitions take less than half of the reserve.
     pub(crate) fn active_segment_bytes_max(&self) -> Option<u64> {
         if !self.is_full() {
             return None;
@@ -205,8 +209,8 @@ impl DiskSpace {
         }
     }
 
-    /// Waits until space has been lacking since the last call. Only one task may call this, and it frees what space it
-    /// can.
+    /// Waits until a shortage of disk space is reported, or returns at once if one was reported since the last call.
+    /// Only the one task that frees disk space may call this.
     pub(crate) async fn shortage(&self) {
         self.shortage.notified().await;
     }
@@ -243,8 +247,8 @@ impl DiskSpace {
         self.usable(space) / logs.max(1) as u64
     }
 
-    /// Returns the size of all logs. A hanging write holds its log's lock, so only one thread at a time measures the
-    /// logs, and the previous result is returned if the measurement is slow.
+    /// Returns the total size of all logs, or the previous result if measuring takes too long. Measuring can block,
+    /// because a hanging write holds its log's lock. So only one thread at a time measures.
     pub(crate) async fn log_bytes(self: &Arc<Self>) -> u64 {
         if !self.is_measuring.swap(true, Ordering::AcqRel) {
             let this = Arc::clone(self);
@@ -269,7 +273,8 @@ impl DiskSpace {
 
     /// Measures the filesystem's free space once.
     pub(crate) fn refresh(&self) {
-        // Some FUSE filesystems report no size. Writes are then tried until they fail.
+        // Admit all writes if the filesystem reports no size, as some FUSE filesystems do. A full disk then shows only
+        // as failed writes.
         let space = self.env.disk.space(&self.path).ok();
         let Some(space) = space.filter(|space| space.total > 0) else {
             self.headroom.store(i64::MAX, Ordering::Relaxed);

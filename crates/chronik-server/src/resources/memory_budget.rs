@@ -1,8 +1,8 @@
 //! Pools of the memory budget: everything that a client can make the node hold is charged to one.
 //!
-//! Upholds invariant I14. A pool here serves its waiters in order, so a large reservation is not starved by small ones.
-//! Requests have a separate pool (`request_budget`), because a request holds its bytes while it waits for memory for
-//! its response, and must never wait for other requests that do the same.
+//! Upholds invariant I14. A pool serves its waiters in order, so a large reservation is not starved by small ones.
+//! Requests have a separate pool (`request_budget`) to avoid a deadlock. A request keeps its own bytes while it waits
+//! for response memory, so with one pool the requests could all wait for each other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -10,8 +10,8 @@ use chronik_types::{ByteRate, Instant};
 /// A waiter notices a new rate within this time.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// A rate limiter under which a piece of work may begin once enough time has passed to pay for the earlier pieces.
-/// Unused time is not saved up.
+/// A rate limiter that charges for work afterwards. Each piece of work adds a debt, which time pays off at the
+/// configured rate, and the next piece may begin once the debt is paid. Unused time is not saved up.
 #[derive(Default)]
 pub(crate) struct Pace {
     state: Mutex<ByteRate>,
@@ -29,13 +29,13 @@ impl Pace {
         self.state.lock().set_rate(rate);
     }
 
-    /// Returns the time at which all pieces so far are paid for.
+    /// Returns the time at which the debt of all work so far is paid off.
     pub(crate) fn paid_at(&self) -> Instant {
         self.state.lock().paid_at()
     }
 
-    /// Waits until the earlier pieces are paid for. Callers are served in the order of arrival, and the next turn
-    /// begins once the returned guard is dropped.
+    /// Waits until the debt of the earlier work is paid off. Callers are served in the order of arrival, and the next
+    /// caller's turn begins once the returned guard is dropped.
     pub(crate) async fn turn(&self, clock: &Clock) -> tokio::sync::MutexGuard<'_, ()> {
         struct Waiting<'a>(&'a AtomicUsize);
         impl Drop for Waiting<'_> {

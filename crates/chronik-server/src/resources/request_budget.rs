@@ -21,8 +21,9 @@ pub(crate) const SMALL_REQUEST_BYTES: usize = 2048;
 
 /// Returns the maximum bytes of arrays that decoding a request of `size` bytes may allocate.
 ///
-/// A Produce expands the most with one empty batch per topic: 71 bytes decode to 112. In other APIs an element takes at
-/// most 32 times its size on the wire, and a request has at most a million elements.
+/// The factors cover the worst cases. A Produce request expands the most if it has one empty batch per topic: 71 bytes
+/// then decode to 112. In other APIs, a decoded element takes at most 32 times its size on the wire, and a request has
+/// at most a million elements.
 pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
     if is_produce {
         (size * 2).max(pending_produce_bytes(size, 0))
@@ -32,8 +33,9 @@ pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
     .min(128 << 20)
 }
 
-/// Returns the memory that a Produce holds besides its frame until it is acknowledged, for its response and its waits
-/// for acks. `size` is the frame's size, and `decoded` the size of its decoded arrays.
+/// Returns the memory that a Produce request needs for its response and for waiting for acks. It is held, in addition
+/// to the frame, until the request is acknowledged. `size` is the frame's size, and `decoded` the size of its decoded
+/// arrays.
 pub(crate) fn pending_produce_bytes(size: usize, decoded: usize) -> usize {
     (size / 2).max(decoded * 2) + 4096
 }
@@ -113,14 +115,14 @@ impl RequestBudget {
 
     /// The largest frame, in bytes: Kafka's 100 MiB with the default budget.
     ///
-    /// A request is charged at most three quarters of the pool, even if its frame is larger. Only one request can hold
-    /// that much, so only one at a time takes the node above its budget.
+    /// A request is charged at most three quarters of the pool, even if its frame is larger. Such a frame can take the
+    /// node above its budget, but the pool fits only one of them at a time.
     pub(crate) fn frame_bytes_max(&self) -> usize {
         self.0.total / 24 * 25
     }
 
-    /// Returns an empty reservation for a frame of `size` bytes, and for as much of `decode_bytes` as one request may
-    /// have. `size` must not exceed [`Self::frame_bytes_max`].
+    /// Returns an empty reservation for a request with a frame of `size` bytes. `decode_bytes` is the memory wanted for
+    /// decoding, and is capped at what one request may use. `size` must not exceed [`Self::frame_bytes_max`].
     pub(crate) fn begin(
         &self,
         size: usize,
@@ -137,7 +139,8 @@ impl RequestBudget {
         let is_large = size > SMALL_REQUEST_BYTES;
         let headroom = match (is_large, is_produce) {
             (true, _) => total / 32 + need.min(total / 16),
-            // Writes that wait for a slow disk must leave memory for the requests that diagnose that disk.
+            // Even small Produce requests leave some memory free. They can pile up behind a slow disk, and the requests
+            // that diagnose that disk must still get through.
             (false, true) => total / 64,
             (false, false) => 0,
         };

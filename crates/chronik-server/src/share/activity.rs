@@ -42,7 +42,8 @@ pub(super) struct Activity {
 #[derive(Clone)]
 pub(super) struct Dropped {
     pub(super) topic: String,
-    /// Why the topic refused the dead letters, if the metadata does not show the reason.
+    /// The error with which the topic refused the dead letters. `None` if the cause is a misconfiguration that the
+    /// metadata shows.
     pub(super) refusal: Option<String>,
     pub(super) at: Instant,
 }

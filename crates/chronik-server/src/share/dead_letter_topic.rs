@@ -12,8 +12,8 @@ pub(super) const COPY: &str = "errors.deadletterqueue.copy.record.enable";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 
-/// Checks a dead-letter topic. The error is a phrase to follow the topic's name, such as "does not exist". A missing
-/// topic passes if it may be created.
+/// Checks that a topic may receive dead letters. A missing topic passes if it may be created. The error is a phrase to
+/// put after the topic's name, such as "does not exist".
 pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<(), String> {
     let settings = node.in_force(image).settings;
     let setting = |name| {
@@ -38,8 +38,8 @@ pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<
     }
 }
 
-/// Returns an error phrase if the topic is compacted, because dead letters have no key unless the group copies its
-/// records.
+/// Returns an error phrase if the topic is compacted. Such a topic requires keys, and dead letters have none unless the
+/// group copies the original records.
 pub(super) fn needs_keys(node: &Broker, image: &MetadataImage, name: &str) -> Option<String> {
     let config = log_config(image, &node.config, &image.topic(name)?.name);
     config

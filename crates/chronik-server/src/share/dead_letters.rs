@@ -1,8 +1,8 @@
 //! Writes the records that a share group has given up on to its dead-letter topic (KIP-1191).
 //!
-//! A record is archived once its dead letter is committed, so a dead letter may be written twice after a leader change.
-//! While the topic is unavailable, the records wait and stay in the delivery window. If the configuration allows no
-//! dead letter, the records are archived without one, as in Kafka.
+//! A record moves to the Archived state only after its dead letter is committed, so a dead letter may be written twice
+//! after a leader change. While the topic is unavailable, the records wait and stay in the delivery window. If the
+//! configuration allows no dead letter, the records are archived without one, as in Kafka.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 enum Unwritten {
     /// Another attempt may succeed.
     Later(ErrorCode),
-    /// The metadata allows no dead letter. Here and in `Refused`, the string is a phrase to follow the topic's name.
+    /// The configuration does not allow dead letters. Here and in `Refused`, the string is a phrase to put after the
+    /// topic's name, such as "does not exist".
     Misconfigured(String),
     /// The topic refused these dead letters, and a retry would not help.
     Refused(String),
@@ -151,7 +152,8 @@ impl Shares {
                 if written > 0 {
                     break;
                 }
-                // The original is too large to copy, but the headers still identify it.
+                // The original record is too large to copy. Write the dead letter without it; the headers still
+                // identify the record.
                 original = None;
             }
             let (key, value) = original.map_or((None, None), |original| {
@@ -234,8 +236,8 @@ impl Shares {
         }
     }
 
-    /// Reads the original records. Returns the dead letters that one read covers, and the originals that the log still
-    /// has.
+    /// Reads the original records of the first `letters`, as far as one read goes. Returns the dead letters that were
+    /// covered, and those of their original records that the log still has, by offset.
     async fn read_originals<'a>(
         &self,
         source: &Arc<Partition>,
@@ -342,7 +344,8 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
             .into_iter()
             .flatten();
         for mut record in records.map_while(Result::ok) {
-            // Every record is counted, because a kept record holds its whole decompressed batch in memory.
+            // Count the size of every record, wanted or not, because a kept record holds its whole decompressed batch
+            // in memory.
             kept += 16 + content_bytes(&record);
             if offsets.binary_search(&record.offset).is_ok() {
                 let has_id = |key: &[u8]| {

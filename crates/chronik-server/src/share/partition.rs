@@ -1,5 +1,5 @@
-//! One share group's delivery of one partition that this node leads: the lock around the state machine,
-//! the fetches that wait for it, and reading the log.
+//! Delivers the records of one partition that this node leads to one share group. This file has the lock around the
+//! delivery state machine, the waiting fetches, and the reads from the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -50,7 +50,7 @@ struct State {
     /// The sequence number of the last snapshot.
     sequence: i32,
     snapshot_at: Instant,
-    /// How often a save was required although the delivery had not changed.
+    /// How often [`SharePartition::require_save`] has forced a save without a change to the delivery state.
     checks: u64,
     /// [`Self::changes`] of the newest committed snapshot.
     saved_changes: u64,
@@ -234,7 +234,8 @@ impl SharePartition {
         (snapshot, state.changes())
     }
 
-    /// Forces a save, because a save reveals whether the offsets were reset while the group had no members.
+    /// Forces the next save even if nothing has changed. The coordinator's response to a save reveals whether the
+    /// group's offsets were reset while it had no members.
     pub(crate) fn require_save(&self) {
         self.state.lock().checks += 1;
     }
@@ -245,7 +246,7 @@ impl SharePartition {
     }
 
     /// Expires record locks, skips the records that retention has deleted, and closes the partition if it is idle.
-    /// Returns whether there are changes that no request has tried to save for `pause`.
+    /// Returns whether the caller should save the state: it has unsaved changes, and no save was tried within `pause`.
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
         let now = shares.node.env.clock.now();
         let start = self.log.known_start();
@@ -320,7 +321,8 @@ impl SharePartition {
                 return Ok(None);
             };
             let records = wanted.limit.records.min(config.delivery.locks_max);
-            // The estimate is raised by a quarter, because a read ends before the batch that would exceed its size.
+            // Read a quarter more than the estimate, because a read stops before the batch that would exceed its size
+            // limit and could otherwise return too few records.
             let bytes = usize::try_from(records)
                 .unwrap_or(0)
                 .saturating_mul(sizes.record_bytes);
@@ -339,7 +341,8 @@ impl SharePartition {
             let budget = &node.budgets.replies;
             let needed = bytes.max(sizes.batch_bytes).clamp(1, budget.total());
             let Some(mut memory) = awaited.take().or_else(|| budget.try_reserve(needed)) else {
-                // A fetch waits for memory only while it holds neither memory nor a turn to read.
+                // Wait for memory only while holding nothing that other fetches need. A fetch that already holds memory
+                // returns instead, and the turn to read is released first.
                 if wanted.held.is_some() {
                     return Ok(None);
                 }
@@ -368,7 +371,9 @@ impl SharePartition {
                 let acquired = delivery.acquire(member, read, wanted.limit, clock.now(), settings);
                 if acquired.iter().any(|range| range.is_suspect(settings)) {
                     if wanted.held.is_some() {
-                        // `last_turn` stays unchanged, so a later fetch begins with this partition.
+                        // Undo the acquisition: records whose delivery has failed repeatedly must be sent alone, and
+                        // this fetch already has other records. `last_turn` stays unchanged, so that a later fetch
+                        // begins with this partition.
                         delivery.cancel(member, &acquired);
                         return None;
                     }
@@ -406,8 +411,8 @@ impl State {
         self.wake();
     }
 
-    /// Adjusts the memory reservation to the size of the delivery window. If the window does not fit, it takes all
-    /// spare memory, so that no further partitions are loaded.
+    /// Adjusts the memory reservation to the size of the delivery window. If the budget has too little spare memory for
+    /// the window, all of it is reserved, so that no further partitions are loaded.
     fn charge(&mut self, budget: &Budget) {
         let bytes = OWN_BYTES + self.delivery.weight();
         let missing = bytes.saturating_sub(self.memory.bytes());

@@ -1,6 +1,6 @@
 //! Share sessions: for each member, the partitions that it fetches from this node and its next epoch.
 //!
-//! A session ends with the connection that used it last, which releases the member's records.
+//! A session ends when the connection that used it last is closed. The member's acquired records are then released.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

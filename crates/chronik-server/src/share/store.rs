@@ -19,14 +19,15 @@ use crate::peer::{Channel, PeerApiKey};
 use crate::remote::search_deadline;
 use crate::replica::partition::{Partition, TimeQuery};
 
-/// How long a save is retried, which outlasts the election of another coordinator.
+/// How long a save is retried. It is long enough to outlast the election of a new coordinator.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a load waits for the first offset of a partition whose evicted records cannot be read.
 const FAILING_START_MAX: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(50);
 /// The snapshots of one request are split into batches of about this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// The maximum number of partitions in one load, which writes their complete states in one batch.
+/// The maximum number of partitions in one load request. It is limited because the coordinator writes their complete
+/// states in one batch.
 const LOADS_MAX: usize = 256;
 
 pub(super) type Operations = Vec<(TopicId, PartitionId, ShareOperation)>;
@@ -56,8 +57,8 @@ impl Shares {
             starts.push(async move {
                 let leader_epoch = log.led_since()?;
                 let start = Box::pin(self.first_offset(log, config));
-                // A partition whose reads are known to fail gets a short timeout, so that it does not delay the group's
-                // other partitions again.
+                // Limit the lookup to a short timeout if the partition's reads are known to fail, so that it does not
+                // delay the group's other partitions on every load.
                 let start = if self.remote.has_read_problem(log) {
                     tokio::time::timeout(FAILING_START_MAX, start).await.ok()?
                 } else {
@@ -90,7 +91,7 @@ impl Shares {
                 Err(ErrorCode::GroupIdNotFound) => {
                     vec![Err(ErrorCode::UnknownTopicOrPartition); length]
                 }
-                // The states do not fit into one batch.
+                // The states do not fit into one batch, so retry with half as many partitions.
                 Err(ErrorCode::UnknownServerError) if length > 1 => {
                     length /= 2;
                     continue;
@@ -162,8 +163,8 @@ impl Shares {
                 match Box::pin(self.remote.search(log, query, end?, deadline)).await {
                     Ok(found) => found.map(|(offset, ..)| offset).or(end),
                     Err(_) if log.store().is_some() => None,
-                    // The group starts at the log start offset, so that a damaged segment does not keep it from reading
-                    // the other segments.
+                    // If the search by time fails, start at the log start offset, so that one damaged segment does not
+                    // keep the group from reading the others.
                     Err(_) => log
                         .positions(None)
                         .ok()

@@ -1,4 +1,5 @@
-//! Requests the positions of tables from their writers, on behalf of everything that removes records (I21).
+//! Requests each table's position from its writer: the offsets up to which the table has its topic's records.
+//! Compaction, retention and deletions need the position so that they keep the records that the table lacks (I21).
 //!
 //! The requests are DescribeTables, sent as the writer's principal. A writer of an older release reports no positions,
 //! so the replicas of its topics keep all records.
@@ -21,11 +22,12 @@ const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(5);
 /// The longest wait for a table before a deletion, which is half of the clients' default timeout.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The shortest time limit for the wait for a table before a deletion. It is needed because a client may send no
-/// timeout.
+/// The lower bound on the time limit for a table to catch up before a deletion. It is needed because a client may send
+/// no timeout.
 const DELETION_WAIT_MIN: Duration = Duration::from_secs(5);
 
-/// By topic, the offsets below which partitions are about to be deleted. `None` is the whole topic.
+/// The records that are about to be deleted: for each topic, the offset in each partition below which records are
+/// deleted. `None` means that the whole topic is deleted.
 pub(crate) type Deletions = BTreeMap<TopicId, Option<BTreeMap<PartitionId, Offset>>>;
 
 impl Tables {
@@ -157,8 +159,8 @@ impl Tables {
     }
 }
 
-/// Whether a table has passed `ends`, or has every record that was already committed when the wait of length `waited`
-/// began.
+/// Whether the deletion may proceed because the table has the records. That is the case if the table has reached
+/// `ends`, or if it has every record that was committed before the wait began, `waited` ago.
 fn has_records(
     report: &TableReport,
     topic: TopicId,

@@ -73,8 +73,8 @@ async fn propose(
     };
     let submitted = async {
         let (index, response) = node.controller.submit(request).await?;
-        // The same entry may raise the effective `min.insync.replicas`, which the leader must apply before it commits
-        // with the new ISR.
+        // Wait until this node has applied the metadata entry. The entry may also raise the effective
+        // `min.insync.replicas`, and the leader must know that before it commits with the new ISR.
         node.published(index).await;
         Ok::<_, ControllerError>(response)
     };

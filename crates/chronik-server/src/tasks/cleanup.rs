@@ -1,8 +1,9 @@
-//! Makes every partition review its removal offset periodically (decision 0032), and tracks since when each broker has
-//! been down.
+//! Periodically makes every partition review its removal offset, below which tombstones may be removed (decision 0032).
+//! Also tracks when each fenced broker went down.
 //!
-//! Those times are stored in the file `brokers-down`, so that restarts and leader changes do not prolong the wait for
-//! an absent replica. The file is never synced, because a wrong time only shortens or prolongs that wait.
+//! The times at which brokers went down are stored in the file `brokers-down`, so that restarts and leader changes do
+//! not prolong the wait for an absent replica. The file is never synced, because a wrong time only shortens or prolongs
+//! that wait.
 //!
 //! ```text
 //! 1                                    the format's version
@@ -46,7 +47,8 @@ pub(crate) async fn run(node: Arc<Broker>) {
         let backoff = node.replicas.logs().maintenance().cleaner_backoff;
         tokio::time::sleep(backoff.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         let image = node.image();
-        // The image may be outdated until it contains this process's registration.
+        // Skip the review until the metadata image contains this process's registration, because the image may be
+        // outdated before then.
         if node.replicas.broker_epoch(&image).is_none() {
             continue;
         }

@@ -98,12 +98,14 @@ async fn revoke_sessions(node: &Broker) {
     }
 }
 
-/// Removes expired delegation tokens. Every node runs this, and usually only the first to check finds an expired token.
+/// Removes expired delegation tokens. Every node runs this task; usually the first node to check removes a token, and
+/// the others find nothing to do.
 async fn remove_expired_tokens(node: &Broker) {
     let Some(config) = &node.config.sasl.tokens else {
         return;
     };
-    // The first check comes early, because nodes may restart more often than the interval.
+    // Run the first check within a minute. Otherwise nodes that restart more often than the configured interval would
+    // never check.
     let mut pause = config.expiry_check.min(Duration::from_secs(60));
     loop {
         tokio::time::sleep(pause).await;

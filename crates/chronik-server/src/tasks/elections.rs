@@ -76,7 +76,7 @@ async fn elect(
     let submitted = node
         .controller
         .submit(ControllerRequest::CompleteElections(chosen));
-    // The next round retries the partitions that got no leader.
+    // A failure is ignored, because the loop in `run` retries the partitions that got no leader.
     if let Ok(Ok((
         _,
         ControllerResponse::CompleteElections {

@@ -45,7 +45,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A registration that still fails after this long is logged.
 const DELAY_WARNING: Duration = Duration::from_secs(10);
-/// A change of the disk's status that woke no waiter is reported after this time.
+/// How often the disk's status is polled, so that a change is reported even if it did not wake this task.
 const STATUS_CHECK: Duration = Duration::from_secs(2);
 /// The time limit for handing over leaderships during a shutdown.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
@@ -195,16 +195,17 @@ async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Fai
         index = %index,
         "broker registered with a new broker epoch"
     );
-    // The broker epoch is published before the wait, because this node stops receiving the metadata log if another
-    // process replaces it now.
+    // Publish the broker epoch before waiting for the metadata. If another process replaces this one now, this node
+    // stops receiving the metadata log, and the wait never ends.
     node.broker_epoch.send_replace(Some(broker_epoch));
     node.health.enter(Stage::CatchingUp);
     node.published(index).await;
     Ok(broker_epoch)
 }
 
-/// Requests to be unfenced after missed heartbeats, unless the disk still hangs, and reports a full disk. Ends the
-/// process if another process has replaced it.
+/// Keeps the broker's status at the controller up to date. Requests unfencing after missed heartbeats, unless the disk
+/// still hangs, and reports when the disk becomes full or has space again. Exits if another process has taken over the
+/// registration.
 async fn keep_status(
     node: &Broker,
     broker_epoch: BrokerEpoch,
@@ -252,8 +253,8 @@ fn has_others(image: &MetadataImage, me: NodeId) -> bool {
     others.any(BrokerRegistration::is_active)
 }
 
-/// Returns the change of this node's disk status that the metadata does not show yet. The only active broker does not
-/// report a full disk, because no other broker could take over.
+/// Returns the change of this node's disk status that the metadata does not show yet. A full disk is not reported if
+/// this is the only active broker, because no other broker could take over.
 fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStatus> {
     let me = node.config.node_id;
     let known = image.broker(me)?.disk_full;
@@ -264,8 +265,8 @@ fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStat
     }
 }
 
-/// Hands over the leadership of this broker's partitions and of the metadata log, if another broker can take it. This
-/// gives up after [`LEAVE_MAX`], because no acknowledged write depends on it.
+/// Hands over the leadership of this broker's partitions and of the metadata log, if another broker can take it. Gives
+/// up after [`LEAVE_MAX`], which is safe because no acknowledged write depends on the handover.
 pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
     // Raft's image is used, because the published image may not have the other brokers yet.
     let image = Arc::clone(&raft.image().borrow());
@@ -278,7 +279,7 @@ pub(crate) async fn leave(node: &Broker, raft: &RaftNode) {
     let Some(broker_epoch) = node.broker_epoch().filter(|_| !others.is_empty()) else {
         return;
     };
-    // Otherwise a slow election could give the leadership back to this node.
+    // Stop standing for Raft elections, because a slow election could otherwise give the leadership back to this node.
     raft.stop_campaigning();
     let left = async {
         if let Err(failed) = set_status(node, broker_epoch, WantedStatus::ShuttingDown).await {
@@ -337,7 +338,8 @@ async fn submit<R: TypedRequest>(
     if let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, response).await {
         return response.map_err(Failed::Controller);
     }
-    // The connection may be dead, so it is closed. Only a registered broker would detect that through its heartbeats.
+    // The request has timed out, so close the connection in case it is dead. Heartbeats would detect that too, but a
+    // broker sends none before it is registered.
     let leader = node.controller.current_leader();
     if let Some(leader) = leader.filter(|leader| *leader != node.config.node_id) {
         node.peers.hang_up(leader, peer::Channel::Control);
@@ -373,9 +375,10 @@ async fn form(node: &Broker, cluster_id: ClusterId) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Makes the node's own `min.insync.replicas` the cluster default if the cluster has none, because leaders'
-/// acknowledgements and the controller's elections must use the same value. A refusal is not retried, and the node
-/// serves anyway. An existing cluster default is kept, and a node with a different setting logs a warning.
+/// Makes the node's own `min.insync.replicas` the cluster default if the cluster has none. The value must be shared,
+/// because leaders use it to acknowledge writes and the controller uses it to elect leaders. If the controller refuses
+/// the value, the node serves anyway and does not retry. If the cluster already has a different default, the node logs
+/// a warning and keeps that default.
 async fn share_min_isr(node: &Broker) -> Result<(), Failed> {
     const NAME: &str = "min.insync.replicas";
     let own = node.config.given(NAME).filter(|text| !text.is_empty());

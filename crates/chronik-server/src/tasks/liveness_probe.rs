@@ -1,8 +1,8 @@
 //! Finds out whether a broker's process is gone, without waiting for its session to end.
 //!
 //! The port of a dead process refuses connections at once. After a machine or network failure, the session times out as
-//! usual. Known limit: a broker that has just moved is fenced briefly if DNS is slow, its old address refuses, and the
-//! controller changes.
+//! usual. Known limit: a running broker that has just moved to a new address can be fenced briefly. That happens if the
+//! controller changes while DNS still returns the old address, and that address refuses connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use chronik_types::{LinkFailure, NodeId};
 use crate::broker::Broker;
 use crate::metadata::broker_sessions::BrokerSessions;
 
-/// The pause between two connection attempts. A restarting process may be listening again by then.
+/// The pause between two connection attempts. It gives a restarting process a chance to listen again.
 const RETRY: Duration = Duration::from_millis(30);
 const ATTEMPTS: u32 = 6;
 /// After this many refused connections in a row, the process counts as ended.

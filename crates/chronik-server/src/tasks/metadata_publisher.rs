@@ -46,7 +46,8 @@ pub(crate) async fn publish(
             peers.set_addresses(&update.image);
         }
         replicas.apply(&update.image, &update.delta).await;
-        // Changes from before this process registered are only replayed, and are not counted.
+        // Count ISR changes and elections only after this process has registered, because earlier changes are only
+        // being replayed.
         if replicas.broker_epoch(&update.before).is_some() {
             let replication = replicas.replication();
             let images = [&*update.before, &*update.image];

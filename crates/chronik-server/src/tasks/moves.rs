@@ -1,6 +1,6 @@
-//! Drives cluster operations on the active controller: requests the next step of the planned moves whenever the
-//! metadata changes, plans again for replicas left on draining nodes, and starts automatic rebalances. No timer runs
-//! while there is nothing to do.
+//! Drives cluster operations on the active controller. It requests the next step of the planned replica moves whenever
+//! the metadata changes. It also plans moves for replicas that remain on draining nodes, and starts automatic
+//! rebalances. No timer runs while there is nothing to do.
 
 mod auto_rebalance;
 

@@ -29,8 +29,8 @@ pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: Raf
     );
 }
 
-/// For how many leader balance intervals a broker that has dropped out twice must be stable before it gets its
-/// leaderships back.
+/// How long a broker that has failed twice must be stable before it gets its leaderships back, in leader balance
+/// intervals.
 const STABLE_INTERVALS: u32 = 3;
 
 /// Periodically moves leaderships back to the preferred replicas.
@@ -61,14 +61,16 @@ async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
                     }
                     balanced.are_more
                 }
-                // If the quorum's leader has changed, the new leader runs its own timer.
+                // Stop until the next interval. If the failure was a change of the quorum's leader, the new leader
+                // continues the balancing on its own timer.
                 Ok(_) | Err(_) => false,
             };
         }
     }
 }
 
-/// Elects the preferred leaders that are not on these brokers.
+/// Elects the preferred leaders of all partitions, except where the preferred leader is one of the `relapsing` brokers,
+/// which have failed repeatedly.
 async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
     for broker in relapsing {
         tracing::info!(

@@ -1,7 +1,8 @@
-//! Schedules the rebuilds of a node in turns, so that they do not fill its volume (decision 0032).
+//! Limits which replica rebuilds run at the same time on a node, so that they do not fill its volume (decision 0032).
 //!
-//! A stale replica moves its old log away at once, which takes no space, and then waits for its turn to fetch. The new
-//! log is assumed to get as large as the old one. The rebuilds with the least left to write go first.
+//! A stale replica moves its old log to another directory at once, which needs no extra space, and then waits for its
+//! turn to fetch a new log. The new log is assumed to become as large as the old one. The rebuilds with the least left
+//! to write go first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +21,8 @@ const CONCURRENT_MAX: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A lack of space is reported once it has lasted this long.
 const SHORTAGE_MIN: Duration = Duration::from_secs(2);
-/// Free space that grows by this much in an interval shows that an old log is still being deleted.
+/// Growth of the free space by this much in one interval means that the deletion of an old log is still running. No
+/// lack of space is reported meanwhile.
 const FREEING_BYTES_MIN: u64 = 64 << 20;
 
 struct Rebuild {
@@ -34,7 +36,7 @@ struct Rebuild {
 struct Demand {
     old: u64,
     new: u64,
-    /// The size of the last records that the rebuild dropped for lack of disk space.
+    /// The size of the last fetch response that the rebuild discarded for lack of disk space.
     refused: u64,
 }
 
@@ -54,8 +56,8 @@ impl Demand {
         }
     }
 
-    /// The sort key of the queue. Among the rebuilds that have outgrown their old logs, the largest comes first and so
-    /// keeps its turn.
+    /// The sort key of the queue: the rebuild with the least left to write comes first. Among rebuilds whose new logs
+    /// already exceed their old ones, the largest comes first, so that a running rebuild keeps its turn.
     const fn rank(self) -> (u64, Reverse<u64>) {
         (self.old.saturating_sub(self.new), Reverse(self.new))
     }
@@ -178,8 +180,9 @@ impl Turns {
     }
 }
 
-/// Returns how many rebuilds at the front of the queue may run. Several rebuilds run together only with free space for
-/// twice their expected size, because if all of them turned out larger, none might be able to finish.
+/// Returns how many rebuilds at the front of the queue may run. Several run together only if the free space is twice
+/// their total expected size. Without that margin, rebuilds that all turn out larger than expected could fill the disk
+/// before any of them finishes.
 fn admitted(queue: impl Iterator<Item = Demand>, free_bytes: impl Fn(Demand) -> u64) -> usize {
     let mut total = 0;
     let first = queue.take(CONCURRENT_MAX).enumerate();

@@ -1,8 +1,8 @@
 //! Repairs corrupt ranges of this node's logs with batches from other replicas, or else from the store (decision 0016).
 //!
-//! A leader that finds damage also hands over its leadership, once. Upholds invariant I1: nothing is deleted, and a
-//! range that neither a replica nor the store can supply stays as it is and is retried. Out of scope: finding damage,
-//! which reads and the scrub do.
+//! A leader that finds damage also hands over its leadership, but only once until the log is intact again. Upholds
+//! invariant I1: nothing is deleted. If neither a replica nor the store can supply a range, it stays as it is and the
+//! repair is retried. Out of scope: finding damage, which reads and the scrub do.
 //!
 //! The batches come through `replica/range_fetch.rs` or `remote/repair_source.rs`. If neither has the range,
 //! `api/salvage_logs.rs` drops it on request.
@@ -28,15 +28,15 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// How often a fetch checks that the other replica's broker is still live.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Responses are collected up to this size before they are written, because each write may copy the
-/// whole segment, and the rest of the range is then scanned again.
+/// Responses are collected up to this size before they are written. Writes should be few, because each one may copy the
+/// whole segment and causes the rest of the range to be scanned again.
 const PIECE_BYTES: usize = 32 << 20;
 
 /// The repair state of a damaged partition since it was last intact.
 #[derive(Default)]
 struct Episode {
-    /// The only leader epoch in which this node resigns, so that replicas that are all damaged do not pass the
-    /// leadership around for ever.
+    /// The leader epoch in which this node resigns because of the damage. It does not resign in later epochs, because
+    /// replicas that are all damaged would pass the leadership around for ever.
     resigned_in: Option<LeaderEpoch>,
     /// The reason that was last logged for each range.
     failures: BTreeMap<Offset, String>,
@@ -45,8 +45,8 @@ struct Episode {
 /// One attempt to repair all corrupt ranges.
 struct Round<'a> {
     node: &'a Services,
-    /// Why the store failed in this round. It is then not tried again, so a hanging store delays the other repairs only
-    /// once.
+    /// The error of the store, if it has failed during this attempt. The store is then skipped for the remaining
+    /// ranges, so that a hanging store delays the other repairs only once.
     store_failure: Option<String>,
 }
 
@@ -232,12 +232,15 @@ async fn repair_piece(
         return Err(if others.iter().any(is_complete) {
             Failure::Other(reason.to_owned())
         } else {
-            // The range is reported as lost, because a coordinator would otherwise keep waiting for it.
+            // No other replica has all committed records. Report the range as lost, because a coordinator that loads
+            // this partition would otherwise keep waiting for the repair.
             Failure::Lost(reason)
         });
     }
-    // The second request uses the offset after the range as its witness. It comes second because the other replica may
-    // not have that offset. It helps if recovery rebuilt the leader epochs without the corrupt batches.
+    // Prepare two requests that differ in their witness: the offset and leader epoch by which the other replica checks
+    // that both logs have the same history. The first uses the range's last offset. The second uses the offset after
+    // the range, which helps if recovery rebuilt this log's leader epochs without the corrupt batches. It is tried
+    // second because the other replica may not have that offset.
     let requests = [Offset::new(end.get() - 1), end].map(|offset| RangeFetch {
         partition: key,
         offsets: damage.offsets.start..end,
@@ -247,8 +250,8 @@ async fn repair_piece(
     let mut failure = Failure::Lost("no other replica has the range intact");
     for (other, request) in attempts(&others, &requests, is_complete) {
         let fetch = |request| fetch(node, partition, other, request);
-        // The removal offset never passes a replica that has all committed records, so two such replicas need not
-        // compare their compaction state.
+        // Skip the comparison of compaction states if both replicas have all committed records. That is safe because
+        // tombstones are never removed beyond the progress of such a replica.
         let compacted = if is_complete(&other) && is_complete(&node.config.node_id) {
             Compacted::MIXES_WITH_ANY
         } else {
@@ -280,7 +283,8 @@ async fn repair_piece(
 }
 
 /// Orders the attempts so that the replicas with all committed records get every request before any other replica gets
-/// one. If this log's epochs are wrong, another replica might match them with records that were never committed.
+/// one. The other replicas are riskier: if this log's leader epochs are wrong, such a replica might match them and
+/// supply records that were never committed.
 fn attempts<'a, R>(
     others: &[NodeId],
     requests: &'a [R],

@@ -11,7 +11,8 @@ use chronik_controller::MetadataImage;
 use crate::broker::Broker;
 use crate::replica::partition::Partition;
 
-/// The longest delay before the first check. As in Kafka, the delay leaves start-up to more urgent work.
+/// The longest delay before the first check. As in Kafka, the first check is delayed so that it does not compete with
+/// more urgent work at start-up.
 const FIRST_MAX: Duration = Duration::from_secs(30);
 
 /// The pause after a pass that was triggered by a lack of disk space.
@@ -23,7 +24,8 @@ const EVICTED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The shortest pause between two checks for expired producers.
 const EXPIRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// Expires idle producers as often as retention runs, or four times per `producer.id.expiration.ms`.
+/// Expires idle producers periodically: as often as retention runs, or four times per `producer.id.expiration.ms` if
+/// that is more often.
 pub(crate) async fn expire_producers(node: &Broker) {
     let logs = node.replicas.logs();
     let interval = node.config.retention_check_interval;
@@ -81,8 +83,8 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
         }
         tokio::task::coop::consume_budget().await;
     }
-    // One checkpoint covers all waiting partitions. Without it, a partition that gets no more writes would keep its
-    // segments for ever.
+    // Some segments can be deleted only after a checkpoint, so run one for all those partitions. Otherwise a partition
+    // that gets no more writes would keep its segments for ever.
     if !waiting.is_empty() && node.replicas.checkpoint(&waiting).await.is_ok() {
         for partition in waiting {
             apply(node, &partition).await;
@@ -92,7 +94,8 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
 
 /// Applies retention to a partition. Returns whether more can be deleted after a checkpoint.
 async fn apply(node: &Broker, partition: &Partition) -> bool {
-    // Without a trusted clock no record is too old; retention by size still applies.
+    // If the wall clock is not trusted, use time zero so that no record expires by age. Retention by size still
+    // applies.
     let now = node.env.clock.trusted_wall().unwrap_or_default();
     let has_rolled = partition.roll_if_in_reserve().unwrap_or_else(|error| {
         tracing::warn!(

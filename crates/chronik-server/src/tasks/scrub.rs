@@ -1,7 +1,7 @@
 //! The scrub: one task that verifies all segments and indexes of the node at a limited rate.
 //!
-//! Segments that a read, a compaction or start-up suspects of damage come first, even while the periodic scrub is off.
-//! Out of scope: the checks (`chronik-log`), and repairs (`repair`).
+//! A read, a compaction or start-up may report a segment as possibly damaged. Such segments are verified first, even
+//! while the periodic scrub is off. Out of scope: the checks (`chronik-log`), and repairs (`repair`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,13 @@ const FIRST_PASS_MAX: Duration = Duration::from_secs(15);
 const PASS_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The minimum rate for a suspected segment. It is high because reads are slow until the segment's index is rebuilt.
 const SUSPECTED_BYTES_PER_SECOND: u64 = 64 << 20;
-/// The bytes that opening a segment is charged as, so that the rate also limits a scrub of many small segments.
+/// The bytes that are charged to the rate limit for opening a segment, so that the limit also slows a scrub of many
+/// small segments.
 const SEGMENT_COST_BYTES: u64 = 64 << 10;
 
 /// Runs until it is aborted.
 pub(crate) async fn run(node: Arc<Broker>) {
-    // The logs have their topics' settings once the node is ready.
+    // Wait until the node is ready, because only then do the logs have their topics' settings.
     node.health.reached(Stage::Ready).await;
     let rate = node.config.scrub_bytes_per_second;
     let interval = node.config.scrub_interval;

@@ -42,7 +42,7 @@ pub(crate) async fn maintain(shares: Arc<Shares>) {
             if !unsaved.is_empty() && saving.insert(group.id.clone()) {
                 let shares = &shares;
                 saves.push(async move {
-                    // A failure is retried in a later round.
+                    // A failure is ignored, because a later tick retries the save.
                     shares.save(&group.id, &unsaved).await;
                     group.id.clone()
                 });

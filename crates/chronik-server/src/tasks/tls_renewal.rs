@@ -1,9 +1,9 @@
-//! Checks changed TLS files, and starts using them only if no node and no client would be unable to connect.
+//! Checks changed TLS files, and starts using them only if every node and client could still connect.
 //!
 //! The trust store is checked first and the key store separately afterwards, so that a new CA and a certificate that it
-//! has signed may arrive together. For the internal listener, the other brokers verify the certificates. If a broker
-//! does not respond, this node's own stores are used in its place. Out of scope: the trust stores of clients, which a
-//! node cannot know.
+//! has signed may arrive together. For the internal listener, the other brokers are requested to verify the
+//! certificates. If a broker does not respond, this node does that check with its own stores. Out of scope: the trust
+//! stores of clients, which a node cannot know.
 
 use std::sync::Arc;
 
@@ -89,8 +89,9 @@ async fn renew_key_store(
     };
     let current = listener.context.stores();
     if next.chain() != current.chain() {
-        // A certificate that the other nodes reject is likely to fail for clients too. So a listener that shares its
-        // key store with the internal listener follows that listener, which is checked first.
+        // If this listener shares its key store with the internal listener, keep the old certificate until the internal
+        // listener has accepted the new one. A certificate that the other nodes reject is likely to fail for clients
+        // too. The internal listener is checked first.
         let internal = broker.security.tls.context(INTERNAL_LISTENER);
         if let Some(internal) = internal.filter(|_| listener.name != INTERNAL_LISTENER)
             && internal
@@ -127,7 +128,8 @@ async fn check_with_peers(
             format!("for {verifier}, the new certificate {why}")
         }
     };
-    // Here and below, the new certificate is not rejected for a fault that the current certificate has too.
+    // Reject the new certificate only for problems that the current certificate does not have as well. The same rule
+    // applies to this node's own check below.
     if objections(&verdicts).next().is_some() {
         let host = candidate.host.clone();
         let chain = current.chain().to_vec();

@@ -24,7 +24,8 @@ use crate::coordinator::MarkerSource;
 
 /// The result of one of the sender's background tasks.
 enum Event {
-    /// The next prepared transactions of a source; `None` if the source has ended.
+    /// The next prepared transactions of the coordinator shard with this source number; `None` if the shard has
+    /// stopped.
     Prepared(u64, Option<Vec<PreparedTransaction>>),
     Sent(MarkerBatch, Vec<ErrorCode>),
     Completed,
@@ -71,8 +72,8 @@ pub(crate) async fn run(node: Arc<Broker>) {
 }
 
 impl MarkerSender {
-    /// Updates the sources from the coordinator's shards. These are current, because the coordinator applies a metadata
-    /// change before its image is published.
+    /// Updates `sources` to the coordinator shards that this node serves. The list of shards is up to date, because the
+    /// coordinator applies a metadata change before its image is published.
     fn follow_metadata(&mut self) {
         let served = self.node.transactions.marker_sources();
         self.sources.retain(|number, source| {
@@ -102,7 +103,8 @@ impl MarkerSender {
             Event::Prepared(number, Some(transactions)) => self.add(number, transactions),
             Event::Prepared(number, None) => {
                 self.queue.cancel(number);
-                // A shard that is loaded again after a repair has a new handle.
+                // Refresh the sources, because the shard may have been reloaded after a repair, and then has a new
+                // handle.
                 self.follow_metadata();
             }
             Event::Sent(batch, codes) => {
@@ -237,8 +239,9 @@ async fn send(node: &Arc<Broker>, leader: NodeId, batch: &MarkerBatch) -> Vec<Er
     codes
 }
 
-/// Confirms that a batch's partitions are deleted. A partition that this node's metadata lacks may instead be new, and
-/// already known to its leader, so it counts as deleted only after a read barrier.
+/// Confirms that the partitions of a marker batch were deleted. A partition can also be missing from this node's
+/// metadata because it is new and the metadata lags. So a partition counts as deleted only if it is still missing after
+/// a read barrier.
 async fn confirm_deleted(node: &Arc<Broker>, batch: &MarkerBatch) -> Vec<ErrorCode> {
     if !node.confirm_metadata().await {
         return Vec::new();

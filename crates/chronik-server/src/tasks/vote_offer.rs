@@ -12,8 +12,8 @@ use crate::telemetry::health::Stage;
 const RETRY: Duration = Duration::from_millis(500);
 const TIMEOUT_MS: i32 = 5_000;
 
-/// Runs for ever. The node becomes a voter this way at most once per process, so that a later recovery of the quorum is
-/// not undone.
+/// Requests voter status if needed, and then waits for ever. A process stops requesting once it has become a voter, so
+/// that it does not undo a later quorum recovery that removes it.
 pub(crate) async fn run(node: Arc<Broker>) {
     let me = node.config.node_id;
     let clock = &node.env.clock;
@@ -42,8 +42,8 @@ fn is_undecided(node: &Broker) -> bool {
     !votes && intent.vote.is_none() && intent.takes_replicas()
 }
 
-/// Whether adding this voter would make the quorum less available. A quorum of two stops when either voter does, so a
-/// single voter stays alone until a third can be added too.
+/// Whether adding this voter would make the quorum less available. A quorum of two stops when either voter fails, so if
+/// three or more voters are listed, a second voter is added only once a third can be added too.
 fn would_weaken_quorum(node: &Broker) -> bool {
     let listed = &node.config.voters;
     let image = node.image();

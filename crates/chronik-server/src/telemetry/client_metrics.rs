@@ -1,8 +1,8 @@
 //! The metrics that clients push to this node (KIP-714): the latest payload of each client instance.
 //!
-//! Upholds invariant I14: the instances share a memory limit, at which the least recently active one is evicted.
-//! A client without a subscription has no entry.
-//! Out of scope: decoding, which the console does, and a timer: each request and report removes expired entries.
+//! Upholds invariant I14: the instances share a memory limit, and the least recently active instance is evicted when it
+//! is reached. A client without a subscription has no entry. There is no expiry timer: each request and report removes
+//! the expired entries. Out of scope: decoding the payloads, which the console does.
 
 mod instance;
 mod subscriptions;
@@ -75,7 +75,8 @@ pub(crate) enum Rejection {
 #[derive(Debug, Default)]
 struct Table {
     instances: BTreeMap<Uuid, Box<Instance>>,
-    /// Each index has one entry for each instance.
+    /// The instances, ordered by their last activity. This index and `by_expiry` have exactly one entry for each
+    /// instance.
     by_activity: BTreeSet<(Instant, Uuid)>,
     by_expiry: BTreeSet<(Instant, Uuid)>,
     /// The sum of the instances' sizes.

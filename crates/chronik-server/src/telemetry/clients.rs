@@ -1,7 +1,7 @@
 //! Tracks the clients of a node: their open connections, the usage of their closed connections, and their faults.
 //!
-//! A request updates only its own connection's entry, under a lock that it shares only with reports. Upholds invariant
-//! I14: the size of an entry is bounded, and so is the size of the table of departed clients.
+//! A request updates only its own connection's entry, so it contends for that lock only with reports. Upholds invariant
+//! I14: the size of an entry is bounded, and so is the size of the table of disconnected clients.
 
 mod departed;
 mod report;
@@ -50,7 +50,7 @@ struct Table {
     next_id: u64,
     open: BTreeMap<u64, Arc<Mutex<Entry>>>,
     departed: Departed,
-    /// The start times of the current and the previous measurement round.
+    /// The start times of the current and the previous round, which is the interval over which rates are measured.
     rounds: [Instant; 2],
 }
 
@@ -77,11 +77,11 @@ pub(crate) struct ClientRequest<'a> {
 struct Entry {
     client: Client,
     usage: Usage,
-    /// The latest group id that the connection's requests named. `transactional_id` is kept in the same way.
+    /// The last group id in the connection's requests. Likewise, `transactional_id` is the last transactional id.
     group: String,
     transactional_id: String,
     was_fenced: bool,
-    /// The number of OffsetCommit requests in the current round.
+    /// The number of OffsetCommit requests in the current measurement interval.
     commits: u64,
 }
 
@@ -185,7 +185,7 @@ impl Clients {
         self.0.faults.lock().findings(self.now())
     }
 
-    /// Returns the wall-clock time together with the length of a round.
+    /// Returns the wall-clock time together with the length of a measurement interval.
     pub(crate) fn now(&self) -> Now {
         Now {
             ms: self.0.clock.wall().as_millis(),
@@ -219,8 +219,8 @@ impl ClientActivity {
             ..
         } = &mut *self.entry.lock();
         *commits += u64::from(request.api_key == ApiKey::OffsetCommit);
-        // The identity is updated at the first request of each API. That covers a login, because the first request
-        // after it always uses an API that was not allowed before.
+        // Update the client's identity only at its first request of each API. This also picks up the principal after a
+        // login, because the next request always uses an API that was not allowed before the login.
         if usage.count_request(request.api_key, request.version, request.bytes, request.at) {
             client.principal = request.principal.clone();
             client.client_id = cut(request.client_id, TEXT_CHARS_MAX);

@@ -1,5 +1,6 @@
-//! The backlog of a replica that is not in sync. This file chooses the throttles that apply to the backlog, and syncs a
-//! `quorum-memory` follower's backlog to disk before the follower joins the ISR (I1).
+//! The backlog of a replica that is not in sync: the committed records that it still has to fetch. This file chooses
+//! the throttles that apply to the backlog. In `quorum-memory`, it also syncs a follower's backlog to disk before the
+//! follower joins the ISR (I1).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +54,9 @@ impl Partition {
         self.lock().leader().ok()?.follower_progress(follower)
     }
 
-    /// On the follower: whether the records in `part` were committed without this replica. Call this before appending
-    /// them. It is never true for an in-sync follower, which has every record below the high watermark.
+    /// On the follower: whether the records in `part` were committed before this replica had them. Call this before
+    /// appending them. The result is never true for an in-sync follower, because it has every record below the high
+    /// watermark.
     pub(crate) fn receives_backlog(&self, part: &ReplicaFetchPartition) -> bool {
         !part.records.is_empty() && Some(self.log.offsets().log_end) < part.answer.high_watermark
     }
@@ -71,7 +73,8 @@ impl Partition {
         }
     }
 
-    /// Counts received bytes that were committed without this replica as a [`Transfer::CatchUp`].
+    /// Adds `bytes` of received backlog to the [`Transfer::CatchUp`] meter. The backlog is the records that were
+    /// committed before this replica had them.
     pub(crate) fn count_backlog(&self, bytes: usize, now: Instant) {
         self.replication.bulk.record(Transfer::CatchUp, now, bytes);
     }
@@ -98,8 +101,9 @@ impl Partition {
         }
     }
 
-    /// Called when the follower has a new leader or has truncated its log. `is_added` means that the replica has never
-    /// been in sync, so all its records are backlog, including those from before a restart.
+    /// Restarts the sync of the backlog after the follower has changed its leader or truncated its log. `is_added`
+    /// means that a reassignment is adding this replica. Such a replica has never been in sync, so all its records
+    /// count as backlog, including those from before a node restart.
     pub(super) fn restart_backlog_sync(self: &Arc<Self>, state: &mut State, is_added: bool) {
         let may_have_backlog = is_added
             && self.log.durability() == Durability::QuorumMemory

@@ -1,7 +1,8 @@
-//! A partition's part in removing tombstones and markers safely, and the rebuild of a stale replica
-//! (decision 0032).
+//! Decides when a partition may safely remove tombstones and transaction markers, and rebuilds a stale replica from its
+//! leader (decision 0032).
 //!
-//! Upholds invariants I8 and I11. Out of scope: the rules (`chronik-replication`) and the files (`chronik-log`).
+//! Upholds invariants I8 and I11. Out of scope: the rules for removal (`chronik-replication`) and the log's files
+//! (`chronik-log`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,16 +27,16 @@ pub(super) struct Cleanup {
     announced: Offset,
     /// How often this process has begun to replace the log's records.
     pub(super) rebuilds: u64,
-    /// Whether the rebuild may fetch now. Rebuilds take turns, which `tasks::rebuilds` assigns.
+    /// Whether the rebuild may fetch now. The rebuilds of a node take turns, and `tasks::rebuilds` assigns the turns.
     has_turn: bool,
-    /// The size of the last records that the rebuild dropped for lack of disk space.
+    /// The size of the last fetch response that the rebuild discarded for lack of disk space.
     refused_bytes: u64,
     /// On the leader: the offset from which the backup needs the tombstones and markers, and the time of the backup's
     /// last progress.
     pub(super) backup_hold: (Offset, Instant),
 }
 
-/// A change of the log during which the follower does not fetch.
+/// A step of a rebuild that changes the log. The follower does not fetch while a step runs.
 #[derive(Clone, Copy)]
 pub(super) enum RebuildStep {
     Adopt(Offset),
@@ -53,7 +54,7 @@ impl Partition {
         }
     }
 
-    /// Whether this replica still has the old log of a rebuild.
+    /// Whether a rebuild is in progress. A replica keeps its old log until the rebuild has finished.
     pub(crate) fn is_rebuilding(&self) -> bool {
         self.log.cleanup_offsets().has_old_log
     }
@@ -63,8 +64,8 @@ impl Partition {
         self.log.old_log_size()
     }
 
-    /// Returns the size of a rebuild's new log, and the size of the last records that it dropped for lack of disk
-    /// space. Returns `None` while there is no leader to fetch from.
+    /// Returns the size of a rebuild's new log, and the size of the last fetch response that the rebuild discarded for
+    /// lack of disk space. Returns `None` while there is no leader to fetch from.
     pub(crate) fn rebuild_progress(&self) -> Option<(u64, u64)> {
         let state = self.lock();
         state.source.as_ref().filter(|_| !self.log.is_offline())?;
@@ -89,8 +90,9 @@ impl Partition {
         waits
     }
 
-    /// Whether a rebuild must drop a response with `bytes` of records. The leader's log may be larger than
-    /// the old one, so a rebuild can also run out of space during its turn.
+    /// Whether a rebuild must discard a fetch response with `bytes` of records, because it is not this rebuild's turn
+    /// or the records do not fit on the disk. Space can run out during a turn, because the leader's log may be larger
+    /// than this replica's old log.
     pub(super) fn must_drop_rebuild_response(&self, state: &mut State, bytes: usize) -> bool {
         if bytes > 0 && state.cleanup.has_turn && self.is_rebuilding() {
             let bytes = bytes as u64;
@@ -114,7 +116,7 @@ impl Partition {
         state.leader().is_ok() && state.cleanup.is_held
     }
 
-    /// Whether this node has a store, and the topic has not opted out.
+    /// Whether the partition is backed up: this node has a backup store, and the topic has not opted out.
     pub(crate) fn is_backed_up(&self) -> bool {
         self.lock().rules.backup_wait_max.is_some()
     }
@@ -124,15 +126,16 @@ impl Partition {
         self.lock().cleanup.backup_hold = (offset, self.replication.clock.now());
     }
 
-    /// Lowers the backup's hold to `offset`. Unlike [`Self::hold_removal`], this records no progress, so the hold's
-    /// timeout is not extended.
+    /// Makes the log keep tombstones and markers for the backup from `offset` on, if that is below the current hold.
+    /// Unlike [`Self::hold_removal`], this does not count as backup progress, so the hold's timeout is not extended.
     pub(crate) fn lower_removal_hold(&self, offset: Offset) {
         let held = &mut self.lock().cleanup.backup_hold.0;
         *held = offset.min(*held);
     }
 
-    /// Returns the offset from which tombstones and markers are kept for the backup. The hold on a stuck backup times
-    /// out, like the hold on an absent replica, and the backup then uploads the whole log again.
+    /// Returns the offset from which tombstones and markers are kept for the backup. Returns `None` if there is no
+    /// backup, or if it has made no progress within its timeout. As with an absent replica, the log then stops waiting,
+    /// and the backup must upload the whole log again.
     fn backup_hold(&self, state: &State) -> Option<Offset> {
         let timeout = state.rules.backup_wait_max?;
         let (offset, since) = state.cleanup.backup_hold;
@@ -224,7 +227,8 @@ impl Partition {
 
     /// On the follower: returns the rebuild step, if any, that must run before the records of a response are appended.
     pub(super) fn step_before_append(&self, notice: &CleanupNotice) -> Option<RebuildStep> {
-        // The leader's metadata may be ahead of this node's.
+        // A cleanup notice shows that the cluster supports coordinated cleanup. Enable it now, because this node's
+        // metadata may lag behind the leader's.
         self.replication.enable_cleanup();
         let offsets = self.log.offsets();
         match notice.step(self.compacted(), offsets.log_start..offsets.log_end) {
@@ -325,9 +329,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Called between [`Self::stop_following`] and [`Self::lead`]. Only an unclean election chooses a replica that is
-    /// being rebuilt. That replica leads with its old log, unless the new log has overtaken it. Returns whether the
-    /// replica may lead.
+    /// Chooses the log to lead with if a rebuild is in progress, and returns whether the replica may lead. Only an
+    /// unclean election chooses a replica during its rebuild. That replica restores its old log, unless the new log has
+    /// overtaken it. Call this between [`Self::stop_following`] and [`Self::lead`].
     pub(crate) async fn prepare_to_lead(&self) -> bool {
         if self.is_rebuilding() && !self.log.is_offline() {
             let _guard = self.changing.lock().await;
@@ -358,8 +362,8 @@ impl Partition {
         }
         let log_end = self.log.offsets().log_end;
         if self.compacted().removal > log_end {
-            // An incomplete replica will append new records below its removal offset, so that offset is lowered. If
-            // this fails, the followers are rebuilt.
+            // Lower the removal offset to the log end offset, because this incomplete replica would otherwise append
+            // new records below its removal offset. A failure is ignored: the followers are then rebuilt.
             let _ = self.log.set_removal_offset(log_end).await;
         }
         true

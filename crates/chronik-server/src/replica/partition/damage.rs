@@ -20,7 +20,7 @@ impl Partition {
     /// Reports that a read at `offset` has failed, which starts a repair. Returns the corrupt range
     /// there, if one is found. May wait for the disk.
     pub(crate) fn report_corrupt(&self, offset: Offset) -> Option<Finding> {
-        // If the log cannot be read now, the caller's next attempt reports it.
+        // An error is ignored: if the log cannot be read now, the caller's next failed read reports the damage again.
         let _ = self.log.locate_damage(offset);
         self.log.finding_at(offset)
     }
@@ -64,9 +64,9 @@ impl Partition {
         }))
     }
 
-    /// Raises the removal offset to that of a repair's source replica. The source's batches may lack tombstones and
-    /// markers below `removal`, and so will this log once they are written. The repair stores the offset before it
-    /// writes the batches.
+    /// Raises the removal offset to `removal`, the removal offset of the replica that supplies a repair. That replica's
+    /// batches may lack tombstones and markers below `removal`, so this log may lack them too after the repair. The
+    /// repair persists the offset before it writes the batches.
     pub(crate) fn note_source_removal(&self, removal: Offset) {
         self.log.raise_removal_offset(removal);
     }

@@ -1,4 +1,4 @@
-//! A leader's information about records that were deleted, or soon will be, before a group has read them.
+//! Tracks, on the leader, the records that were deleted or will soon be deleted before a consumer group has read them.
 
 use chronik_findings::Now;
 use chronik_findings::disk::{HORIZON_MS, TopicUsage};
@@ -8,15 +8,15 @@ use chronik_types::{Offset, Timestamp};
 use super::Partition;
 
 const MISSES_MAX: usize = 16;
-/// How many diagnostics rounds a miss is remembered. This is long because a consumer that has skipped to the log end
-/// commits only after the next record arrives.
+/// For how many runs of the diagnostics a miss (a fetch below the log start offset) is remembered. The time is long
+/// because a consumer that has skipped to the log end commits only after the next record arrives.
 const MISS_ROUNDS: i64 = 120;
 
 /// The deletions and out-of-range fetches seen since this node became the leader.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// The records before this offset are not known to have been deleted by retention. `None` until the start of a
-    /// tiered log is known.
+    /// Deletions below this offset are not attributed to retention, because a request made them or they precede this
+    /// leadership. `None` until the log start offset of a tiered log is known.
     trimmed: Option<Offset>,
     /// The fetches below the log start offset, each with its time in milliseconds, newest first.
     misses: Vec<(i64, Miss)>,
@@ -32,7 +32,8 @@ impl Deletions {
 }
 
 impl Partition {
-    /// Records that a request, and not retention, deletes the records before `start`.
+    /// Notes that the records before `start` are deleted on request, so that diagnostics do not attribute their
+    /// deletion to retention.
     pub(crate) fn note_trim(&self, start: Offset) {
         let trimmed = &mut self.deletions.lock().trimmed;
         *trimmed = Some(start).max(*trimmed);

@@ -63,7 +63,8 @@ impl<'a> View<'a> {
             log,
             log_start: offsets.log_start,
             log_end: offsets.log_end,
-            // In `quorum-memory` the log's durable end is not a synced offset.
+            // Only `quorum-fsync` reports a durable end, because in `quorum-memory` that offset does not mean that the
+            // records are synced.
             durable_end: (log.durability() == Durability::QuorumFsync)
                 .then_some(offsets.durable_end),
             last_epoch: (offsets.log_end > offsets.log_start)
@@ -114,12 +115,14 @@ impl Partition {
         if !BrokenVariant::CommittedForgotten.is_active() {
             committed = committed.max(state.high_watermarks.take(&self.log));
         }
-        // A node that was down while the partition was reassigned away and back still has its old log. Its high
-        // watermark is outdated, so any records that the leader lacks may be truncated.
+        // A replica that is being added treats no records as committed, so that it may truncate any records that the
+        // leader lacks. It can have an old log with an outdated high watermark, if its node was down while the
+        // partition was reassigned away and back.
         let known = if registration.adding.contains(&self.replication.node) {
             Offset::ZERO
         } else {
-            // A reset at the end of the last epoch can leave the log end offset below the old high watermark.
+            // Cap the offset at the log end offset, because a log reset at the end of the last leader epoch can leave
+            // the log end below the old high watermark.
             committed.min(self.log.offsets().log_end)
         };
         state.leave(self.key());
@@ -179,7 +182,8 @@ impl Partition {
             return NextFetch::Elsewhere;
         };
         if self.log.is_offline() {
-            // A damaged log must not fetch, or it would join the ISR of an empty partition.
+            // An offline log must not fetch: if the partition is empty, the fetch would add this damaged replica to the
+            // ISR.
             return NextFetch::Later;
         }
         if self.waits_for_turn(&state) {
@@ -233,7 +237,8 @@ impl Partition {
             return AfterFetch::Changing;
         };
         let view = View::new(&self.log);
-        // A stream is contiguous, so the response continues at the current log end offset.
+        // Reconstruct the fetch position from the current log end offset. This is valid because the responses of a
+        // stream are contiguous.
         let Some(request) = view.with(|log| follower.next_fetch(now, log)) else {
             return AfterFetch::Changing;
         };
@@ -278,8 +283,8 @@ impl Partition {
                 } else {
                     Err(NotAppended::NoSpace)
                 };
-                // This also runs after a failed append, because adopting the leader's log start offset frees disk
-                // space.
+                // Update the follower's offsets even after a failed append, because adopting the leader's log start
+                // offset frees disk space.
                 let progress = View::new(&self.log).with(|log| follower.on_changed(log));
                 let after = match appended {
                     Ok(()) => AfterFetch::Appended,
@@ -337,10 +342,10 @@ impl Partition {
         })
     }
 
-    /// Whether the disk has space for the records. With a full disk, a follower accepts the same as a leader: internal
-    /// topics, markers, and the records of compacted topics, which may be tombstones. While too few other replicas have
-    /// space, it also accepts the records that the leader appended before it learned of the full disk. Otherwise no
-    /// marker after those records could be committed.
+    /// Whether the disk has space for the records. With a full disk, a follower accepts the same records as a leader:
+    /// internal topics, markers, and the records of compacted topics, which may be tombstones. While too few other
+    /// replicas have space, the follower also accepts ordinary records, which the leader appended before it learned of
+    /// the full disk. Refusing those would keep every later marker from being committed.
     fn has_disk_space(
         &self,
         records: &Bytes,
@@ -368,10 +373,11 @@ impl Partition {
         if progress.log_start > self.log.stable_view(progress.high_watermark).log_start {
             let partition = Arc::clone(self);
             let source = state.source.clone();
-            // The log start offset moves before consumers are woken, because the records below it were never compared
-            // with the leader's (I2). The task below logs a failure.
+            // Move the log start offset before waking consumers. They must not read the records below it, because those
+            // were never compared with the leader's log (I2). An error is ignored here, because the task below logs it.
             let _ = self.log.begin_log_start(progress.log_start);
-            // A DeleteRecords request may be waiting until all replicas have made the new log start offset durable.
+            // Make the new log start offset durable and report it to the leader, because a DeleteRecords request may be
+            // waiting for all replicas to do so.
             chronik_io::task::spawn(async move {
                 match partition.log.set_log_start(progress.log_start).await {
                     Ok(_) => {
@@ -403,7 +409,7 @@ impl Partition {
     ) -> AfterFetch {
         // The guard is taken under the partition's lock, so that a role change waits for the truncation.
         let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
-            // The log is changing its durability. The next fetch gets the same response.
+            // A change of the log's durability holds the guard. Pause and retry: the next fetch gets the same response.
             return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
         };
         let partition = Arc::clone(self);

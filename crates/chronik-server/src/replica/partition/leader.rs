@@ -105,8 +105,8 @@ impl Partition {
             });
         }
         if let Some(last) = begin.last_fetched_epoch {
-            // The leader records its epoch before it serves fetches, so the follower's epoch is never above the last
-            // epoch in this log.
+            // The leader adds its own epoch to the log before it serves fetches, so the follower's last epoch is never
+            // above the last epoch in this log.
             let (epoch, end_offset) = self
                 .log
                 .epoch_end(last)
@@ -118,7 +118,8 @@ impl Partition {
                 high_watermark: offsets.high_watermark,
             };
             if end_offset < offsets.log_end && self.yields_to(&mut state, &longer) {
-                // The follower fetches again, and truncates nothing meanwhile.
+                // Respond with an error instead of the diverging offset, so that the follower keeps its extra records
+                // and fetches again.
                 return Err(ReplicaFetchError::Code(ErrorCode::NotLeaderOrFollower));
             }
             let diverges = epoch < last || end_offset < offsets.log_end;
@@ -128,9 +129,10 @@ impl Partition {
         }
         let node = handle.node;
         let broker_epoch = handle.broker_epoch;
-        // An empty log has no epoch to compare. After an unclean election, the follower may have deleted offsets at
-        // which this leader has acknowledged different records. It would never fetch those (I1), so it restarts at the
-        // leader's log start offset.
+        // Make an empty follower restart at the leader's log start offset if it may have deleted too much. An empty log
+        // has no epoch, so the divergence check above does not apply. After an unclean election, this leader may have
+        // acknowledged new records at offsets that the follower has already deleted, and the follower would never fetch
+        // them (I1).
         let has_deleted_more =
             offsets.log_start == offsets.log_end && offsets.log_start > log_start;
         if has_deleted_more && state.had_unclean_election && !state.leader()?.counts_on(node) {
@@ -146,8 +148,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Hands the leadership to a follower with a longer log, if this log may have lost the extra records and no unclean
-    /// election explains the difference.
+    /// Hands the leadership to a follower with a longer log if this log may have lost the extra records. This does not
+    /// apply after an unclean election, which explains the difference. Returns whether this node yields.
     fn yields_to(&self, state: &mut State, longer: &LongerLog) -> bool {
         let now = self.replication.clock.now();
         let live = self.replication.all_live_brokers();
@@ -175,7 +177,8 @@ impl Partition {
     /// The fetch offset for an empty follower: the base offset of the batch that contains the log start offset.
     pub(crate) fn replication_start(&self, log_start: Offset) -> Offset {
         let end = self.log.offsets().log_end;
-        // Most logs start at zero, which needs no read.
+        // Find the first batch only if the log start offset may be inside it. Most logs start at zero, so they need no
+        // read.
         let may_be_inside = Offset::ZERO < log_start && log_start < end;
         let read = may_be_inside.then(|| self.log.read(log_start, 1, end, true));
         // An error is ignored here, because the follower's first read reports it.
@@ -295,7 +298,7 @@ impl Partition {
         self.with_leader(|leader| {
             leader.check(self.replication.clock.now(), &|n| live.get(&n).copied())
         });
-        // DeleteRecords does not wait for a fenced broker.
+        // Wake the waiting DeleteRecords requests, because they do not wait for a broker that is now fenced.
         self.lock().deletions.notify_waiters();
     }
 
@@ -330,7 +333,8 @@ impl Partition {
     }
 
     /// Returns the brokers that may join the ISR. `isr` is the new ISR, if one is about to be applied. A broker with a
-    /// full disk may join only an ISR that is too small without it, because markers need `min.insync.replicas` too.
+    /// full disk may join only while the ISR is below `min.insync.replicas`, because transaction markers cannot be
+    /// committed below that size.
     pub(super) fn isr_candidates(&self, state: &mut State, isr: Option<&[NodeId]>) -> LiveBrokers {
         let min_isr = state.rules.min_isr.0;
         let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
@@ -341,8 +345,8 @@ impl Partition {
         }
     }
 
-    /// Whether committing new records would need a follower's disk reserve, which is kept for writes and transactions
-    /// in progress.
+    /// Whether new records could only be committed by using the disk reserve of a follower with a full disk. The
+    /// reserve is kept for writes and transactions that are already in progress.
     pub(crate) fn needs_full_follower(&self) -> bool {
         let full = self.replication.full_brokers();
         if full.is_empty() {
@@ -365,7 +369,8 @@ impl Partition {
             let effects = event(leader);
             self.apply_effects(&mut state, effects);
             if !state.throttled.is_empty() {
-                // The high watermark may now wait for a throttled follower.
+                // Make the follower sessions check the partition again, because a throttled follower is no longer
+                // throttled once the high watermark waits for it.
                 state.mark_followers();
             }
         }
@@ -388,8 +393,8 @@ impl Partition {
         let Some(next) = leader.next_check() else {
             return;
         };
-        // The deadline only moves earlier, because otherwise every append would move it. A check that comes too early
-        // is cheap.
+        // Only move the deadline earlier. Moving it later as well would update the timer queue on every append, while a
+        // check that runs too early is cheap.
         if state.isr_check_at.is_none_or(|at| next < at) {
             let deadlines = &self.replication.deadlines;
             deadlines.set(state.isr_check_at, next, self.key());

@@ -24,7 +24,7 @@ pub(crate) struct ReadRequest {
     /// Whether the first batch is returned even if it exceeds `max_bytes` (KIP-74).
     pub(crate) at_least_one: bool,
     pub(crate) isolation: IsolationLevel,
-    /// Whether the records must be in memory, and not a file region.
+    /// Whether the records must be copied into memory, instead of being returned as a file region.
     pub(crate) is_copied: bool,
 }
 
@@ -99,8 +99,8 @@ impl Records {
 }
 
 impl Partition {
-    /// Reads at least one batch as it is stored, for a coordinator that replays the log up to an offset
-    /// that it knows to be committed. May wait for the disk.
+    /// Reads at least one batch exactly as it is stored. A coordinator uses this to replay the log, and must know that
+    /// `offsets` are committed. May wait for the disk.
     pub(crate) fn read_for_replay(
         &self,
         offsets: Range<Offset>,
@@ -183,7 +183,7 @@ impl Partition {
     }
 
     /// Reads committed batches, up to the high watermark or the last stable offset in `positions`. Cold reads are
-    /// charged to the throttle, for which the caller has already waited.
+    /// charged to `throttle`. This method does not wait for the throttle, because the caller has already done so.
     pub(crate) async fn read(
         &self,
         request: ReadRequest,
@@ -217,11 +217,13 @@ impl Partition {
             && !self.log.is_recent(from)
         {
             if self.log.is_journal_busy() {
-                // Producers that wait for a slow sync send nothing, so a busy journal also counts as write activity.
+                // Report a busy journal to the throttle as write activity. Producers send nothing while they wait for a
+                // slow sync, so they would otherwise appear idle.
                 throttle.note_write(self.replication.clock.now());
             }
             throttle.spend(records.len());
-            // A read from the disk starts the read-ahead. The hint below keeps the read-ahead in front of the consumer.
+            // Read ahead if the next records are not in the page cache. A read from the disk has started the
+            // read-ahead, and this hint keeps it in front of the consumer.
             let ahead = 2 * records.len();
             if let Records::ZeroCopy(region) = records
                 && self.log.needs_device(region.next_offset(), ahead)
@@ -239,8 +241,8 @@ impl Partition {
             read => read,
         };
         match read {
-            // The records were evicted or deleted since the fetch checked the partition. The fetch's next check finds
-            // out which of the two happened.
+            // The records were evicted or deleted after the fetch checked the partition. Return no records, so that the
+            // fetch checks again and finds out which of the two happened.
             Err(ReadError::OutOfRange { log_start, .. })
                 if from < log_start && self.tiering().is_some() =>
             {
@@ -250,8 +252,8 @@ impl Partition {
         }
     }
 
-    /// Abandons a slow read when the leader changes, so that a consumer that waits for a hanging disk moves to the new
-    /// leader.
+    /// Runs `read`, but abandons it if the leader epoch changes. A consumer that waits for a hanging disk then gets an
+    /// error and moves to the new leader.
     async fn within_epoch<T>(
         &self,
         epoch: LeaderEpoch,
@@ -341,9 +343,9 @@ impl Partition {
         region.map_or(records, Records::ZeroCopy)
     }
 
-    /// Reads batches for a follower, at least one. A follower that receives a corrupt batch begins a new
-    /// stream, so the first read of a stream (`has_sent` is false) is always verified in full. Later
-    /// reads of recent appends leave the CRC to the follower.
+    /// Reads at least one batch for a follower. The first read of a stream (`has_sent` is false) is verified in full,
+    /// while later reads of recent appends leave the CRC check to the follower. Damage on this node's disk is still
+    /// found, because a follower that receives a corrupt batch begins a new stream.
     pub(crate) async fn read_for_follower(
         &self,
         offsets: Range<Offset>,

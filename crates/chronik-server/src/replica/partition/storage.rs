@@ -127,7 +127,8 @@ impl Partition {
     }
 
     /// Rolls an internal topic's active segment while the disk is full, so that compaction can reach the newest
-    /// records. Internal topics keep growing into the disk reserve. Returns whether a checkpoint is needed for that.
+    /// records. This is needed because internal topics keep growing into the disk reserve. Returns whether it rolled;
+    /// the segment can then be compacted after a checkpoint.
     pub(crate) fn roll_if_in_reserve(&self) -> Result<bool, LogError> {
         let limit = self.replication.disk_space.active_segment_bytes_max();
         match limit.filter(|_| self.topic.is_internal()) {
@@ -139,7 +140,8 @@ impl Partition {
     }
 
     /// Deletes committed segments that are past retention. A follower deletes only the segments below its log start
-    /// offset, which the leader sets. Every replica of a tiered partition also deletes only below its log start offset.
+    /// offset, which the leader sets. In a tiered partition, the leader too deletes only the segments below its log
+    /// start offset.
     pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
         self.log.note_committed(self.high_watermark());
         let is_tiered = self.store().is_some();

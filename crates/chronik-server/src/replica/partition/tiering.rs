@@ -4,9 +4,9 @@
 //!   start               log start                      manifest's end        log end
 //!     ├─ only in the store ─┼─ on the disks and in the store ─┼─ only on the disks ─┤
 //! ```
-//! Upholds invariant I20: once the topic has a store, the local log start moves only in [`Partition::evict`], and the start that
-//! clients see moves only with a manifest. Only the leader knows that start, and only after it has read the manifest.
-//! Out of scope: the store (`remote`).
+//! Upholds invariant I20: once the topic has a store, the local log start offset moves only in [`Partition::evict`].
+//! The start offset that clients see (`start` above) moves only when a new manifest is stored. Only the leader
+//! knows that offset, and only after it has read the manifest. Out of scope: the store (`remote`).
 
 use std::sync::Arc;
 
@@ -54,20 +54,23 @@ impl State {
         }
     }
 
-    /// Returns the log start offset that a follower reports to clients, if known. A follower may learn of an eviction
-    /// before it learns of the topic's store.
+    /// Returns the log start offset that a follower reports to clients, or `None` if records may have been evicted.
+    /// This checks the tiering setting instead of the store, because a follower may learn of an eviction before it
+    /// learns of the topic's store.
     pub(super) fn follower_start(&self, log_start: Offset) -> Option<Offset> {
         (self.rules.tiering.is_none() || log_start == Offset::ZERO).then_some(log_start)
     }
 
-    /// Records a deletion for the next manifest. Returns whether it covers records that no earlier deletion covered.
+    /// Queues the deletion of the records below `start`, which the next manifest applies. Returns whether it covers
+    /// records that no earlier deletion covered.
     pub(super) fn request_trim(&mut self, start: Offset, log_start: Offset) -> bool {
         let before = self.remote.trim_wanted;
         self.remote.trim_wanted = before.max(start);
         start > before && Some(start) > self.start(log_start)
     }
 
-    /// Whether a deletion of the records below `start` may still be lost.
+    /// Whether the deletion of the records below `start` is not durable in the store yet, so that a leader change could
+    /// undo it.
     pub(super) fn awaits_trim(&self, start: Offset) -> bool {
         self.store().is_some() && self.remote.trimmed < start
     }
@@ -78,12 +81,13 @@ impl Partition {
         self.lock().rules.tiering
     }
 
-    /// The id of the store that may have the only copy of records.
+    /// The id of the topic's store, which may hold the only copy of evicted records.
     pub(crate) fn store(&self) -> Option<Uuid> {
         self.lock().store()
     }
 
-    /// Returns the first offset that clients can read, in any role, or `None` if only the manifest has that offset.
+    /// Returns the first offset that clients can read, on a leader or a follower. Returns `None` if the offset is
+    /// stored in the manifest and this replica has not read it.
     pub(crate) fn known_start(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
@@ -129,8 +133,8 @@ impl Partition {
         state.remote.manifest.clone()
     }
 
-    /// Sets the latest manifest, which the upload has read or stored. It is ignored unless this node has led without
-    /// interruption from the epoch `since`.
+    /// Sets the latest manifest, which the upload task has read or stored. The call is ignored unless this node has
+    /// been the leader without interruption since the leader epoch `since`.
     pub(crate) fn set_manifest(&self, since: LeaderEpoch, manifest: Arc<Manifest>) {
         let mut state = self.lock();
         if state.led_since == since {
@@ -139,8 +143,8 @@ impl Partition {
         }
     }
 
-    /// Like [`Self::set_manifest`], but for a reader, whose manifest does not replace the upload's. Returns the
-    /// manifest to use.
+    /// Like [`Self::set_manifest`], but for a manifest that a reader has loaded. A manifest that is already set is
+    /// kept, so that a reader never replaces the upload task's manifest. Returns the manifest to use.
     pub(crate) fn offer_manifest(
         &self,
         since: Option<LeaderEpoch>,
@@ -159,7 +163,8 @@ impl Partition {
         self.lock().wake_fetches();
     }
 
-    /// The offset, timestamp and leader epoch of the first record from `from` on that is not older than `wanted`.
+    /// Searches `batches` for the first record at or after `from` whose timestamp is at least `wanted`. Returns its
+    /// offset, timestamp and leader epoch.
     pub(crate) async fn search_batches(
         &self,
         batches: Bytes,
@@ -181,8 +186,8 @@ impl Partition {
 
     /// Whether an import should wait for eviction, so that it needs no more disk space than the local retention.
     ///
-    /// Records after the start of an open transaction do not count, because only the import can append that
-    /// transaction's marker.
+    /// Records after the start of an open transaction are not counted. They cannot be evicted until the import itself
+    /// appends that transaction's marker.
     pub(crate) fn awaits_eviction(&self, now: Timestamp) -> bool {
         let (Some(due), Ok(positions)) = (self.evictable(now, false), self.positions(None)) else {
             return false;
@@ -197,7 +202,7 @@ impl Partition {
     }
 
     /// Drops the records below `end` from all replicas. The caller guarantees that every later leader sees a manifest
-    /// that starts at `start` or later, and that has either stored or deleted these records.
+    /// that starts at `start` or later. In that manifest, each of the dropped records must be either stored or deleted.
     pub(crate) fn evict(&self, start: Offset, end: Offset) {
         let end = end.min(self.high_watermark());
         // If the log is busy, its records are evicted in the next pass.

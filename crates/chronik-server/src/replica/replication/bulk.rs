@@ -19,7 +19,7 @@ pub(crate) struct BulkTransfers(Mutex<BTreeMap<Transfer, Meter>>);
 pub(crate) enum Transfer {
     /// All records that a follower has received from this node.
     To(NodeId),
-    /// The records that this node receives after they were committed without its replica.
+    /// The backlog that this node receives: records that were committed before its replica had them.
     CatchUp,
 }
 

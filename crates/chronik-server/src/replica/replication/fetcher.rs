@@ -5,10 +5,11 @@
 //!        ▲                                                                          │
 //!        └── append, sync, truncation, end of a pause, new metadata ◄── Partition::on_fetch_response
 //! ```
-//! Several requests are parked at the leader, so a write costs two messages: its records, and the request that reports
-//! them as durable. After a disconnect, every stream is opened again. Each request also has a grant: the throttled
-//! bytes that its response may carry (`throttle`). The grant is zero while the journal is nearly full, because a
-//! backlog would fill it and stop the in-sync partitions too.
+//! Several requests wait at the leader for records (they are "parked"). A write therefore costs two messages: the
+//! response with its records, and the request that reports them as durable. After a disconnect, every stream is opened
+//! again. Each request also has a grant: the number of throttled bytes that its response may carry (see `throttle`).
+//! The grant is zero while the journal is nearly full, because a replica that is catching up would otherwise fill the
+//! journal and block the in-sync partitions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,7 +46,7 @@ const JOURNAL_POLL: Duration = Duration::from_millis(50);
 /// The partitions that are replicated from one leader.
 #[derive(Default)]
 pub(crate) struct Source {
-    /// The references are weak, because each partition holds its source.
+    /// The partitions, as weak references to avoid a cycle: each partition holds a reference to its source.
     partitions: Mutex<BTreeMap<TopicIdPartition, Weak<Partition>>>,
     /// The partitions with new metadata or a new durable end.
     pub(crate) dirty: DirtySet<TopicIdPartition>,
@@ -170,9 +171,9 @@ struct Stream {
     index: u32,
     number: u32,
     epoch: LeaderEpoch,
-    /// False once responses with this stream number are to be ignored.
+    /// Whether the stream is open. Once it is closed, responses with its stream number are ignored.
     is_open: bool,
-    /// The first high watermark that the leader has sent.
+    /// The end of this stream's backlog: the first high watermark that the leader sent on it.
     backlog_end: Option<Offset>,
     /// The leader epoch in which the last response had a batch with a wrong CRC.
     corrupt_in: Option<LeaderEpoch>,
@@ -191,7 +192,8 @@ struct Session {
     in_flight: VecDeque<TransportFuture>,
     /// Whether any response has arrived.
     has_response: bool,
-    /// When to send the leader the grant that a throttle withheld from the last request.
+    /// When to send a new grant of throttled bytes to the leader, if a throttle or a nearly full journal withheld it
+    /// from the last request.
     grant_at: Option<Instant>,
     /// The address to which the first request was sent.
     address: Option<String>,
@@ -260,13 +262,14 @@ impl Fetcher {
                 let mut request = session.request(self);
                 // A connection without partitions is polled too, so that it is known to work at the next failover.
                 let is_in_use = !session.streams.is_empty() || session.has_response;
-                // The requests that report synced offsets usually keep enough requests parked. Empty requests are sent
-                // when they do not.
+                // Send an empty request if too few requests are parked at the leader, or if the leader needs a grant or
+                // a confirmation. Usually the requests that report synced offsets keep enough parked.
                 let sends_empty_request =
                     is_in_use && (session.in_flight.len() < parked_min || session.needs_request);
                 let is_grant_due = session.grant_at.is_some_and(|at| at <= now);
                 if !request.is_empty() || sends_empty_request || is_grant_due {
-                    // The time is computed before the grant, so that a withheld grant always has a timer.
+                    // Compute the time of the next grant before the grant itself. In the other order, a withheld grant
+                    // could be left without a timer to send it later.
                     session.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
                     if session.is_journal_low_on_space() {
@@ -437,8 +440,8 @@ impl Session {
         self.has_response = true;
         let leader = fetcher.leader;
         let now = fetcher.env.clock.now();
-        // A response without records is replaced with a new request, unless the leader sent it because too many
-        // requests were parked.
+        // A response without records uses up a parked request, so send a new one. The exception is a response that the
+        // leader sent because too many requests were parked.
         let has_window = fetcher.windows.memory_budget.get().is_some();
         self.needs_request |= has_window
             && parts.iter().all(|part| part.records.is_empty())
@@ -472,8 +475,9 @@ impl Session {
             let after = stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part);
-            // A leader that has the corrupt batch on its disk hands over the leadership. So if the same leader now
-            // sends the batch intact, the network had corrupted it.
+            // Count a corrupt message if the same leader now sends intact a batch that had a wrong CRC before. The
+            // network must have corrupted it, because a leader with a corrupt batch on its disk hands over the
+            // leadership.
             if after == AfterFetch::Appended && stream.corrupt_in.take() == Some(stream.epoch) {
                 fetcher.peers.corrupt_messages().add(leader);
             }
@@ -481,13 +485,15 @@ impl Session {
                 stream.corrupt_in = Some(stream.epoch);
             }
             match after {
-                // A throttled backlog continues only with the next request, so that request must not wait for a sync.
+                // Send the next request without waiting for the sync, because the leader sends more of a throttled
+                // backlog only after it gets that request.
                 AfterFetch::Appended if awaits_sync && is_backlog => {
                     self.unsynced
                         .push((key, log.offsets().log_end), position, part.records.len());
                     self.changed.insert(key);
                 }
-                // The leader uses only the synced offset, and the sync marks the partition when it completes.
+                // Send no request yet, because the leader uses only the synced offset. The sync marks the partition
+                // dirty when it completes, which triggers the request.
                 AfterFetch::Appended if awaits_sync => {}
                 AfterFetch::Appended => {
                     self.changed.insert(key);

@@ -5,9 +5,10 @@
 //!                                                                    ├─ too many are parked ──► only the offsets
 //!                                                                    └─ no response for a while ┘
 //! ```
-//! Several requests are parked, so new records are sent at once, and `flow` limits the bytes in flight. The session
-//! reads up to the log end offset, and does not wait for this node's own sync. Streams that catch up go through
-//! `backlog`. Out of scope: the ISR, which the partition's leader maintains.
+//! Several requests wait here for records (they are "parked"), so new records are sent at once. The `flow` module
+//! limits the bytes in flight. The session reads up to the log end offset, and does not wait for this node's own sync.
+//! The `backlog` module serves the streams that are catching up. Out of scope: the ISR, which the partition's leader
+//! maintains.
 
 mod backlog;
 mod flow;
@@ -34,15 +35,15 @@ use crate::peer::frame::Reply;
 use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::{FollowerHandle, Partition, ReplicaFetchError};
 
-/// The maximum number of parked requests for a follower that sends a window.
+/// The maximum number of parked requests for a follower that uses a flow-control window.
 pub(super) const PARKED_MAX: usize = 64;
 /// The maximum bytes of one partition in a response, so that one partition cannot starve the others.
 const PARTITION_BYTES: usize = 1 << 20;
 /// An idle connection gets an empty response this often, which shows that it works.
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// After this long without a request, the leader responds to all parked requests. If the follower's requests no longer
-/// arrive, the follower then gets no more responses, notices that, and reconnects. Otherwise one keepalive response a
-/// second would hide the failure for a minute.
+/// After this long without a request, the leader responds to all parked requests at once. A follower whose requests are
+/// being lost then gets no more responses, so it notices the failure and reconnects. Otherwise the parked requests
+/// would supply one keepalive response per second, and hide the failure for a minute.
 const REQUEST_SILENCE_MAX: Duration = Duration::from_millis(2500);
 /// How long a new high watermark or log start offset is delayed, so that it can be sent together with records.
 const OFFSETS_DELAY: Duration = Duration::from_millis(50);
@@ -156,7 +157,8 @@ pub(crate) async fn serve(
                 }
             }
         }
-        // The time is computed before the turn is started, so that a throttled turn always has a timer.
+        // Compute the time of the next backlog read before trying to start one. In the other order, a throttled read
+        // could be left without a timer to retry it.
         let turn = session.backlog.next_turn(now);
         reading = reading.or_else(|| session.start_turn(now));
         let read = async {
@@ -258,13 +260,13 @@ impl Session {
         };
         self.streams.insert(begin.index, stream);
         self.records.mark(begin.index);
-        // Even without new records, the follower may need the high watermark.
+        // Send the current offsets even if there are no new records, because the follower may lack the high watermark.
         self.offset_updates.mark(begin.index);
         Ok(())
     }
 
     fn report(&mut self, broker_epoch: BrokerEpoch, index: u32, offsets: &FollowerOffsets) {
-        // The stream has ended, and its error is sent or queued.
+        // Ignore offsets for a stream that has ended. Its error has already been sent or queued.
         let Some(stream) = self.streams.get_mut(&index) else {
             return;
         };
@@ -275,7 +277,8 @@ impl Session {
             self.offset_updates.mark(index);
         }
         if self.backlog.queue.contains(index) {
-            // This report may make the high watermark wait for the follower, so the stream is checked again.
+            // Check the queued stream again: these offsets may make the high watermark wait for the follower, which
+            // lifts its throttles.
             self.records.mark(index);
         }
         let partition = Arc::clone(&stream.partition);

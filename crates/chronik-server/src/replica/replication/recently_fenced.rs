@@ -1,17 +1,17 @@
 //! Brokers that were fenced a moment ago, and that Metadata responses still list.
 //!
-//! Each node measures the time from when it applied the entry that fenced the broker. All nodes apply that entry within
-//! milliseconds, so they all stop listing the broker at about the same time.
+//! Each node measures the time from the moment it applied the metadata entry that fenced the broker. All nodes apply
+//! that entry within milliseconds, so they all stop listing the broker at about the same time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_types::{BrokerEpoch, Instant, NodeId};
 
-/// How long a fenced broker is still advertised to clients. librdkafka drops an unlisted broker together with the
-/// partitions that it is moving to other brokers, and retries those only after a second. If librdkafka knew no other
-/// broker when it lost the leader, its first Metadata request may also come only a second later, so one second would be
-/// too short.
+/// How long a fenced broker is still advertised to clients. When a broker is no longer listed, librdkafka drops it
+/// together with the partitions that it is still moving to other brokers. It retries those partitions only after a
+/// second. This time is longer than a second, because librdkafka may delay its first Metadata request by a second if
+/// the lost leader was the only broker that it knew.
 const ADVERTISED_AFTER_FENCING: Duration = Duration::from_millis(1200);
 
 /// The brokers that were fenced a moment ago.

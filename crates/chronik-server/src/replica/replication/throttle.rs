@@ -118,8 +118,9 @@ impl Throttles {
         }
     }
 
-    /// Returns the throttles of a replica that apply to records written after its replication began. The default rate
-    /// for moves does not apply to them, because otherwise a partition with a higher write rate would never catch up.
+    /// Returns the subset of a replica's `throttles` that applies to records written after its replication began. The
+    /// default rate for replica moves does not apply to those records, because a partition whose write rate exceeds it
+    /// would never catch up.
     pub(crate) fn of_new_records(&self, throttles: ThrottleSet) -> ThrottleSet {
         if self.has_default_move_rate.load(Ordering::Relaxed) {
             return throttles.intersection(
@@ -150,7 +151,8 @@ pub(crate) struct ThrottleShare {
 }
 
 impl ThrottleShare {
-    /// A new connection queues behind all others, so reconnecting gains nothing.
+    /// Creates the share of a new connection. It queues behind all other connections, so that reconnecting cannot
+    /// bypass a throttle.
     pub(crate) fn new(throttles: &Arc<Throttles>) -> Self {
         let tickets = throttles
             .limiters

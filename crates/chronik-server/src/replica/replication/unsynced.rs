@@ -1,16 +1,18 @@
 //! The backlog that a follower has appended and not yet synced.
 //!
-//! All partitions share the journal, so writes to in-sync partitions wait behind these bytes. The follower confirms
-//! only the first few MiB of them, which makes its leader send at the pace of the follower's disk.
+//! All partitions share the journal, so writes to in-sync partitions wait behind the unsynced backlog. To keep that
+//! wait short, the follower confirms only the first few MiB of unsynced bytes to its leader. The leader then sends no
+//! faster than the follower's disk can write.
 
 use std::collections::VecDeque;
 
-/// The unsynced bytes that may be confirmed, which are enough to keep the disk busy.
+/// The limit on unsynced bytes that are confirmed to the leader. It is large enough to keep the disk busy.
 const CONFIRMED_BYTES_MAX: usize = 4 << 20;
 
 /// The appends that wait for a sync. `T` identifies an append.
 pub(super) struct Unsynced<T> {
-    /// Each append, the bytes that the connection had received before the append's response, and the append's size.
+    /// One entry for each append: its id, the connection's count of received bytes before the response that carried it,
+    /// and its size.
     appends: VecDeque<(T, u64, usize)>,
 }
 

@@ -16,7 +16,7 @@
 //!             stale u8; the list is absent if it is empty
 //! ```
 //!
-//! Reports and notices need feature level 6, and exist only for logs that were compacted.
+//! The `report` and `notice` entries need feature level 6, and are sent only for logs that were compacted.
 //!
 //! A partition keeps its index for the whole connection. The follower opens a stream at its log end offset, and the
 //! leader then sends each new batch in the response to any parked request. After an error the follower opens a new
@@ -58,7 +58,7 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// The lowest limit, and the size of a response to a request without a window.
+    /// The smallest window. It is also the size limit of a response to a request without a window.
     pub(crate) const BYTES_MIN: usize = 4 << 20;
 
     /// Returns the window limit for each of `connections`, which share a quarter of the memory budget.
@@ -101,8 +101,8 @@ pub(crate) struct Begin {
 pub(crate) struct FollowerOffsets {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
-    /// The end of the synced records. With `quorum-memory`, it is zero while a backlog is not synced yet, and otherwise
-    /// `None`.
+    /// The end of the synced records. With `quorum-memory` it is normally `None`, but zero while the follower has a
+    /// backlog that is not synced yet.
     pub(crate) durable_end: Option<Offset>,
     pub(crate) high_watermark: Offset,
     pub(crate) cleanup: CleanupReport,
@@ -281,7 +281,8 @@ pub(crate) fn encode_response(
     parts: Vec<ReplicaFetchPartition>,
 ) -> (Vec<Bytes>, Vec<Range<usize>>) {
     const HEADER_BYTES: usize = 61;
-    /// Checksumming a smaller batch is faster than listing it as an exception.
+    /// Batches below this size stay in the frame's checksum, because checksumming them is faster than listing them as
+    /// exceptions.
     const LARGE_BYTES: usize = 1024;
     let mut payloads = Vec::new();
     let mut position = 0;

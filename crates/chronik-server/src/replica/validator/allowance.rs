@@ -1,7 +1,8 @@
 //! Limits that the batches of one Produce request share.
 //!
-//! Upholds invariant I14: a request may name the same partition as often as its frame allows, and a batch of a
-//! few bytes may decompress to megabytes or be rejected for each of its records.
+//! Upholds invariant I14 by limiting the request as a whole. Limits per batch are not enough, because a request may
+//! repeat a partition as often as its frame allows. Each batch of a few bytes may decompress to megabytes, or cause an
+//! error for each of its records.
 
 use std::time::Duration;
 

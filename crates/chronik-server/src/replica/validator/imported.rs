@@ -2,9 +2,8 @@
 //! this cluster's.
 //!
 //! Both clusters count producer ids from 0, so an unchanged id would make a new producer's batches look like
-//! duplicates. A transactional batch needs its id to be matched with its marker, so it keeps the id with
-//! [`ProducerId::IMPORTED_BIT`] set. Any other batch loses its producer id. Out of scope: the topic's rules for new
-//! records.
+//! duplicates. A transactional batch keeps its id with [`ProducerId::IMPORTED_BIT`] set, because the id links the batch
+//! to its marker. The producer id of any other batch is removed. Out of scope: the topic's rules for new records.
 
 use std::fmt;
 

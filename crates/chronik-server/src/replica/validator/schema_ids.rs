@@ -96,8 +96,8 @@ impl UsedSchemas {
 }
 
 impl RecordPart {
-    /// Returns this part's schema id header and its data, or `None` if the data is null or the topic does not check
-    /// this part.
+    /// Returns the schema id header and the data of the record's key or value, whichever `self` selects. Returns `None`
+    /// if the data is null or the topic does not check it.
     #[inline]
     pub(crate) fn checked<'a>(
         self,

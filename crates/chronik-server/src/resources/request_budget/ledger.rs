@@ -4,11 +4,13 @@
 //!
 //! 1. Partial requests together hold at most an eighth of the pool; beyond that, a request must reserve
 //!    all that it needs at once. Any request fits into the rest, so requests never deadlock.
-//! 2. A request leaves its headroom free, so smaller requests pass larger ones that fill the pool.
-//! 3. One large waiter has the *turn*, chosen by each [`Rule`] in rotation. It gets all that it needs as
-//!    soon as that much is free, however many stalled senders are queued.
-//! 4. Other large requests overtake that waiter only with memory that the waiter does not need. They do not
-//!    overtake at all while it waits only for complete requests, which end without help from a client.
+//! 2. Each request must leave some of the pool free (its *headroom*), so that smaller requests still
+//!    get memory when larger ones fill the pool.
+//! 3. One large waiting request has the *turn*; the variants of [`Rule`] choose it in rotation. It gets
+//!    all that it needs as soon as that much is free, however many stalled senders are queued.
+//! 4. Other large requests may overtake that waiter only with memory that the waiter does not need.
+//!    None may overtake if the waiter is blocked only by fully received requests, because those
+//!    release their memory without depending on a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,8 +61,8 @@ pub(super) struct Ledger<T> {
     /// The large waiter that has the turn. After [`Self::grant`], it is `None` only if no large request is waiting.
     turn: Option<Turn>,
     next_rule: Rule,
-    /// Whether a large request has changed anything since the queue was last searched for overtakers.
-    /// Small requests do not cause that search, which takes time in proportion to the queue.
+    /// Whether a large request has completed, or has gained or released memory, since the queue was last searched for
+    /// waiters that may overtake. Small requests do not trigger that search, because its cost grows with the queue.
     may_overtake: bool,
     /// The order in which waiters overtake, which is reversed after each search that grants memory.
     is_newest_first: bool,
@@ -73,8 +75,8 @@ enum Rule {
     Oldest,
     /// The newest waiter, so that a request does not wait for all the stalled senders before it.
     Newest,
-    /// The oldest waiter of an established connection, so that it does not wait for senders that reconnect only to
-    /// stall again.
+    /// The oldest waiter whose connection has sent a complete request before, so that a working client does not wait
+    /// behind senders that keep reconnecting and stalling.
     OldestEstablished,
 }
 
@@ -117,8 +119,8 @@ impl<T> Ledger<T> {
         self.used
     }
 
-    /// Whether disconnecting slow senders would help a waiter. It does not when the pool is full of
-    /// complete requests, as it is when producers are faster than the disk.
+    /// Whether disconnecting slow senders would free memory for a waiter. It would not if the pool is full of complete
+    /// requests, which happens when producers are faster than the disk.
     pub(super) fn is_waiting_for_senders(&self) -> bool {
         self.turn.is_some() && (!self.is_draining() || self.incomplete > self.total / 4)
     }
@@ -258,7 +260,8 @@ impl<T> Ledger<T> {
         held
     }
 
-    /// Whether the waiter with the turn waits only for complete requests.
+    /// Whether the waiter with the turn is blocked only by complete requests, so that it gets its memory once they have
+    /// been processed.
     fn is_draining(&self) -> bool {
         let turn = self.turn.as_ref();
         turn.is_some_and(|turn| turn.claim.required() <= self.total - self.incomplete)

@@ -1,8 +1,8 @@
 //! Keeps the broker's session alive from its registration on, for as long as the broker is healthy.
 //!
-//! The heartbeats stop when a write to the journal or the data directory hangs or the worker threads stall,
-//! so that other brokers take over. They do not wait for any other step of the lifecycle.
-//! Out of scope: sending them (`metadata/heartbeat_sender.rs`).
+//! The heartbeats stop if a write to the journal or the data directory hangs, or if the worker threads stall, so that
+//! other brokers take over. The heartbeats do not wait for any other step of the lifecycle. Out of scope: sending them
+//! (`metadata/heartbeat_sender.rs`).
 
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use chronik_types::{BrokerEpoch, PartitionId, TopicId};
 pub(crate) struct PreviousRun {
     /// The previous process's broker epoch, if it stopped cleanly.
     pub(super) broker_epoch: Option<BrokerEpoch>,
-    /// Partitions whose logs recovery found damaged.
+    /// Partitions whose logs were found damaged during recovery.
     pub(super) damaged: Vec<(TopicId, PartitionId)>,
     /// Partitions whose newest records may have been lost in a crash.
     pub(super) unsynced: Vec<(TopicId, PartitionId)>,
@@ -35,7 +35,8 @@ impl PreviousRun {
         self.is_reported.store(true, Ordering::Relaxed);
     }
 
-    /// The previous broker epoch, as long as no registration can have replaced it.
+    /// Returns the previous process's broker epoch, or `None` once this process has sent a registration, which may have
+    /// replaced that epoch.
     pub(crate) fn unreplaced_broker_epoch(&self) -> Option<BrokerEpoch> {
         let is_reported = self.is_reported.load(Ordering::Relaxed);
         self.broker_epoch.filter(|_| !is_reported)

@@ -1,7 +1,8 @@
 //! Creates the topics of `chronik.create.topics`.
 //!
-//! The topics exist when the node becomes ready, except those with more replicas than there are brokers. Waiting for
-//! those topics would keep an orchestrator from starting the other brokers.
+//! The topics are created before the node becomes ready. A topic with more replicas than there are brokers is created
+//! later instead. Waiting for it could block forever, because an orchestrator may start the other brokers only once
+//! this one is ready.
 
 use chronik_controller::{ApiError, CreatableTopic, CreateTopics};
 use chronik_types::ErrorCode;

@@ -1,6 +1,6 @@
 //! Decides when `chronik.auto.rebalance` starts a rebalance: after the set of nodes has changed and then stayed the
-//! same for a moment. A restart does not count as a change. A node that is down counts as gone only after a configured
-//! time, and no rebalance starts during that time.
+//! same for a moment. A node that is down counts as removed only after a configured time, so a restart is not a change.
+//! No rebalance starts during that time.
 //!
 //! A new controller does not know what its predecessor did, so it rebalances once; that moves nothing
 //! in a balanced cluster.

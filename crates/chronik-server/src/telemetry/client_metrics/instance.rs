@@ -48,7 +48,8 @@ struct Pacing {
     accepted_at: Option<Instant>,
     /// Whether the request at `accepted_at` was a push.
     has_pushed: bool,
-    /// Whether the last error makes a client request its subscription again.
+    /// Whether the last push failed with an error after which the client requests its subscription again. That request
+    /// is then accepted at once.
     must_subscribe: bool,
 }
 

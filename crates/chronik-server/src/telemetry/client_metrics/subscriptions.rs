@@ -180,7 +180,8 @@ fn compile(pattern: &str) -> Result<Regex, String> {
         builder.build().map_err(|error| error.to_string())
     };
     let pattern = translate(pattern, Dialect::Java);
-    // The pattern is also checked alone, because `a)(b` is valid only inside the parentheses.
+    // Also compile the pattern on its own, because an invalid pattern such as `a)(b` would become valid inside the
+    // parentheses that are added below.
     build(&pattern)?;
     build(&format!("^(?:{pattern})$"))
 }

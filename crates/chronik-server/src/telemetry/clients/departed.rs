@@ -20,7 +20,7 @@ const WEIGHT_MAX: usize = 2000 * CLIENT_WEIGHT;
 pub(super) struct Departed {
     clients: BTreeMap<Client, Usage>,
     weight: usize,
-    /// The table still has every departed client that has used a topic since this time.
+    /// The table is complete from this time on: no disconnected client that has used a topic since then was removed.
     pub(super) complete_since: Instant,
 }
 

@@ -1,5 +1,5 @@
-//! The streams of a session that are throttled or lack committed records. They are queued, read concurrently with the
-//! session's loop, and sent with the next response.
+//! Serves the streams of a follower session that are throttled or lack committed records. These streams are queued and
+//! read concurrently with the session's loop. Their records are sent with the next response.
 //!
 //! ```text
 //! marked ─► queued ─ a turn ─► being read ─► read ─ a request is parked ─► sent, and marked again
@@ -17,8 +17,8 @@ use crate::replica::partition::ReplicaFetchError;
 use crate::replica::replication::throttle::{BacklogQueue, ThrottleSet, ThrottleShare};
 use crate::replica::replication::wire::{Grant, ReplicaFetchPartition};
 
-/// How long a stream that has reached the log end is treated as in sync. Its follower can join the ISR
-/// only if it gets new records at once.
+/// How long a stream is treated as in sync after it has reached the log end. It bypasses the backlog queue for this
+/// time, because its follower can join the ISR only if it gets new records at once.
 const CAUGHT_UP_FOR: Duration = Duration::from_secs(1);
 
 /// The running reads of one turn. A turn reads from the queued streams that have the same throttles.
@@ -28,7 +28,7 @@ pub(super) type Reading = Pin<Box<dyn Future<Output = TurnRead> + Send>>;
 pub(super) struct Backlog {
     pub(super) queue: BacklogQueue,
     share: ThrottleShare,
-    /// The grant of the newest request.
+    /// The throttled bytes that the follower accepts, according to its newest request.
     pub(super) grant: Option<Grant>,
     /// The results of a turn that have been read and not yet sent.
     pub(super) read: Option<TurnRead>,
@@ -100,7 +100,8 @@ impl Session {
         true
     }
 
-    /// Starts the next turn, if the previous one is sent and the window and the throttles allow it.
+    /// Starts reading the next turn of queued streams. Returns `None` until the previous turn has been sent, and the
+    /// flow-control window and the throttles allow more bytes.
     pub(super) fn start_turn(&self, now: Instant) -> Option<Reading> {
         let backlog = &self.backlog;
         if backlog.queue.is_empty() || backlog.read.is_some() {
@@ -175,7 +176,8 @@ async fn read_turn(throttles: ThrottleSet, bytes: usize, streams: Vec<(u32, Stre
             stream,
             result,
         });
-        // Stop here, so that the next stream does not use up its turn for a few remaining bytes.
+        // End the turn when few bytes remain. Otherwise the next stream would get only those bytes, and lose its
+        // position in the queue.
         if left == 0 || (has_more && left < PARTITION_BYTES) {
             break;
         }

@@ -2,8 +2,8 @@
 //!
 //! A record queues behind all records that were sent before it, so the window should hold only what the link carries in
 //! one round trip. The window therefore grows until confirmations start to take longer. In-sync partitions and backlogs
-//! have one such window each. Out of scope: detecting that the route has become longer during a catch-up, which then
-//! keeps the minimum window until the link is idle.
+//! have one such window each. Out of scope: detecting a network route that becomes slower during a catch-up. In that
+//! case the window stays at its minimum until the link is idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,7 +19,8 @@ const RESPONSE_BYTES: usize = 1 << 20;
 const BACKLOG_RESPONSE_BYTES: usize = 512 << 10;
 /// The minimum window of a backlog. In-sync partitions always have at least [`Window::BYTES_MIN`].
 const BACKLOG_WINDOW_MIN: usize = 2 << 20;
-/// A response that is sent with fewer than this many bytes in flight measures the round-trip time of an idle link.
+/// The link counts as idle with fewer than this many bytes in flight. A response that is sent then is used to measure
+/// the idle round-trip time.
 const IDLE_BYTES: usize = 128 << 10;
 /// The queueing delay that a window may cause. A quarter of the round-trip time applies instead if that is longer.
 const QUEUE_TIME: Duration = Duration::from_millis(10);
@@ -38,7 +39,8 @@ struct InFlight {
 
 #[derive(Debug, Default)]
 pub(super) struct Flow {
-    /// `None` for a follower that sends no window. Such a follower is limited only by parking one request at a time.
+    /// The window in bytes, or `None` for a follower that sends no window. Such a follower may park only one request at
+    /// a time, which limits its bytes in flight.
     window: Option<usize>,
     sent: u64,
     in_flight: VecDeque<InFlight>,

@@ -1,5 +1,6 @@
-//! A rate limiter that several connections share. It is a token bucket in which bytes are spent first and paid for
-//! afterwards, in the order in which they were spent.
+//! A rate limiter that several connections share. It is a token bucket that allows debt: a connection sends its bytes
+//! first, and the tokens that accrue over time pay for them afterwards. Debts are paid in the order in which they
+//! arose.
 //!
 //! ```text
 //! allowance above 0 ─── spend, also more than was allowed ───► allowance 0
@@ -8,7 +9,7 @@
 //! ```
 //! A batch cannot be split, so a batch of any size may pass, and its connection then waits correspondingly longer.
 //! Unlike `ByteRate`, this limiter saves unused tokens, keeps its debt when the rate changes, and lets nothing pass at
-//! rate 0. Out of scope: the clock.
+//! rate 0. Out of scope: reading the clock; callers pass the time.
 
 use std::time::Duration;
 
@@ -16,15 +17,16 @@ use chronik_types::Instant;
 
 /// The smallest allowance, expressed as time at the full rate. It is small so that other traffic is not held up.
 const TURN: Duration = Duration::from_millis(10);
-/// The most unused tokens that are saved, expressed as time at the full rate. They make up for round trips and slow
-/// reads.
+/// The limit on saved unused tokens, expressed as time at the full rate. Saved tokens make up for the time that round
+/// trips and slow reads take.
 const SAVED_MAX: Duration = Duration::from_millis(100);
-/// After this long without use, no tokens are saved, so that a move starts without a burst.
+/// After this long without use, the saved tokens are discarded, so that a replica move starts without a burst.
 const IDLE: Duration = Duration::from_secs(1);
 /// Amounts are in billionths of a byte, so that a rate times nanoseconds is exact.
 const UNITS_PER_BYTE: u128 = 1_000_000_000;
 
-/// A connection's position in the order of spending: the total spent up to and including that connection's last bytes.
+/// A connection's position in the limiter's queue: the total tokens that all connections had spent after this
+/// connection last sent. The connection may send again once that many tokens have been earned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ticket(u128);
 
@@ -72,7 +74,8 @@ impl RateLimiter {
         self.ticket()
     }
 
-    /// Returns the time after `now` at which `ticket` will be paid, or `None` if it is already paid or the rate is 0.
+    /// Returns the time after `now` at which enough tokens will have been earned for the holder of `ticket` to
+    /// continue. Returns `None` if it may already continue, or if the rate is 0.
     pub(super) fn paid_at(&mut self, now: Instant, ticket: Ticket) -> Option<Instant> {
         self.earn(now);
         let rate = self.rate.filter(|rate| *rate > 0)?;

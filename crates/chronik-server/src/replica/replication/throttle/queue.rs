@@ -22,7 +22,7 @@ pub(crate) struct BacklogQueue {
     arrivals: u64,
 }
 
-/// Streams that may be read now, one after the other, until `bytes` are used up.
+/// One turn of the queue: the streams that may be read now, one after the other, until `bytes` are used up.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Turn {
     pub(crate) throttles: ThrottleSet,
