@@ -238,10 +238,11 @@ impl<R> From<R> for Handled<R> {
 /// A response, with the memory reservation that it holds until it is sent.
 pub(crate) struct Completed<R> {
     pub(crate) response: R,
-    /// For each records field in order, the file region that is sent in its place. The list may be shorter than the
-    /// number of fields.
+    /// For each records field of the response, in order: the file region to send instead of the field's bytes, if any.
+    /// The list may be shorter than the number of fields.
     pub(crate) regions: Vec<Option<FileRegion>>,
-    /// The frame, if the handler has encoded it. `response` then only supplies the error codes.
+    /// The encoded response, if the handler has encoded it itself. In that case `response` is used only to count the
+    /// error codes.
     pub(crate) frame: Option<Result<Rope, EncodeError>>,
     pub(crate) held: Option<Reservation>,
     /// False for a Produce with acks=0. If such a response has an error, the connection is closed.
@@ -295,8 +296,8 @@ pub(crate) struct Context {
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The connection's principal when the request was admitted.
     pub(crate) principal: Principal,
-    /// The user groups whose ACLs have allowed a part of the request. Collected only for administrative requests by a
-    /// member of a group.
+    /// The user groups whose ACLs allowed some part of the request, for the audit log. They are collected only if the
+    /// request is administrative and the principal belongs to a group.
     allowing_groups: Option<Arc<Mutex<BTreeSet<String>>>>,
     pub(crate) api_key: ApiKey,
     needs: Needs,
@@ -309,12 +310,12 @@ pub(crate) struct Context {
     /// The size of the request on the wire, including the header.
     frame_bytes: usize,
     pub(crate) memory: Arc<RequestMemory>,
-    /// `None` if no quota applies to the client.
+    /// The quotas that apply to this request; `None` if the client has none.
     pub(crate) quota: Option<Arc<RequestQuota>>,
 }
 
-/// A request's reservation in the memory budget. It is released when the handler is done, unless
-/// a coordinator takes it over because the response may take long.
+/// A request's reservation in the memory budget. It is normally released when the handler is done. A coordinator can
+/// take the reservation over if the response may take a long time.
 #[derive(Debug)]
 pub(crate) struct RequestMemory(Mutex<Option<RequestReservation>>);
 
@@ -487,7 +488,7 @@ pub(crate) async fn admit(
         memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
     };
     if let Some(delay) = context.close_delay(api_key) {
-        // Boxed, so that the state of other requests stays small.
+        // The sleep is boxed so that it does not enlarge this future for all the requests that never get here.
         Box::pin(tokio::time::sleep(delay)).await;
         return Err(Refused::CutOff);
     }
@@ -520,7 +521,8 @@ fn find_quota(
     if node.image.borrow().client_quotas().is_empty() || principal.is_table_writer() {
         return None;
     }
-    // Before a login, all clients would share the buckets of the anonymous user.
+    // No quota applies before the SASL login, because all unauthenticated clients would share the quota of the
+    // anonymous user.
     if connection.protocol.has_sasl() && *principal == Principal::anonymous() {
         return None;
     }
@@ -565,8 +567,8 @@ fn call<H: Handler>(
                 poll_fn(|cx| RequestQuota::timed(quota, || handling.as_mut().poll(cx))).await
             }
         };
-        // The quota is enforced now, because waiting for the response would admit a whole pipeline of requests in the
-        // meantime.
+        // Enforce the quota now, not when the response is complete. Otherwise a client over its quota could have many
+        // more pipelined requests admitted in the meantime.
         if let Some((quota, connection)) = quota.zip(muted) {
             responder.throttle = quota.enforce(&connection.mute);
         }
@@ -648,7 +650,8 @@ impl Responder {
 
     fn finish(self, api_key: ApiKey) {
         if let Some(quota) = &self.quota {
-            // The time for encoding counts against the client's next request.
+            // The quota was already enforced for this request, so the time spent encoding the response counts against
+            // the client's next request.
             quota.record_thread_time();
         }
         self.count(api_key);
@@ -680,7 +683,8 @@ fn encode<R: Response>(
     reply(R::KEY, encoded, regions, held)
 }
 
-/// The part of [`encode`] that is the same for every API, and so is compiled once.
+/// The part of [`encode`] that is the same for every API. It is a separate, non-generic function so that it is compiled
+/// only once.
 fn reply(
     api_key: ApiKey,
     encoded: Result<(Rope, Vec<Rope>), EncodeError>,
@@ -693,7 +697,7 @@ fn reply(
     Ok(Answer::Reply { reply, held })
 }
 
-/// An error message as a nullable field.
+/// Converts an optional error message to a nullable string field of a response.
 pub(crate) fn message(text: Option<String>) -> Option<Str> {
     text.map(Str::from)
 }

@@ -1,4 +1,5 @@
-//! Appends a batch to a partition that this node leads, for Produce and for dead letters.
+//! Appends a batch to a partition that this node leads. Used by Produce, and for writes to the dead-letter topics of
+//! share groups.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::replica::partition::{Append, ProduceError};
 use crate::replica::validator::{Allowance, AppendRequest, BatchValidator, Rejected, Validated};
 use crate::resources::disk_space::ReserveUse;
 
-/// Validates a batch and appends it; the result may still wait for its acks.
+/// Validates a batch and appends it to the leader's log. Does not wait for the requested acks; the caller can await
+/// them through the returned `Append`.
 pub(crate) async fn append_batch(
     node: &Broker,
     registry: &Arc<Registry>,
@@ -53,16 +55,18 @@ pub(crate) async fn append_batch(
     }
     let instant = node.env.clock.now();
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
-    // Refuse a batch that follows a refused batch, unless the log has the producer's state. In that case the log checks
-    // the sequence itself, because the earlier batch may have reached another leader.
+    // If an earlier batch of this producer was just refused, refuse this one too, so that it cannot overtake the retry.
+    // The exception is a log that has state for the producer: it checks the sequence itself, and the earlier batch may
+    // have been stored through another leader.
     if let (Some(code), Some(batch)) = (earlier_error, sequenced)
         && !partition.has_producer(batch.producer_id())
     {
         return Err(Rejected::EarlierBatchRefused(code));
     }
     node.cold_reads.note_write(instant);
-    // A new log accepts only sequence 0 from a new producer. The log counts as new for `IN_FLIGHT_MAX` after its first
-    // write, because another producer may have written just before.
+    // In a new log, a producer's first batch must have sequence 0. A log counts as new not only while it is empty but
+    // for `IN_FLIGHT_MAX` after its first write, because another producer may have written just before this batch
+    // arrived.
     let is_first = sequenced
         .zip(partition.first_written.get())
         .is_some_and(|(batch, at)| {
@@ -93,7 +97,8 @@ pub(crate) async fn append_batch(
         })?;
     node.metrics.produced(append.appended.bytes);
     if has_grown {
-        // Apply backpressure, because a rebuilt batch can queue more bytes for the journal than the request had.
+        // Validation rebuilt the batch and made it larger, so the journal got more bytes than the request had. Wait for
+        // journal space again to apply backpressure.
         logs.wait_for_journal_space().await;
     }
     Ok(append)

@@ -68,7 +68,7 @@ use crate::telemetry::metrics::Metrics;
 /// The listener name for the console's requests. A client listener cannot have this name.
 pub(crate) const CONSOLE_LISTENER: &str = "chronik.console";
 
-/// How long a request waits for an election, which saves the client a retry.
+/// The longest that a request waits for a leader election. Waiting saves the client a retry.
 const ELECTION_MAX: Duration = Duration::from_millis(1500);
 
 /// How long a request waits for a newly started node to load the metadata.
@@ -76,7 +76,8 @@ const FIRST_IMAGE_MAX: Duration = Duration::from_secs(2);
 
 const CUT_OFF_CONFIRMATION: Duration = Duration::from_secs(1);
 
-/// The timeout of a slow read barrier, which allows several round trips to a controller in another region.
+/// The timeout for the longer waits in [`Broker::confirm_metadata`]. It allows several round trips to a controller in
+/// another region.
 const SLOW_READ_BARRIER_MAX: Duration = Duration::from_secs(2);
 
 /// Handles to the parts of a node, shared by its request handlers and background tasks.
@@ -134,7 +135,8 @@ pub(crate) struct Addresses {
     pub(crate) internal: Option<Endpoint>,
 }
 
-/// Recent refusals, remembered so that a client's retries are not logged again.
+/// Recently refused writes and topic creations. Refused batches are remembered so that later batches cannot overtake
+/// them, and refused topics so that a client's retries are not logged again.
 #[derive(Default)]
 pub(crate) struct Refusals {
     pub(crate) batches: RefusedBatches,
@@ -218,7 +220,8 @@ impl Broker {
             .await
             .is_ok();
         if !reached {
-            // The publisher has stopped, so the node is shutting down.
+            // The metadata publisher has stopped, so the node is shutting down. Never return, because `index` will not
+            // be applied.
             std::future::pending::<()>().await;
         }
     }
@@ -228,19 +231,19 @@ impl Broker {
     /// another node. It costs one request to the controller, or none if there is no controller.
     pub(crate) async fn wait_for_read_barrier(self: &Arc<Self>) -> bool {
         let node = Arc::clone(self);
-        // The barrier runs in its own task, because other requests share it, and a connection does not poll its next
-        // request while it writes a response.
+        // Run the barrier in its own task, because other requests share it. Inside this request's future it could stall
+        // them all: a connection does not poll its next request while it writes a response.
         let caught_up =
             chronik_io::task::spawn(
                 async move { node.read_barrier.join(node.apply_committed()).await },
             );
-        // After a failure, the request is served from the current image.
+        // If the task fails, return false, so that the request is served from the current image.
         caught_up.await.unwrap_or(false)
     }
 
-    /// Like [`Self::wait_for_read_barrier`], but for a response that would be wrong with outdated metadata. It waits
-    /// longer for a distant controller. If this node is the controller, it first confirms its leadership with a
-    /// majority.
+    /// A stronger [`Self::wait_for_read_barrier`], for responses that would be wrong if the metadata were outdated. It
+    /// waits longer, to allow for a distant controller. If this node is the controller, it first confirms its
+    /// leadership with a majority.
     pub(crate) async fn confirm_metadata(self: &Arc<Self>) -> bool {
         let confirmed = self.quorum.confirm_own_leadership();
         if tokio::time::timeout(SLOW_READ_BARRIER_MAX, confirmed)
@@ -276,8 +279,9 @@ impl Broker {
         matches!(known, Ok(Ok(_)))
     }
 
-    /// Waits for the leader elections of the requested topics' partitions whose leader has just disconnected. A client
-    /// that was given the old leader would keep trying it for a while before it refreshes its metadata.
+    /// Waits briefly for new leaders to be elected, if a partition of the requested topics is led by a node that has
+    /// just disconnected. A client that was given the old leader would keep trying it for a while before it refreshes
+    /// its metadata.
     pub(crate) async fn wait_for_leader_elections(
         &self,
         requested: impl Fn(&MetadataImage) -> Vec<&TopicImage>,
@@ -305,10 +309,12 @@ impl Broker {
         }
     }
 
-    /// Checks that the cluster has the feature level for a request whose records or messages older nodes cannot read.
+    /// Checks that the cluster's feature level supports `capability`, catching up with the metadata first if it appears
+    /// not to. Used for requests that create records or messages which older nodes cannot read.
     pub(crate) async fn wait_for_level(self: &Arc<Self>, capability: Capability) -> ItemResult<()> {
         if self.image().check_level(capability).is_err() {
-            // The node may be starting, or the level was finalised through another node a moment ago.
+            // Catch up with the metadata before refusing. This node may still be starting, or the feature level may
+            // have just been finalised through another node.
             self.knows_its_cluster().await;
             self.wait_for_read_barrier().await;
         }
@@ -333,7 +339,8 @@ impl Broker {
     ) -> Result<R::Response, ApiError> {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         let done = async {
-            // During startup, waiting here is faster than the client's retry.
+            // If the node is still starting, wait until it is ready. That is faster than failing the request and
+            // letting the client retry.
             self.health.reached(Stage::Ready).await;
             // Omit the requester below this feature level, because an older controller could not decode the envelope
             // that carries it.
@@ -345,8 +352,8 @@ impl Broker {
             let gets_no_metadata = async {
                 loop {
                     self.health.until_cut_off().await;
-                    // Check again after a pause, because after an election the response can arrive before this node
-                    // notices that it has a controller.
+                    // Pause, and confirm that the node is still cut off. Just after an election, the new controller's
+                    // response can arrive before this node's health state shows that it has a controller again.
                     tokio::time::sleep(CUT_OFF_CONFIRMATION).await;
                     if self.health.cut_off_since().is_some() {
                         break;
@@ -455,8 +462,8 @@ impl Broker {
         })
     }
 
-    /// The controller id for clients: the active controller, so that all nodes agree. Without one, it is any live
-    /// broker, since every broker forwards requests.
+    /// The controller id to advertise to clients. This is the active controller, so that all nodes give the same id. If
+    /// there is none, it is any live broker, because every broker forwards requests to the controller.
     pub(crate) fn controller_hint(&self, image: &MetadataImage) -> Option<NodeId> {
         let leader = self.controller.current_leader();
         let leader = leader.filter(|node| image.is_active(*node));

@@ -22,14 +22,16 @@ pub(crate) type Denial<R> = fn(&Context, &R, ApiError) -> <R as Request>::Respon
 /// The checks of one API.
 pub(crate) struct Access<R: Request> {
     pub(super) needs: Needs,
-    /// `Some` if and only if `needs.cluster` is `Some`.
+    /// Builds the response for a client that lacks the permission on the cluster. `Some` if and only if `needs.cluster`
+    /// is `Some`.
     denial: Option<Denial<R>>,
 }
 
 /// The operations that an API needs, by kind of resource.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Needs {
-    /// Whether the response does not depend on ACLs, so that it need not wait for them.
+    /// Whether the API is open to every client. Such a request does not have to wait until this node has loaded the
+    /// ACLs.
     pub(super) is_open: bool,
     cluster: Option<AclOperation>,
     topics: Option<AclOperation>,
@@ -44,7 +46,8 @@ impl<R: Request> Access<R> {
         access
     };
 
-    /// The checks depend on the request; the handler calls [`Context::authorize`] or [`Context::may`].
+    /// Declares no fixed checks, because they depend on the request. The handler calls [`Context::authorize`] or
+    /// [`Context::may`] itself.
     pub(crate) const IN_HANDLER: Self = Self {
         needs: Needs {
             is_open: false,
@@ -55,7 +58,8 @@ impl<R: Request> Access<R> {
         denial: None,
     };
 
-    /// The whole request needs this operation on the cluster; otherwise `denial` is its response.
+    /// Requires `operation` on the cluster for the whole request. If the client lacks that permission, `denial` builds
+    /// the response.
     pub(crate) const fn cluster(operation: AclOperation, denial: Denial<R>) -> Self {
         let mut access = Self::IN_HANDLER;
         access.needs.cluster = Some(operation);
@@ -63,19 +67,19 @@ impl<R: Request> Access<R> {
         access
     }
 
-    /// Each topic needs this operation.
+    /// Requires `operation` on each topic in the request.
     pub(crate) const fn topics(operation: AclOperation) -> Self {
         Self::IN_HANDLER.and_topics(operation)
     }
 
-    /// Each group needs this operation.
+    /// Requires `operation` on each group in the request.
     pub(crate) const fn groups(operation: AclOperation) -> Self {
         let mut access = Self::IN_HANDLER;
         access.needs.groups = Some(operation);
         access
     }
 
-    /// Each topic also needs this operation.
+    /// Requires `operation` on each topic in the request, in addition to the checks already declared.
     pub(crate) const fn and_topics(mut self, operation: AclOperation) -> Self {
         self.needs.topics = Some(operation);
         self
@@ -98,7 +102,8 @@ impl Needs {
     pub(super) fn is_administrative(self, api_key: ApiKey) -> bool {
         use AclOperation::{Alter, AlterConfigs, Create, Delete};
         let operation = self.cluster.or(self.groups).or(self.topics);
-        // RecoverQuorum is exempt, because it is sent when no quorum exists that could confirm the ACLs.
+        // RecoverQuorum does not count as administrative. Administrative requests wait for the metadata quorum to
+        // confirm the ACLs, and this request is sent when there is no quorum.
         matches!(
             api_key,
             ApiKey::CreateDelegationToken | ApiKey::WriteTxnMarkers
@@ -212,8 +217,8 @@ impl Context {
         find(image, key).filter(|topic| self.may_describe_topic(topic.name.as_str()))
     }
 
-    /// Finds a topic that the client may delete or reconfigure (a configuration change can delete records too). A
-    /// denial is not logged.
+    /// Finds a topic that the client may delete or reconfigure. Either permission is enough, because a configuration
+    /// change can also delete records. A denial is not logged.
     pub(super) fn deletable_topic<'i>(
         &self,
         image: &'i MetadataImage,
@@ -310,7 +315,8 @@ fn find<'i>(image: &'i MetadataImage, key: TopicKey<'_>) -> Option<&'i TopicImag
     }
 }
 
-/// A denial with Kafka's message, for responses that have one per resource.
+/// Converts an authorization error code to an error with Kafka's message. Used for responses that have an error message
+/// for each resource.
 pub(super) fn denial_error(code: ErrorCode) -> ApiError {
     match code {
         ErrorCode::TopicAuthorizationFailed => ApiError::new(code, "Topic authorization failed."),

@@ -25,15 +25,17 @@ impl Context {
         if !self.is_audited() {
             return self.submit_unless_stranded(None, request, timeout_ms).await;
         }
-        // The task is detached, because the change itself may close the connection by deleting the client's user.
+        // Submit from a detached task, so that the audit line is written even if the connection closes. The change
+        // itself can close it, by deleting the client's user.
         let context = self.clone();
         let request = request.into_request();
         let submitted = async move { context.submit_audited(request, timeout_ms).await };
         task::detached(submitted).await.map(R::response)
     }
 
-    /// Submits a change, but fails with NOT_CONTROLLER if this node stays cut off. The abandoned change is removed from
-    /// the controller's queue, so that it is not applied long after the client's retry.
+    /// Submits a change, but fails with NOT_CONTROLLER if this node stays cut off from the controller. The change is
+    /// then removed from the queue of requests for the controller, so that it is not applied long after the client has
+    /// retried.
     async fn submit_unless_stranded<R: TypedRequest>(
         &self,
         requester: Option<Requester>,
@@ -120,7 +122,8 @@ impl Context {
         })
     }
 
-    /// An anonymous client of a node without an authorizer is not audited.
+    /// Whether the client's changes are written to the audit log. They are, unless the client is anonymous and the node
+    /// has no authorizer.
     fn is_audited(&self) -> bool {
         self.node.config.authorizer.is_some() || self.principal != Principal::anonymous()
     }
@@ -128,7 +131,8 @@ impl Context {
 
 /// One line of the audit log.
 struct Change {
-    /// The key that finds the change's result in a response whose order differs from the request's.
+    /// The key for looking up the change's result, if the response does not list its results in the order of the
+    /// request.
     key: String,
     text: String,
 }

@@ -1,8 +1,8 @@
 //! Caches the topics that a connection was last allowed to use, so that the cost of a repeated request does not depend
 //! on the number of ACLs.
 //!
-//! The entries are valid only for one set of ACLs and one principal with its groups, so they need no explicit
-//! invalidation. Denials are not cached, because each one is audited.
+//! The cache records the ACLs, principal and user groups for which it was filled, and is ignored if any of them
+//! differs. It therefore needs no explicit invalidation. Denials are not cached, because each denial must be audited.
 
 use std::sync::{Arc, Weak};
 
@@ -10,17 +10,18 @@ use chronik_controller::acl::Acls;
 use chronik_protocol::ApiKey;
 use chronik_types::{Groups, Principal, TopicId};
 
-/// If a connection cycles through more topics than this, some are checked against the ACLs every time.
+/// The maximum number of cache entries. If a connection cycles through more topics than this, some are checked against
+/// the ACLs every time.
 const TOPICS_MAX: usize = 64;
-/// The limit for a principal with groups. It is higher because an ACL check costs one search per group. These entries
-/// take at most 80 KiB.
+/// The maximum number of cache entries for a principal that belongs to user groups. It is higher because an ACL check
+/// costs one search per group. A full cache takes at most 80 KiB.
 const TOPICS_WITH_GROUPS_MAX: usize = 4096;
 
 /// An API, its version and a topic. The version is included because the permissions that AddPartitionsToTxn needs
 /// depend on it. A topic id always maps to the same name.
 type Use = (ApiKey, i16, TopicId);
 
-/// Allocates nothing until a topic is inserted.
+/// A connection's cache of authorized topics. It allocates nothing until a topic is inserted.
 #[derive(Debug, Default)]
 pub(crate) struct AllowedTopics {
     /// Weak, so that an idle connection keeps no old ACLs alive.
@@ -83,7 +84,8 @@ mod tests {
         assert!(!allowed.contains(&acls, &alice, (ApiKey::Fetch, 9, produce(1).2)));
         assert!(!allowed.contains(&acls, &alice, (ApiKey::Produce, 8, produce(1).2)));
         assert!(!allowed.contains(&acls, &Principal::user("bob"), produce(1)));
-        // An image changes its ACLs through `Arc::make_mut`. Here the `Arc` has only one owner.
+        // Simulate an ACL change the way a metadata image makes it, with `Arc::make_mut`. This must invalidate the
+        // cache even though the `Arc` has only one owner.
         Arc::make_mut(&mut acls);
         assert!(!allowed.contains(&acls, &alice, produce(1)));
         allowed.insert(&acls, &alice, produce(2));

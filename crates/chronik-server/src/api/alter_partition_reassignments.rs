@@ -3,9 +3,9 @@
 //! Behaviour: the response is sent once the reassignment has begun; ListPartitionReassignments lists it until it is
 //! done. A null replica list cancels it. Version notes: v1 can forbid a change of the replication factor (KIP-860).
 //!
-//! The controller adds the new replicas, and the leader proposes each for the ISR once it has caught up. The controller
-//! then removes the old replicas, and `replica/manager/deletions.rs` deletes their logs, or keeps them as strays if
-//! other replicas may lack their records.
+//! The controller adds the new replicas, and the leader proposes each one for the ISR once it has caught up. The
+//! controller then removes the old replicas. `replica/manager/deletions.rs` deletes the log of a removed replica, or
+//! keeps it as a stray partition if the other replicas may lack some of its records.
 
 use std::ops::RangeInclusive;
 

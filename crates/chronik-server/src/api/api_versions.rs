@@ -53,8 +53,8 @@ impl Handler for ApiVersions {
             .filter(|feature| context.version >= 4 || feature.min > 0);
         let mut api_keys = api_keys();
         if context.node.client_metrics.subscriptions(&image).is_empty() {
-            // Hide the telemetry APIs, as Kafka does when it has no metrics receiver. Otherwise every librdkafka client
-            // logs a line about its instance id.
+            // Without subscriptions, hide the telemetry APIs, as Kafka does when it has no metrics receiver. If they
+            // were advertised, every librdkafka client would log a line about its instance id.
             let telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
             api_keys.retain(|api| telemetry.iter().all(|key| key.code() != api.api_key));
         }

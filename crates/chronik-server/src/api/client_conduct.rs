@@ -12,11 +12,13 @@ use crate::replica::error_code::Failure;
 use crate::replica::validator::Rejected;
 use crate::telemetry::clients::Direction;
 
-/// A record that is younger than this is not compared with its topic's retention.
+/// The minimum age at which a produced batch's timestamp is compared with the topic's retention. Younger batches skip
+/// that check.
 const FRESH_MS: i64 = 60_000;
 
 impl ConnectionInfo {
-    /// Records a fault of a client that failed before it logged in.
+    /// Records that a client failed before it logged in, together with the listener's security protocol, which the
+    /// client may not match.
     pub(crate) fn note_mismatch(&self, fault: Fault, reason: &str) {
         if let Some(activity) = &self.activity {
             activity.note_fault(
@@ -38,7 +40,8 @@ impl Context {
         }
     }
 
-    /// Remembers the group or the transactional id that the connection's later errors and commits belong to.
+    /// Remembers the group id or transactional id that a request names, so that the connection's later errors and
+    /// commits can be attributed to it.
     pub(super) fn note_resource(&self, resource: Resource<'_>) {
         match (&self.connection.activity, resource.resource_type) {
             (Some(activity), ResourceType::Group) => activity.set_group(resource.name),
@@ -49,7 +52,8 @@ impl Context {
         }
     }
 
-    /// Records an ACL denial, but only for requests without which an application cannot work.
+    /// Records an ACL denial as a fault of the client. This is done only for the APIs that an application needs in
+    /// order to produce or consume.
     #[cold]
     pub(super) fn note_denial(&self, operation: AclOperation, resource: Resource<'_>) {
         use chronik_protocol::ApiKey::{
@@ -145,8 +149,8 @@ impl Context {
             Rejected::TooLarge { size, max } => {
                 format!("a batch had {size} bytes, and max.message.bytes is {max}")
             }
-            // The reason for an invalid record may quote the record, and users who can see findings may lack Read on
-            // the topic.
+            // With an authorizer, record only the name of the error. The full reason may quote the invalid record, and
+            // a user who can see diagnostic findings may lack the Read permission on the topic.
             _ if fault == Fault::InvalidRecords && self.node.config.authorizer.is_some() => {
                 code.name().to_owned()
             }

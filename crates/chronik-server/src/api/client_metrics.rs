@@ -35,7 +35,8 @@ impl Handler for GetTelemetrySubscriptions {
         let subscription = metrics.subscriptions(&node.image()).of(&client);
         let response = match metrics.subscribe(node.env.clock.now(), &client, &subscription) {
             Ok(()) => GetTelemetrySubscriptionsResponse {
-                // The Java client rejects a zero id, even if it has sent its own id.
+                // Always return the instance id, because the Java client rejects a zero id even if it sent the id
+                // itself.
                 client_instance_id: instance_id,
                 subscription_id: subscription.id,
                 push_interval_ms: subscription.interval.as_millis() as i32,
@@ -90,7 +91,7 @@ fn client(context: &Context, instance_id: Uuid) -> Client<'_> {
     }
 }
 
-/// One payload takes at most half of the memory for client metrics.
+/// The maximum size of one telemetry payload: the configured limit, but at most half of the memory for client metrics.
 fn payload_bytes_max(context: &Context) -> usize {
     let (_, limit) = context.node.client_metrics.memory();
     context.node.config.telemetry_bytes_max.min(limit / 2)

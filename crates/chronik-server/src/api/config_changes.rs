@@ -1,7 +1,8 @@
 //! The code that AlterConfigs and IncrementalAlterConfigs share. Each resource is validated separately and gets its own
 //! result, in the request's order. Every occurrence of a duplicate resource is refused.
 //!
-//! The controller decides changes to configurations in the metadata log. Log levels are local to this process.
+//! Changes to configurations that are stored in the metadata log are submitted to the controller. Changes to log levels
+//! apply only to this process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,11 @@ use super::Context;
 use super::config_resource::invalid;
 use crate::telemetry::log_levels::{LevelChange, LogLevel};
 
-/// These requests have no timeout field, so the client's own timeout applies. This value is the one that Kafka's
-/// clients use.
+/// How long to wait for the controller. These requests have no timeout field, so this is the default request timeout of
+/// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// The requested change of one resource, validated as far as this node can.
+/// A requested change to one resource that has passed the checks this node can make without the controller.
 pub(super) enum Change {
     Stored(ConfigAlteration),
     Loggers(Vec<LevelChange>),
@@ -118,7 +119,8 @@ pub(super) async fn apply_changes(
     changes.into_iter().map(outcome).collect()
 }
 
-/// Returns the topic for which the change turns tiering off, which deletes its evicted records.
+/// Returns the id of the topic if the change turns its tiering off. Turning tiering off deletes the topic's evicted
+/// records.
 fn untiered_topic(
     context: &Context,
     image: &MetadataImage,
@@ -158,7 +160,8 @@ fn check_table(context: &Context, alteration: &ConfigAlteration) -> Result<(), A
     changed.try_for_each(|(name, value)| authorize_table(context, topic.as_str(), name, value))
 }
 
-/// A table exposes the records to every user who can read its store, so starting a table needs Read on the topic.
+/// Requires the Read permission on the topic if the setting starts or resumes a table. A table exposes the topic's
+/// records to every user who can read the table's store.
 pub(super) fn authorize_table(
     context: &Context,
     topic: &str,
@@ -173,7 +176,7 @@ pub(super) fn authorize_table(
         .map_err(|code| ApiError::new(code, table::NEEDS_READ))
 }
 
-/// Whether the change gives `_schemas` to the built-in registry.
+/// Whether the change makes the built-in schema registry the owner of the `_schemas` topic.
 fn hands_over_schemas(alteration: &ConfigAlteration) -> bool {
     let sets_owned = |(name, op): &(String, AlterConfigOp)| {
         name == registry_topic::OWNED
@@ -197,8 +200,8 @@ async fn check_payload_subjects(
         Some(_) => None,
         None => stored(name).filter(|_| !alteration.replace),
     };
-    // Check only if a validation setting changes, so that other changes to the topic stay possible whatever its schemas
-    // are.
+    // Skip the check unless a schema validation setting changes, so that a problem with the topic's schemas cannot
+    // block unrelated configuration changes.
     if schema_validation::NAMES
         .iter()
         .all(|name| config(name) == stored(name))
@@ -220,8 +223,8 @@ fn turns_on_validation(alteration: &ConfigAlteration) -> bool {
     matches!(alteration.resource, ConfigResource::Topic(_)) && alteration.ops.iter().any(turns_on)
 }
 
-/// Refuses a broker configuration that appears to restrict access but that no node would apply. Also refuses the topic
-/// configuration that only the cluster may set.
+/// Refuses a broker configuration that appears to restrict access but would have no effect on any node. Also refuses
+/// the topic configuration `tiering::STORE`, which only the cluster itself may set.
 fn check_restrictions(
     image: &MetadataImage,
     alteration: &ConfigAlteration,
@@ -267,7 +270,8 @@ fn check_restrictions(
     Ok(())
 }
 
-/// Validates a change of this broker's `advertised.listeners`, which the controller cannot parse.
+/// Validates a change to this broker's `advertised.listeners`. The broker does this itself, because the controller
+/// cannot parse the value.
 async fn check_advertised(
     context: &Context,
     alteration: &ConfigAlteration,

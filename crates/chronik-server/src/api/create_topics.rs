@@ -1,8 +1,8 @@
 //! CreateTopics: v2-v7.
 //!
-//! Behaviour: the controller decides each topic separately. The response is sent once this node's image has every
-//! created topic with its leaders. Version notes: v5 returns partitions, replication factor and configurations; v7 the
-//! topic id.
+//! Behaviour: the controller accepts or rejects each topic separately. The response is sent once this node's metadata
+//! image has every created topic with its leaders. Version notes: v5 returns the partition count, replication factor
+//! and configurations; v7 returns the topic id.
 
 use std::ops::RangeInclusive;
 
@@ -91,7 +91,7 @@ impl Handler for CreateTopics {
 /// The result of each topic, by name.
 type Results<T> = Vec<(String, ItemResult<T>)>;
 
-/// Splits the items into those whose topic the client may change and the error results of the others.
+/// Authorizes the topic of each item. Returns the allowed items, and an error result for each denied item.
 pub(super) fn split_denied<'a, I, T>(
     context: &Context,
     items: &'a [I],
@@ -183,7 +183,7 @@ fn respond(
             error_message: message(error.message),
             num_partitions: -1,
             replication_factor: -1,
-            // Kafka sends an empty list in the versions that have this field.
+            // For a failed topic, Kafka sends an empty list instead of null in the versions that have this field.
             configs: Some(Vec::new()),
             ..CreatableTopicResult::default()
         },

@@ -3,10 +3,10 @@
 //! Behaviour: success means that the records are deleted durably on this node and are gone from all live replicas, even
 //! if the request is a retry. Retention deletes whole segments later. The deletion starts on all partitions at once, so
 //! that a slow replica of one partition does not delay the others. The request's timeout ends the wait but not the
-//! deletion. The request is refused for internal topics, and if `cleanup.policy` has `compact` without `delete`,
-//! because the keys alone decide what a compacted topic keeps. It is also refused for an importing topic, which must
-//! keep what its source has. A tiered partition also waits until every later leader is sure to see a manifest without
-//! the records.
+//! deletion. For a tiered partition, the response also waits until any future leader is guaranteed to read a manifest
+//! that no longer lists the records. The request is refused for internal topics. It is refused if `cleanup.policy` has
+//! `compact` without `delete`, because only compaction may remove records from such a topic. It is also refused for a
+//! topic that is being imported, which must keep the same records as its source.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -34,8 +34,8 @@ use crate::replica::partition::Partition;
 use crate::tables::Deletions;
 
 const HIGH_WATERMARK: i64 = -1;
-/// The minimum time allowed for this node's own sync, however short the request's timeout is. A client may give no
-/// timeout, and Kafka then still reports success for a partition with one replica.
+/// The minimum time allowed for syncing the deletion to this node's disk, however short the request's timeout is. Kafka
+/// reports success for a partition with one replica even if the timeout is zero, so clients may rely on that.
 const OWN_SYNC_MIN: Duration = Duration::from_secs(5);
 
 pub(super) struct DeleteRecords;
@@ -82,7 +82,8 @@ impl Handler for DeleteRecords {
         });
         let begun: Vec<StartedDeletion> = begun.collect();
         let is_durable = synced(&context, &begun, deadline.max(now + OWN_SYNC_MIN)).await;
-        // On a full disk this starts retention, which deletes the segments.
+        // Recheck the free disk space. If the disk is full, this starts retention, which deletes the segments below the
+        // new log start offsets.
         context.node.disk_space.refresh();
         let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
         for ((name, partition_index), deletion) in begun {
@@ -192,8 +193,8 @@ fn begin(
     })
 }
 
-/// Syncs the deletions that this or an earlier request started, and returns whether they became durable on this node
-/// before the deadline. Once they are durable, one line is logged for all partitions.
+/// Syncs the deletions to this node's disk, including those that an earlier request started. Returns whether the sync
+/// finished before the deadline. After the sync, logs one line for all partitions.
 async fn synced(context: &Context, begun: &[StartedDeletion], deadline: Instant) -> bool {
     if begun.iter().all(|(_, deletion)| deletion.is_err()) {
         return true;

@@ -149,7 +149,8 @@ fn respond(
         }
     }
     if context.version < 6 {
-        // Before v6 the name is not nullable, and a request cannot contain ids.
+        // Before v6 the name is not nullable. It is never missing there, because those versions cannot delete a topic
+        // by id.
         response.name.get_or_insert_with(Default::default);
     }
     response

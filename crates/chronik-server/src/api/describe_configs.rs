@@ -60,7 +60,8 @@ impl Handler for DescribeConfigs {
             if results.is_complete() {
                 break;
             }
-            // Discard the results and start again, because a request must hold no memory while it waits for the budget.
+            // The response did not fit. Discard the results and build them again with a larger reservation, because a
+            // request must hold no memory while it waits for the memory budget.
             results = Results::new(&context, &entries, &request.resources);
             drop(held.take());
             let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
@@ -91,7 +92,7 @@ impl Handler for DescribeConfigs {
 
 type Found = Result<Vec<DescribeConfigsResourceResult>, ApiError>;
 
-/// The results of one request.
+/// Builds the results of one request, resource by resource.
 struct Results<'a> {
     context: &'a Context,
     entries: &'a Entries<'a>,

@@ -1,8 +1,8 @@
 //! DescribeLogDirs: v1-v5. The data directory, its filesystem and the size of each partition.
 //!
 //! Behaviour: the usable bytes exclude the disk reserve, so 0 means that Produce requests are refused. Version notes:
-//! v3 top-level error; v4 total and usable bytes (KIP-827); v5 cordoned. A client that sets a Chronik tagged field also
-//! gets the past and upcoming work of compaction and retention.
+//! v3 top-level error; v4 total and usable bytes (KIP-827); v5 whether the directory is cordoned. A client that sets a
+//! Chronik tagged field also gets each partition's compaction progress and its next deletion by retention.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

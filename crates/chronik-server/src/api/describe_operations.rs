@@ -1,4 +1,5 @@
-//! DescribeOperations: v0, Chronik's own. The state of each node, and the progress of all moves.
+//! DescribeOperations: v0, a Chronik extension. Returns the state of each node, and the progress of all partition
+//! moves.
 //!
 //! Behaviour: without a controller the error is NOT_CONTROLLER, and the rest of the response comes from
 //! this broker's own metadata, which may be old.

@@ -1,7 +1,8 @@
 //! DescribeProducers: v0. A partition's producers and their open transactions (KIP-664).
 //!
-//! Followers respond too: `kafka-transactions find-hanging --broker-id` asks one broker for all its replicas.
-//! A repeated partition is described once. Chronik's own clients may ask only for open transactions, by a tagged field.
+//! Followers respond too, because `kafka-transactions find-hanging --broker-id` queries one broker about all of its
+//! replicas. A partition that is named twice is described once. Chronik's own clients can set a tagged field to get
+//! only the producers with open transactions.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

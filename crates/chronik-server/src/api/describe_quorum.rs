@@ -54,8 +54,8 @@ impl Handler for DescribeQuorum {
         let mut response = if requests_metadata_log(&request) {
             match node.quorum.describe().await {
                 Some(mut quorum) => {
-                    // A removed node is hidden: it stays a Raft learner for a moment only so that it receives the
-                    // record of its removal.
+                    // Hide removed nodes. Such a node stays a Raft learner for a moment, but only so that it receives
+                    // the record of its own removal.
                     let image = node.image();
                     quorum.replicas.retain(|replica| {
                         !image.is_removed(replica.member.node_id, replica.member.directory_id)
@@ -171,8 +171,8 @@ fn leave_out_directories(response: &mut DescribeQuorumResponse) {
     }
 }
 
-/// Lists each node's inter-node address once. After a node gets a new directory, the quorum has two entries for it for
-/// a while.
+/// Lists each node's inter-node address once. The quorum can briefly have two entries for one node, after the node gets
+/// a new data directory.
 fn nodes(quorum: &Quorum) -> Vec<Node> {
     let replicas = quorum.replicas.iter();
     let known: BTreeMap<i32, Listener> = replicas
@@ -241,8 +241,9 @@ fn image_of(node: &Broker) -> NodeImage {
     }
 }
 
-/// The current and future voters: the nodes that an operator has added, and the nodes in this node's `chronik.voters`,
-/// which become voters unless an operator has decided otherwise.
+/// Returns the ids of the current and future voters. These are the nodes that an operator has added as voters, plus the
+/// nodes listed in this node's `chronik.voters`. A listed node is left out if an operator has decided that it should
+/// not vote.
 fn intended_voters(node: &Broker) -> Vec<i32> {
     let image = node.image();
     let config = &node.config;

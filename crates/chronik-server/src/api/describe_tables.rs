@@ -1,5 +1,5 @@
-//! DescribeTables: v0, Chronik's own. Lists the topics that are tables, and the state of the tables that this node
-//! writes.
+//! DescribeTables: v0, a Chronik extension. Lists the topics that are written to tables, and reports the state of the
+//! tables that this node writes.
 //!
 //! Behaviour: topics that the client may not describe are left out. The store's URL is returned only if the client can
 //! see a table or has Describe on the cluster. `CommitNow` and the column names need Read on the table's topic.
@@ -28,7 +28,7 @@ impl Handler for DescribeTables {
         let node = &context.node;
         let mut response = Response::default();
         if request.topics.is_some() || request.commit_now {
-            // The client may have turned a table on through another node.
+            // Wait for current metadata, because the client may have just turned a table on through another node.
             node.wait_for_read_barrier().await;
         }
         let image = node.image();

@@ -1,8 +1,9 @@
-//! DescribeDiagnostics and AlterAlerts: v0, Chronik's own. Their bodies are the JSON of `chronik_findings::report`.
+//! DescribeDiagnostics and AlterAlerts: v0, Chronik extensions. The request and response bodies are JSON, with the
+//! types in `chronik_findings::report`.
 //!
-//! Behaviour: a user sees an item only if it may describe every resource that the item concerns. Items that are not
-//! about a group also need Describe on the cluster. Free text that could name any resource needs Alter on the cluster,
-//! because a user with that permission could grant itself all others.
+//! Behaviour: a user sees a finding, alert or event only with the Describe permission on every resource that it
+//! concerns. Items that are not about a group also need Describe on the cluster. Free text could name any resource, so
+//! seeing it needs Alter on the cluster. That is enough because a user with Alter can create any ACL anyway.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -113,8 +114,8 @@ async fn alter(context: &Context, body: &[u8]) -> Result<Vec<Delivery>, ApiError
                 duration_ms,
                 "a mute of alerts was set or ended"
             );
-            // Save now, because a mute often comes just before a restart. If the disk hangs, the other nodes still have
-            // the mute.
+            // Save the mute to disk now, because alerts are often muted just before a restart. A timeout is ignored: if
+            // the disk hangs, the other nodes still have the mute.
             let _ = tokio::time::timeout(Duration::from_secs(1), diagnostics.save()).await;
             Ok(Vec::new())
         }

@@ -20,7 +20,7 @@ use super::{Access, Context, Handled, Handler, message};
 /// The maximum number of error messages in one response; further partitions get only the code.
 const TEXTS_MAX: usize = 10_000;
 
-/// Partitions by topic.
+/// The partitions of one request to the controller, grouped by topic.
 type Part = Vec<(String, Vec<PartitionId>)>;
 
 pub(super) struct ElectLeaders;
@@ -104,7 +104,7 @@ async fn submit(
     Ok(results)
 }
 
-/// Splits the partitions into parts that the controller accepts, keeping their order.
+/// Splits the partitions, in order, into parts that are each small enough for one request to the controller.
 fn split(topics: &[TopicPartitions]) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut part = Part::new();

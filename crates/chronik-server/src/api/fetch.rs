@@ -1,9 +1,10 @@
 //! Fetch: v4-v18.
 //!
 //! Reads up to the high watermark (I2). `read_committed` reads up to the last stable offset, and also gets the aborted
-//! transactions (I8). Returns at least one batch whatever the limits (KIP-74). A fetch is parked, holding no records,
-//! until it has `min_bytes`, an error, or its timeout. For evicted records it waits up to half a second, as in Kafka. A
-//! request with a replica id is refused, because otherwise any client could move a high watermark.
+//! transactions (I8). Returns at least one batch whatever the limits (KIP-74). A fetch is parked until `min_bytes` are
+//! available, a partition has an error, or the timeout expires; it holds no records meanwhile. It waits up to half a
+//! second for evicted records to load from the store, as in Kafka. A request with a replica id is refused, because
+//! otherwise any client could pose as a follower and move a high watermark.
 //!
 //! Version notes: v7 sessions (KIP-227); v9 leader epoch (KIP-320); v11 fetching from a follower in the consumer's rack
 //! (KIP-392); v12 diverging epochs (KIP-595); v13 topic ids (KIP-516); v16 leader hints (KIP-951).
@@ -48,7 +49,8 @@ impl Handler for Fetch {
         let quota = context.quota.as_deref();
         let allowed_bytes = quota.map_or(Some(usize::MAX), RequestQuota::admit_fetch);
         if allowed_bytes.is_none() && request.session_epoch == 0 {
-            // The throttled response is empty and has no session id, so no session must be opened.
+            // The client is over its quota and will get an empty response without a session id. Do not open the
+            // requested session, because the client would never learn its id.
             request.session_epoch = -1;
         }
         let begun = node.fetch_sessions.begin(
@@ -72,8 +74,8 @@ impl Handler for Fetch {
         drop(request);
         let Some(outcome) = wait_and_read(&mut visitor, min_bytes, bytes_max, deadline).await
         else {
-            // The client is throttled. The session advances its epoch, and keeps the state that it last returned for
-            // each partition.
+            // The client is over its quota, so it gets an empty response. Its fetch session still advances to the next
+            // epoch, but the state remembered for each partition stays as it was last sent.
             return throttled(begun.session.filter(|_| begun.incremental)).into();
         };
         let mut throttle_time_ms = 0;
@@ -87,8 +89,9 @@ impl Handler for Fetch {
     }
 }
 
-/// Waits until the backlog has `min_bytes`, and reads it. The result may be smaller, because only whole batches within
-/// the limits are read. Returns `None` if the client is over its quota.
+/// Waits until at least `min_bytes` are available to read or the deadline passes, and then reads the records. The
+/// result may be smaller than `min_bytes`, because only whole batches within the limits are read. Returns `None` if the
+/// client is over its quota.
 async fn wait_and_read(
     visitor: &mut Visitor<'_>,
     min_bytes: usize,
@@ -148,11 +151,12 @@ async fn read_within_quota(visitor: &mut Visitor<'_>, bytes_max: usize) -> Optio
         None => Some(usize::MAX),
     };
     let outcome = read::read(visitor, bytes_max.min(allowed_bytes()?)).await;
-    // Other fetches of this client may have used up the quota meanwhile.
+    // Check the quota again, because other fetches of this client may have used it up during the read.
     (outcome.bytes == 0 || allowed_bytes().is_some()).then_some(outcome)
 }
 
-/// A parked fetch holds its request's memory, so it completes after this time if other requests are waiting for memory.
+/// The longest that a fetch stays parked while other requests are waiting for memory. A parked fetch holds its
+/// request's memory reservation, and responding early frees it.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 
 fn size(raw: i32) -> usize {

@@ -1,9 +1,9 @@
 //! FindCoordinator: v0-v6. The node that coordinates a group or a transactional id.
 //!
-//! Behaviour: a coordinator's topic is created by the first lookup, which waits for it. Share coordinators,
-//! and transactions before the cluster's upgrade, are refused with codes that clients do not retry.
-//! Version notes: v1 key types and error messages; v4 many keys, each with an error of its own
-//! (KIP-699); v6 share coordinators.
+//! Behaviour: the first lookup creates the coordinator's internal topic, and waits until it exists. Lookups of a share
+//! coordinator are refused with an error that clients do not retry. So are lookups of a transaction coordinator, until
+//! the feature level supports transactions. Version notes: v1 key types and error messages; v4 many keys, each with an
+//! error of its own (KIP-699); v6 share coordinators.
 
 use std::ops::RangeInclusive;
 
@@ -111,8 +111,8 @@ async fn prepare(context: &Context, key_type: i8) {
             } else if node.image().topic(TRANSACTION_STATE).is_none() {
                 node.auto_create(None, &[TRANSACTION_STATE]).await;
             } else {
-                // Wait for the election, because a client that is directed to a node that has just died backs off
-                // before it retries.
+                // Wait for pending leader elections of the topic. Otherwise the client could be directed to a node that
+                // has just died, and would back off before it retries.
                 node.wait_for_leader_elections(|image| {
                     Vec::from_iter(image.topic(TRANSACTION_STATE))
                 })

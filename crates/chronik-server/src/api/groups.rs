@@ -93,7 +93,8 @@ pub(super) async fn check_protocol(
             "The {name} protocol is not in group.coordinator.rebalance.protocols. Set group.protocol=classic."
         ));
     }
-    // The node may be starting, or the level was finalised through another node a moment ago.
+    // Catch up with the metadata before refusing. This node may still be starting, or the feature level may have just
+    // been finalised through another node.
     let is_current =
         Box::pin(async { node.knows_its_cluster().await && node.wait_for_read_barrier().await })
             .await;
@@ -103,7 +104,7 @@ pub(super) async fn check_protocol(
             "The {name} protocol needs {} 1. Upgrade all nodes, then run `chronik cluster upgrade`.",
             protocol.feature()
         )),
-        // Clients treat UNSUPPORTED_VERSION as fatal.
+        // The metadata may be outdated, so return a retriable error. Clients treat UNSUPPORTED_VERSION as fatal.
         (false, false) => Err(Refusal::new(
             ErrorCode::CoordinatorNotAvailable,
             "This node has no current metadata.",
@@ -139,7 +140,8 @@ fn group_by_shard(context: &Context, groups: &[Str]) -> GroupsByShard {
     group_by_shard
 }
 
-/// Unwraps a shard's response, which always has the type of its request.
+/// Unwraps a shard's response as the variant `$kind`. A shard always responds with the variant that matches the
+/// request, so any other is a bug.
 macro_rules! expect_reply {
     ($reply:expr, $kind:ident) => {
         match $reply {

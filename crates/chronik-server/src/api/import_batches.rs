@@ -1,13 +1,14 @@
-//! ImportBatches: v0, Chronik's own. Appends batches from another cluster at their original offsets.
+//! ImportBatches: v0, a Chronik extension. Appends batches from another cluster at their original offsets.
 //!
-//! Behaviour: success means that the partition's whole log is committed, so a request without batches returns the
-//! offsets from which an import resumes. OFFSET_OUT_OF_RANGE means that the log does not end where the request expects.
-//! POLICY_VIOLATION means that the topic is not being imported. The log start offset is advanced last. It is advanced
-//! even while the disk is too full for batches, because that frees space.
+//! Behaviour: success means that the partition's whole log is committed. A request without batches can therefore be
+//! used to get the offsets from which an import resumes. OFFSET_OUT_OF_RANGE means that the log does not end where the
+//! request expects. POLICY_VIOLATION means that the topic is not being imported. After the batches are committed, the
+//! log start offset is advanced to that of the source. This happens even if the disk is too full to accept the batches,
+//! because it frees space.
 //!
-//! `chronik-import` sends the batches that the target lacks. `replica/validator/imported.rs` validates them and
-//! rewrites their producers, and the log appends them at their own offsets. From there they travel as produced batches
-//! do (decision 0041).
+//! `chronik-import` sends the batches that the target cluster lacks. `replica/validator/imported.rs` validates them and
+//! rewrites their producer fields, and the log appends them at their original offsets. After that they are stored and
+//! replicated like produced batches (decision 0041).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -52,7 +53,8 @@ impl Handler for ImportBatches {
         let deadline = now + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let mut allowance = Allowance::new(now);
         let eviction_deadline = now + deadline.since(now) / 2;
-        // A partition that waits for eviction does not delay the other partitions of the request.
+        // Partitions that must wait for eviction are retried in a polling loop, so that they do not delay the appends
+        // to the other partitions of the request.
         let requested = &request.partitions;
         let clock = &node.env.clock;
         let mut begun: Vec<_> = requested.iter().map(|_| None).collect();
@@ -200,7 +202,8 @@ async fn finish(
         results.push(result);
     }
     if !moved.is_empty() {
-        // On a full disk this starts retention, which deletes the segments.
+        // Recheck the free disk space. If the disk is full, this starts retention, which deletes the segments below the
+        // new log start offsets.
         node.disk_space.refresh();
         tokio::select! {
             biased;

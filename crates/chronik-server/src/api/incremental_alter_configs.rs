@@ -1,7 +1,8 @@
 //! IncrementalAlterConfigs: v0-v1. Changes configurations of topics, brokers, groups and client
 //! metrics, and log levels of this node (KIP-339, KIP-412).
 //!
-//! Behaviour: see `config_changes`. As in Kafka, a request can change only this broker or the default for all brokers.
+//! Behaviour: see `config_changes`. As in Kafka, a request can change the broker configurations only of the broker that
+//! receives it, or the default for all brokers.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

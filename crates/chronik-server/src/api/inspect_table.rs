@@ -1,4 +1,5 @@
-//! InspectTable: v0, Chronik's own. Describes a topic's table as it is in the store, even if the table is turned off.
+//! InspectTable: v0, a Chronik extension. Describes a topic's table as it is in the store, even if the table is turned
+//! off.
 //!
 //! Behaviour: any node serves the request. It needs Describe on the topic, and the columns are listed only with Read.
 
@@ -33,7 +34,7 @@ impl Handler for InspectTable {
         if let Err(code) = context.authorize(AclOperation::Describe, topic) {
             return failed(code, None);
         }
-        // The topic must exist, because its name becomes a path in the store.
+        // Accept only the name of an existing topic, because the name is used as a path in the store.
         if context
             .visible_topic(&context.node.image(), TopicKey::Name(&request.topic))
             .is_none()

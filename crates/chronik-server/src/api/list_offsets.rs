@@ -142,8 +142,8 @@ impl Found {
     }
 }
 
-/// Returns the partitions that are requested more than once. The flag starts as false, and is set once the partition
-/// has a result.
+/// Returns the partitions that are requested more than once. Each maps to `false`; the caller sets that flag once it
+/// has added the partition's result to the response.
 fn duplicates(topics: &[ListOffsetsTopic]) -> BTreeMap<(Str, i32), bool> {
     let mut seen = BTreeSet::new();
     topics
@@ -262,7 +262,8 @@ async fn tiered(
     if partition.tiering().is_none() {
         return Ok(None);
     }
-    // A new partition has no manifest yet.
+    // Wait for the manifest only if the partition's start offset is still unknown. Otherwise do not wait, because a new
+    // partition has no manifest yet.
     let manifest = match positions.start {
         Some(_) => partition.manifest(),
         None => Some(Box::pin(remote.await_manifest(partition, deadline)).await?),

@@ -1,12 +1,12 @@
 //! Metadata: v0-v13.
 //!
-//! Behaviour: the response comes from the last committed image. A null topic list means all topics, and an empty list
-//! none (in v0 all). A missing topic is created if the client and `auto.create.topics.enable` allow it; the response
-//! waits until this node knows its leader, so that the first Produce succeeds. If any topic is given by id, only ids
-//! count and all names are ignored. A topic that is requested twice is returned once. If a leader's node has just
-//! disconnected, the response waits for the election, and still lists that node for a moment
-//! (`replication/recently_fenced`). A request for all topics does not list that node, because the view of the whole
-//! cluster must come from the image alone, and so be the same on every node (I4). Topics that the client may not
+//! Behaviour: the response comes from the last committed metadata image. A null topic list means all topics, and an
+//! empty list means none (in v0, all). A missing topic is created if the client and `auto.create.topics.enable` allow
+//! it; the response waits until this node knows its leader, so that the first Produce succeeds. If any topic is given
+//! by id, only ids count and all names are ignored. A topic that is requested twice is returned once. If a leader's
+//! node has just disconnected, the response waits for the new leader to be elected. The disconnected node then stays in
+//! the broker list for a moment (`replication/recently_fenced`), except in responses for all topics. Those must depend
+//! only on the image, so that every node gives the same view of the whole cluster (I4). Topics that the client may not
 //! describe are left out of the list of all topics. Version notes: v1 controller and racks; v5 offline replicas; v8
 //! authorised operations; v10 and v12 topic ids (KIP-516); v13 top-level error (KIP-1102).
 
@@ -64,7 +64,8 @@ impl Handler for Metadata {
             }
         })
         .await;
-        // Read the stage before the image, so that if the stage is ready, the image shows this node as unfenced.
+        // Read the node's startup stage before the metadata image. In this order, a stage of `Ready` guarantees that
+        // the image already shows this node as unfenced.
         let stage = node.health.stage();
         let image = context.node.image();
         let mut topics: Vec<MetadataResponseTopic> = if wants_all {
@@ -89,8 +90,9 @@ impl Handler for Metadata {
         }
         let lists_itself =
             lists_itself(stage, features::supports_cluster_levels(&image), wants_all);
-        // No broker is active while a cluster starts. Without a controller id, librdkafka's admin client would wait for
-        // its next periodic refresh, so this node names itself and holds the request until it is ready.
+        // While the cluster starts, no broker is active, so none can be named as the controller. Without a controller
+        // id, librdkafka's admin client would wait for its next periodic metadata refresh. This node therefore names
+        // itself; the admin requests that it then receives wait until it is ready.
         let stand_in = (lists_itself && stage < Stage::Ready).then_some(node.config.node_id);
         let controller_id = context
             .controller_hint(&image)
@@ -277,8 +279,9 @@ fn brokers(
 /// not listed.
 fn lists_itself(stage: Stage, supports_features: bool, wants_all: bool) -> bool {
     match stage {
-        // When all nodes stop at once, the others may be gone already. If this node were not listed, librdkafka would
-        // drop its last working connection and bootstrap again in a loop, in which its consumers can deadlock.
+        // A stopping node stays listed, because in a shutdown of the whole cluster the other nodes may be gone already.
+        // librdkafka would otherwise drop its last working connection and bootstrap in a loop, which can deadlock its
+        // consumers.
         Stage::Stopping => !wants_all,
         // A starting node will be unfenced soon, unless it does not support a feature level of the cluster.
         stage => stage < Stage::Ready && supports_features,

@@ -1,8 +1,8 @@
 //! Enforces `controller_mutation_rate` on the requests that create or delete partitions (KIP-599).
 //!
-//! The receiving node charges each topic before it submits the request, and refunds the topics that
-//! the controller refuses. From CreateTopics v6, DeleteTopics v5 and CreatePartitions v3, a topic
-//! that finds the bucket overdrawn gets THROTTLING_QUOTA_EXCEEDED; older versions are only throttled.
+//! The receiving node charges each topic's partitions to the quota before it submits the request, and refunds the
+//! topics that the controller refuses. From CreateTopics v6, DeleteTopics v5 and CreatePartitions v3, a topic gets
+//! THROTTLING_QUOTA_EXCEEDED if the quota is already used up. Older versions are throttled but never refused.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl Context {
         Ok(R::response(response))
     }
 
-    /// Charges a topic that was created automatically, which the quota never refuses.
+    /// Charges an automatically created topic to the client's quota. The quota never refuses such a topic.
     pub(super) fn record_auto_created(&self, name: &str) {
         if let Some(quota) = &self.quota
             && let Some(partitions) = self.partition_count(&TopicRef::Name(name.to_owned()))

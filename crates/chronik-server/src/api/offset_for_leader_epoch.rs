@@ -1,8 +1,9 @@
 //! OffsetForLeaderEpoch: v2-v4. Returns the end offset of a leader epoch, which clients use to detect log truncation
 //! (KIP-320). The replica id is meant for brokers, and is ignored.
 //!
-//! Behaviour: a client's epoch may come from the cluster that the topic was imported from. For that reason, no epoch is
-//! reported to end before the end of the imported records.
+//! Behaviour: for an imported topic, the returned end offset is never below the end of the imported records. The
+//! client's epoch may come from the source cluster, and a lower end offset would make the client assume that the log
+//! was truncated.
 
 use std::ops::RangeInclusive;
 

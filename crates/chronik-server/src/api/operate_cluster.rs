@@ -1,10 +1,11 @@
-//! OperateCluster: v0, Chronik's own. Changes voters, drains and removes nodes, and moves replicas.
+//! OperateCluster: v0, a Chronik extension. Changes voters, drains and removes nodes, and moves replicas.
 //!
-//! Behaviour: a refusal still carries the plan, so that the client can show what cannot be placed.
+//! Behaviour: the response includes the plan even if the operation is refused, so that the client can show which
+//! partitions cannot be placed.
 //!
-//! `broker/operations.rs` adds the nodes' disk usage, and the controller plans the operation and commits its intent.
-//! `tasks/moves.rs` then turns queued moves into reassignments, and `metadata/membership.rs` changes the voters
-//! (decision 0017).
+//! `broker/operations.rs` adds each node's disk usage to the request. The controller plans the operation, and commits
+//! the intended changes to the metadata log. `tasks/moves.rs` then turns queued moves into reassignments, and
+//! `metadata/membership.rs` changes the voters (decision 0017).
 
 use std::ops::RangeInclusive;
 
@@ -46,8 +47,8 @@ impl Handler for OperateCluster {
 fn operation(request: &OperateClusterRequest) -> Option<Operation> {
     let node = NodeId::new(request.node_id);
     let topics = request.topics.iter();
-    // The name is truncated, because it is copied for each of its partitions, and no topic can have a longer name
-    // anyway.
+    // Truncate the name to bound memory use, because it is copied for each of the topic's partitions. No valid topic
+    // name is long enough to be affected.
     let name = |topic: &OperatedTopic| topic.name.chars().take(250).collect::<String>();
     Some(match request.operation {
         1 => Operation::AddVoter(node),

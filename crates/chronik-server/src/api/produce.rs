@@ -38,8 +38,8 @@ use verification::{Batch, Verified};
 /// The index of a topic in the request, and of a partition in that topic.
 type RequestIndex = (usize, usize);
 
-/// On a node that is cut off, a write with `acks=1` may be failed if it is still waiting after this many periodic
-/// checks, because the node's disk probably hangs.
+/// The number of periodic checks after which a node that is cut off from the controller may fail a write with `acks=1`
+/// that is still waiting. By then the node's disk probably hangs.
 const SYNC_CHECKS: u32 = 6;
 const CUT_OFF: &str =
     "This broker has no contact with the controller, and cannot commit to this partition.";
@@ -247,9 +247,11 @@ enum LeaderConfidence {
     Current,
     /// The node's metadata may be outdated, so another node may be the leader.
     Outdated,
-    /// The node is cut off and has refused a batch for that reason, so a retry after a read barrier would not help.
+    /// The node is cut off from the controller, and has refused a batch for that reason. Retrying after a metadata read
+    /// barrier would not help.
     Rejecting,
-    /// The node is cut off, and its journal or the transaction coordinator does not serve the request.
+    /// The node is cut off from the controller, and the request cannot proceed: the journal has no space, or the
+    /// transaction coordinator has not verified the batches. All its batches are refused.
     Stuck,
 }
 
@@ -321,13 +323,13 @@ impl Writer<'_> {
 
     async fn verify(&mut self, batches: Vec<Batch<'_>>) {
         if let Ok(Some(id)) = self.transactional_id {
-            // Boxed, so that the state of a request outside transactions stays small.
+            // Box the future, so that it does not enlarge the future of every non-transactional request.
             let verified = self
                 .context
                 .unless_cut_off(Box::pin(verification::verify(self.context, id, batches)))
                 .await;
-            // If this node is cut off, the coordinator that it knows may have been replaced, so a refusal from that
-            // coordinator is not trusted.
+            // Ignore a refusal if this node is cut off from the controller, because it may have come from a transaction
+            // coordinator that has since been replaced. The request then counts as stuck.
             let verified = verified.filter(|verified| {
                 verified.values().all(Result::is_ok) || !self.context.is_cut_off()
             });
@@ -353,9 +355,10 @@ impl Writer<'_> {
         Ok(found)
     }
 
-    /// Whether the producer recovers from OUT_OF_ORDER_SEQUENCE_NUMBER. Outside a transaction, Kafka's Java producer
-    /// does so from 2.5 on: it bumps its epoch and resends its batches (KIP-360). Vendors number their releases
-    /// differently, so this checks for Produce v9, which came with 2.8.
+    /// Whether the producer can recover from OUT_OF_ORDER_SEQUENCE_NUMBER. Since Kafka 2.5, the non-transactional Java
+    /// producer recovers by bumping its epoch and resending its batches (KIP-360). The version that a client reports is
+    /// unreliable, because vendors number their releases differently. This checks for Produce v9 instead, which came
+    /// with Kafka 2.8.
     fn can_restart_sequences(&self) -> bool {
         let software = self.context.connection.software.get();
         self.transactional_id == Ok(None)
@@ -383,8 +386,8 @@ impl Writer<'_> {
                 .map(|batch| batch.restartable(self.can_restart_sequences()))
         });
         let response = match found {
-            // Return before the refusal is recorded, because an unauthorized client must not affect the producer whose
-            // id is in its batch.
+            // Return early, so that this refusal is not recorded against the batch's producer id. Otherwise an
+            // unauthorized client could disturb another producer by using its id.
             Err(
                 code @ (ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::TransactionalIdAuthorizationFailed),
@@ -496,8 +499,8 @@ impl Writer<'_> {
 
     fn rejected(&mut self, index: i32, rejected: &Rejected) -> PartitionProduceResponse {
         let Failure { code, text } = match Failure::from(rejected) {
-            // Producers treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal. With outdated metadata, the real cause may be that
-            // another node is the leader.
+            // If this node's metadata may be outdated, return NOT_LEADER_OR_FOLLOWER instead. The real cause may be
+            // that another node is the leader, and producers treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal.
             Failure {
                 code: ErrorCode::OutOfOrderSequenceNumber,
                 ..
@@ -529,7 +532,8 @@ fn record_errors(rejected: &Rejected) -> Vec<BatchIndexAndErrorMessage> {
         .collect()
 }
 
-/// UNKNOWN_TOPIC_OR_PARTITION takes precedence over INVALID_REQUIRED_ACKS.
+/// Returns a partition's error for a request with an invalid `acks` value. UNKNOWN_TOPIC_OR_PARTITION takes precedence
+/// over INVALID_REQUIRED_ACKS.
 fn illegal_acks(topic: &TopicImage, partition: i32) -> ErrorCode {
     match topic.partition(PartitionId::new(partition)) {
         Some(_) => ErrorCode::InvalidRequiredAcks,

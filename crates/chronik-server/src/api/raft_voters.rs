@@ -97,7 +97,8 @@ impl Handler for RemoveRaftVoter {
     }
 }
 
-/// Refuses a request for another cluster. Returns the `mismatch` error if the directory id is not the voter's.
+/// Checks that the request names this cluster and the voter's actual directory id. A wrong directory id gets the error
+/// code `mismatch`.
 fn check(
     node: &Broker,
     cluster: Option<&Str>,

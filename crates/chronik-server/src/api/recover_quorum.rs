@@ -1,11 +1,12 @@
-//! RecoverQuorum: v0, Chronik's own. After the majority of voters is lost, forms a new metadata quorum from the
+//! RecoverQuorum: v0, a Chronik extension. After the majority of voters is lost, forms a new metadata quorum from the
 //! surviving nodes.
 //!
-//! Behaviour: the node that receives the request serves it, even before it is ready. Unless the request only validates,
-//! the response waits until the new quorum has a controller.
+//! Behaviour: the node that receives the request runs the recovery itself, even if it has not finished starting. Unless
+//! `validate_only` is set, the response waits until the new quorum has a controller.
 //!
-//! `metadata/recovery.rs` surveys the members, the controller plans the changes, and `chronik-raft` installs them with
-//! the new voters as one snapshot. `metadata/lost_voters.rs` then keeps the old voters out.
+//! `metadata/recovery.rs` collects the state of the quorum's members, and the controller plans the metadata changes.
+//! `chronik-raft` installs those changes and the new set of voters as one snapshot. `metadata/lost_voters.rs` then
+//! prevents the lost voters from rejoining.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,9 +1,10 @@
-//! SalvageLogs: v0, Chronik's own. Lists the corrupt ranges of this node's replicas, and drops the named ones.
+//! SalvageLogs: v0, a Chronik extension. Lists the corrupt offset ranges of this node's replicas, and drops the ranges
+//! that the request names.
 //!
-//! Behaviour: the request needs Alter on the cluster, and a range's bytes are returned only with Read on its topic. It
-//! reads the logs with known damage, or with `VerifyAll` all logs of the named topics. Upholds invariant I1: a range is
-//! dropped only if every other complete replica and the store have responded that they lack it, and only up to the
-//! first offset that is intact in the store.
+//! Behaviour: the request needs Alter on the cluster, and a range's bytes are returned only with Read on its topic. The
+//! node reads the logs with known damage; with `VerifyAll` it reads all logs of the named topics. Upholds invariant I1:
+//! a range is dropped only if every other complete replica and the store have confirmed that they cannot supply it. If
+//! the store has part of the range intact, only the offsets before that part are dropped.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -125,7 +126,8 @@ async fn salvage(
         else {
             continue;
         };
-        // Check the store's current state too, because the last repair attempt may be some seconds old.
+        // `finding.is_lost` comes from the last repair attempt, which may be some seconds old. So the range counts as
+        // lost only if the store, checked just now, cannot supply its first offset either.
         let is_lost = finding.is_lost && stored.is_ok() && intact != Some(start);
         let mut described = DamagedRange {
             is_lost,
@@ -172,8 +174,8 @@ async fn salvage(
     Ok(())
 }
 
-/// Records in the metadata that a log which holds assigned ids is losing records, so that none of those ids is assigned
-/// again.
+/// Records in the metadata that a partition is about to lose records, if its topic stores schema ids or producer
+/// epochs. This prevents the lost ids from being assigned again.
 async fn record_loss(context: &Context, partition: &Partition) -> Result<(), String> {
     if !record_losses::holds_ids(&partition.topic) {
         return Ok(());

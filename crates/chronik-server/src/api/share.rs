@@ -1,6 +1,7 @@
 //! The APIs that members of share groups use to fetch and acknowledge records, and their shared helpers.
 //!
-//! Upholds invariant I16: nothing is reported as acknowledged or acquired before [`Exchange::save`] has succeeded.
+//! Upholds invariant I16: a response reports no record as acknowledged or acquired before [`Exchange::save`] has
+//! succeeded.
 
 pub(super) mod acknowledge;
 pub(super) mod delivery;
@@ -26,7 +27,7 @@ use crate::share::{
 
 /// The session epoch that closes a session.
 const FINAL_EPOCH: i32 = -1;
-/// The length of a UUID as text, which clients use as their member id.
+/// The maximum length of a member id. Clients use a UUID, which has 36 characters as text.
 const MEMBER_ID_CHARS_MAX: usize = 36;
 
 /// One request of a member, and the results for its partitions so far.
@@ -53,7 +54,7 @@ struct Unsaved {
     has_acknowledgements: bool,
 }
 
-/// A partition has one result, so a request may name it only once.
+/// Refuses a request that names a partition twice, because the response has only one result for each partition.
 fn check_distinct(mut keys: impl Iterator<Item = PartitionKey>) -> Result<(), Refusal> {
     let mut seen = BTreeSet::new();
     if keys.all(|key| seen.insert(key)) {
@@ -190,8 +191,8 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Stores the partitions that the request has changed. If that fails, acknowledgements get an error, although they
-    /// may still take effect, and acquisitions are cancelled.
+    /// Saves the state of the share partitions that the request has changed. If saving fails, the partition's new
+    /// acquisitions are cancelled, and its acknowledgements get an error, although they may still take effect.
     async fn save(&mut self) {
         let node = &self.context.node;
         let unsaved = std::mem::take(&mut self.unsaved);

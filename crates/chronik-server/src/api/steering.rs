@@ -17,8 +17,8 @@ use super::Context;
 use super::access::TopicKey;
 use crate::replica::replication::TopicIdPartition;
 
-/// A node that reaches no other node closes a connection after a random delay of up to this time. If all nodes are cut
-/// off, a client would otherwise lose all its connections at once.
+/// The maximum random delay before a node that cannot reach any other node closes a client's connection. Without the
+/// delay, a client would lose all its connections at once when every node is cut off.
 const CLOSE_DELAY_MAX_MS: u64 = 300;
 
 impl Context {
@@ -26,8 +26,8 @@ impl Context {
         self.steer(|_, _, _| true)
     }
 
-    /// Runs `decide` if this node is cut off, and otherwise returns the default. The console and the node's own clients
-    /// always get the default, because they cannot move to another node.
+    /// Runs `decide` if this node is cut off from the controller, and otherwise returns `T::default()`. The console and
+    /// the node's internal clients always get the default, because they cannot move to another node.
     fn steer<T: Default>(&self, decide: impl FnOnce(&mut Steering, Instant, CutOff) -> T) -> T {
         let cut_off = self
             .node
@@ -76,7 +76,8 @@ impl Context {
         self.steer(|steering, now, _| steering.on_stalled_write(now, Acks::All));
     }
 
-    /// Awaits `work`, but returns `None` if it takes long while this node is cut off.
+    /// Awaits `work`. Gives up and returns `None` if it has taken at least `PATIENCE` and this node is cut off from the
+    /// controller.
     pub(super) async fn unless_cut_off<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         loop {
@@ -118,7 +119,8 @@ impl Context {
         self.steer(|steering, now, _| steering.on_fetch(now, has_records))
     }
 
-    /// The throttle time that steering puts into a Produce or Fetch response.
+    /// The throttle time to put into a Produce or Fetch response while this node is steering the client to other
+    /// brokers.
     pub(super) fn steering_throttle_ms(&self) -> i32 {
         super::throttle_time::millis(self.steer(|steering, now, _| steering.take_throttle(now)))
     }

@@ -7,7 +7,8 @@ use chronik_protocol::generated;
 
 /// A response that can be throttled.
 pub(crate) trait ThrottleTime {
-    /// Raises `throttle_time_ms`. A response or version without the field ignores it.
+    /// Raises `throttle_time_ms` to at least the given time. Has no effect on a response type or version without that
+    /// field.
     fn set_throttle_time(&mut self, _throttle: Duration) {}
 }
 

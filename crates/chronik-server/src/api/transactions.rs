@@ -1,7 +1,7 @@
 //! The APIs of the transaction coordinator, one per file, and their shared helpers.
 //!
-//! Out of scope: InitProducerId and FindCoordinator, which also serve other clients, and the APIs that
-//! partitions and the group coordinator serve.
+//! Out of scope: InitProducerId and FindCoordinator, which non-transactional clients use too, and the transactional
+//! APIs that partition leaders and the group coordinator serve.
 
 pub(super) mod add_offsets_to_txn;
 pub(super) mod add_partitions_to_txn;
@@ -60,8 +60,8 @@ pub(super) async fn update_producer(
         match context.await_coordinator(updated).await? {
             Some(producer) => return Ok(producer),
             None => {
-                // The client retries COORDINATOR_LOAD_IN_PROGRESS, but would not understand the controller's error
-                // codes.
+                // Report a failure to allocate an id as COORDINATOR_LOAD_IN_PROGRESS, which the client retries. It
+                // would not understand the controller's error codes.
                 let id = async {
                     node.producer_ids
                         .next(node)
@@ -77,8 +77,9 @@ pub(super) async fn update_producer(
 /// Adapts an error code to the request's version. `fenced_since` is the first version that has PRODUCER_FENCED.
 pub(super) fn wire_code(context: &Context, code: ErrorCode, fenced_since: i16) -> i16 {
     match code {
-        // On a node that is cut off, these errors are based on state that a newer coordinator may have changed. Clients
-        // do not look up the coordinator again after them, so NOT_COORDINATOR is returned instead.
+        // A node that is cut off from the controller may no longer be the coordinator, so these errors may come from
+        // outdated state. Return NOT_COORDINATOR instead, which unlike these errors makes the client look up the
+        // coordinator again.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::ProducerFenced
         | ErrorCode::InvalidProducerEpoch

@@ -1,6 +1,7 @@
 //! UnregisterBroker: v0. Removes the registration of a broker that will not return.
 //!
-//! Behaviour: a voter of the metadata quorum is refused. An unregistered broker's partitions stay assigned to it.
+//! Behaviour: the request is refused if the broker is a voter of the metadata quorum. An unregistered broker's
+//! partitions stay assigned to it.
 
 use std::ops::RangeInclusive;
 
@@ -12,8 +13,8 @@ use chronik_types::NodeId;
 
 use super::{Access, Context, Handled, Handler, message};
 
-/// The request has no timeout field, so the client's own timeout applies. This value is the one that Kafka's clients
-/// use.
+/// How long to wait for the controller. The request has no timeout field, so this is the default request timeout of
+/// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(super) struct UnregisterBroker;

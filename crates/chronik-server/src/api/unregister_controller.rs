@@ -1,7 +1,8 @@
 //! UnregisterController: v0.
 //!
-//! Behaviour: the request always fails. A node registers only as a broker, and is a controller for as long as it is a
-//! voter. So a voter is refused, and any other node gets CONTROLLER_ID_NOT_REGISTERED.
+//! Behaviour: the request always fails, because Chronik has no controller registrations: a node registers only as a
+//! broker, and acts as a controller for as long as it is a voter. A voter gets INVALID_REQUEST, and any other node gets
+//! CONTROLLER_ID_NOT_REGISTERED.
 
 use std::ops::RangeInclusive;
 

@@ -28,7 +28,8 @@ use crate::telemetry::health::Stage;
 const PLAIN_BYTES_MAX: usize = 4096;
 /// How long a login waits for a starting node before it uses the credentials that the node has.
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How long a failed login waits for a read barrier that confirms it, and the pause between attempts.
+/// The longest that a failed login waits to confirm that this node's credentials were current, and the pause between
+/// attempts to confirm it.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
 /// A claimed user name is truncated to this many characters for the audit log.
@@ -43,9 +44,11 @@ pub(crate) struct Exchange {
 
 enum State {
     Start(Mechanism),
-    /// SCRAM waits for the client's proof. Without an identity, the challenge is a decoy.
+    /// SCRAM waits for the client's proof. The identity is `None` for an unknown user or token, which has been sent a
+    /// decoy challenge.
     Challenged(Box<Challenge>, Option<Identity>, Snapshot),
-    /// The next message fails: OAUTHBEARER waits for the client to acknowledge its error.
+    /// The login has failed, and the failure is returned at the client's next message. OAUTHBEARER uses this state to
+    /// wait for the client to acknowledge the error.
     Failed(Failure),
 }
 
@@ -258,10 +261,11 @@ impl Broker {
             self.check_single_sign_on_level()?;
             return account::principal(config, &claims.all).map_err(Failure::InvalidToken);
         }
-        // A person may also get a token through another client of the provider, so an unlisted subject must not take
-        // the name of a local or privileged user.
+        // The token is treated as an application's, but a person could also have obtained it through another client of
+        // the identity provider. So unless its subject is in `application_users`, refuse a subject that has the name of
+        // a local or privileged user.
         if !config.application_users.contains(&claims.subject) {
-            // A starting node does not know all users yet.
+            // Wait for the metadata first, because a starting node does not know all local users yet.
             if !self.wait_for_acls(&user).await {
                 return Err(Failure::Unavailable(Unavailable::StaleMetadata));
             }
@@ -365,7 +369,8 @@ impl Broker {
         let stored = &snapshot.stored;
         let name = &first.user;
         let (credential, identity) = if first.is_token {
-            // A token that another secret key signed is no longer valid.
+            // Accept the token only if its HMAC matches the configured secret key, so that changing the key invalidates
+            // all earlier tokens.
             let config = self.config.sasl.tokens.as_ref();
             let digest = config.map(|c| keys::token_digest(&keys::token_hmac(&c.secret, name)));
             let token = stored.token(name).filter(|token| {

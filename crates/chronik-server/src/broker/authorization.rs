@@ -1,8 +1,9 @@
 //! Applies this node's authorizer settings and the ACLs of its image to a client.
 //!
-//! Every decision reads the current image, so a changed ACL applies to open connections. Until the image has reached
-//! this process's own registration it may lack ACLs, and only super users are allowed. Out of scope: the matching rules
-//! (`chronik_controller::acl`), and the permissions that each request needs (`api/access.rs`).
+//! Every decision reads the current metadata image, so a changed ACL applies to open connections. After a start, only
+//! super users are allowed until the image contains this process's own broker registration, because an older image may
+//! lack ACLs. Out of scope: the matching rules (`chronik_controller::acl`), and the permissions that each request needs
+//! (`api/access.rs`).
 
 use std::time::Duration;
 
@@ -76,7 +77,7 @@ impl Broker {
         }
     }
 
-    /// The group whose ACL allows an operation, if the deciding rule is such an ACL.
+    /// Returns the user group whose ALLOW ACL permits the operation, or `None` if any other rule decides it.
     pub(crate) fn allowing_group(
         &self,
         caller: Caller<'_>,
@@ -124,7 +125,8 @@ impl Broker {
                 && acl.permission == Permission::Allow
                 && matches!(acl.operation, AclOperation::Create | AclOperation::All)
         });
-        // No topic name contains a space, so a name that ends in one stands for all names that no narrower ACL covers.
+        // Test wildcard and prefix ACLs with a made-up name that ends in a space. No real topic name contains a space,
+        // so that name represents all names that no narrower ACL covers.
         may_create(" ")
             || grants.any(|acl| match acl.pattern_type {
                 PatternType::Literal => may_create(&acl.name),
@@ -165,8 +167,8 @@ impl Broker {
             return Some(Ruling::SuperUser);
         }
         if caller.principal.is_table_writer() {
-            // The table writer may read and describe every topic, and nothing else; ACLs do not apply to it.
-            // Enabling a table requires Read on its topic.
+            // The table writer may read and describe every topic, and nothing else; ACLs do not apply to it. This is
+            // safe because the user who enables a table must have Read on its topic.
             let reads = matches!(operation, AclOperation::Read | AclOperation::Describe);
             return Some(if reads && resource.resource_type == ResourceType::Topic {
                 Ruling::SuperUser

@@ -1,7 +1,7 @@
 //! Reports a node's usage of its long-lived resource budgets, for `chronik cluster status`, the console and `/metrics`.
 //!
-//! Out of scope: the memory for requests, responses and codecs, which is used up whenever clients are faster than the
-//! node. A long wait for that memory is reported as a stall (`telemetry::stalls`).
+//! Out of scope: the memory for requests, responses and codecs. Those budgets are routinely exhausted whenever clients
+//! are faster than the node, so only a long wait for them is reported, as a stall (`telemetry::stalls`).
 
 use std::time::Duration;
 
@@ -122,7 +122,8 @@ impl Broker {
         ]
     }
 
-    /// The metadata limits. Only the controller reports those that apply to the whole cluster.
+    /// Returns the usage of the metadata limits. Every node reports its own partition limit, but only the controller
+    /// reports the cluster-wide limits.
     fn metadata_budgets(&self) -> Vec<BudgetUsage> {
         let image = self.image();
         let config = &self.config;
@@ -155,8 +156,8 @@ impl Broker {
         })
     }
 
-    /// The disk space that the logs use, and the size that they can grow to. The files of other programs on the volume
-    /// count in neither.
+    /// Returns the disk budget: its usage is the size of the logs, and its limit is the size that they can grow to.
+    /// Other programs' files on the volume are not counted in either number.
     async fn disk_budget(&self) -> Option<BudgetUsage> {
         let usable = self.disk_space.usable(self.disk_space.latest()?);
         let used = self.disk_space.log_bytes().await;

@@ -31,8 +31,8 @@ const EXPIRE_AFTER: Duration = Duration::from_secs(600);
 /// A fetch set, locked by the fetch that is using it.
 type SharedSet = Arc<tokio::sync::Mutex<FetchSet>>;
 
-/// The partitions of a connection's last fetch without a session. They are kept because librdkafka repeats them in
-/// every request.
+/// The fetch set from a connection's last fetch without a session. It is kept for reuse, because librdkafka lists the
+/// same partitions in every request.
 #[derive(Default)]
 pub(crate) struct LastFetch(Mutex<Option<SharedSet>>);
 
@@ -96,8 +96,8 @@ impl FetchSessions {
             let mut set = self.advance(now, uses_ids, request)?;
             set.update(&request.topics, &request.forgotten_topics_data);
             if !set.charge(&self.budget) {
-                // Kafka has no error for "out of memory", but FETCH_SESSION_ID_NOT_FOUND makes the client start again
-                // with a full fetch.
+                // The session no longer fits into the memory budget, so close it. Kafka has no error for that, but
+                // FETCH_SESSION_ID_NOT_FOUND makes the client start again with a full fetch.
                 self.remove(id);
                 return Err(ErrorCode::FetchSessionIdNotFound);
             }
@@ -126,8 +126,8 @@ impl FetchSessions {
         let session = (is_charged && request.session_epoch == 0)
             .then(|| self.open(now, uses_ids, shared))
             .flatten();
-        // Keeping a set without a session only saves time, so it is kept only while at most a third of the pool is
-        // used. Sessions and responses need the rest.
+        // Keeping the set of a fetch without a session is only an optimisation, so it is kept only while at most a
+        // third of the memory budget is in use. Sessions and responses need the rest.
         let is_spare = self.budget.used() <= self.budget.total() / 3;
         if is_charged && is_spare && session.is_none() && !set.is_empty() {
             *last.0.lock() = Some(Arc::clone(shared));
@@ -160,7 +160,8 @@ impl FetchSessions {
         if session.uses_ids != uses_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        // An epoch is not valid until the request with the previous epoch has its response.
+        // If the set is still locked, the previous request of this session has not been responded to yet. The next
+        // epoch is not valid until then.
         let set = Arc::clone(&session.set)
             .try_lock_owned()
             .map_err(|_| ErrorCode::InvalidFetchSessionEpoch)?;
@@ -267,7 +268,8 @@ mod tests {
     fn a_session_is_charged_for_its_partitions_and_idle_sessions_are_evicted() {
         let sessions = sessions(10);
         let id = open(&sessions, 0).unwrap();
-        // Half of the pool stays free for unread responses.
+        // Fill half of the budget. Sessions cannot grow beyond that, because the other half is kept for responses that
+        // clients have not read yet.
         let budget = &sessions.budget;
         let _rest = budget.try_reserve(budget.total() / 2 - budget.used());
         assert_eq!(

@@ -4,10 +4,10 @@
 //! ```text
 //! a new fetch offset, a change of the partition, new metadata ─► due ─(visit)─► unreported; with a backlog, readable
 //! ```
-//! A visit rechecks a partition's errors, offsets and backlog. A set belongs to a fetch session, or to the connection
-//! of a
-//! client without one. A partition that is not due costs nothing in an incremental fetch, and one comparison in a full
-//! fetch. Out of scope: visits and reads (`api/fetch`).
+//! A partition becomes "due" when its status may have changed. A "visit" then rechecks its errors, its offsets and its
+//! backlog (the records available to read). A partition that is not due costs nothing in an incremental fetch, and one
+//! comparison in a full fetch. A set belongs to a fetch session, or to the connection if the client has no session.
+//! Out of scope: visits and reads (`api/fetch`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,12 +25,13 @@ use chronik_types::{
 use crate::replica::partition::{Backlog, CurrentLeader, FetchWaiter, Watch};
 use crate::resources::memory_budget::{Budget, Reservation};
 
-/// The memory charged for each partition: its entry, its key in the index, and its registration with the partition.
+/// The memory charged for each partition: its `Entry`, its key in `by_key`, and the watch that it registers with the
+/// partition.
 const PARTITION_BYTES: usize = 384;
 /// The memory charged for a set besides its partitions: the first nodes of its B-trees.
 const SET_BYTES: usize = 1024;
-/// All partitions are visited at this interval, to notice the few changes that wake no fetch, such as a log going
-/// offline.
+/// The interval at which all partitions are rechecked. This catches the few changes that do not wake a fetch, such as a
+/// log going offline.
 const REFRESH: Duration = Duration::from_secs(10);
 
 /// A partition as the client names it: by name before v13, by id from then on.
@@ -84,7 +85,8 @@ pub(crate) enum Status {
     Served(Backlog),
     /// An error, with a leader hint if the client sent its request to the wrong node.
     Failed(ErrorCode, Option<CurrentLeader>),
-    /// The client has diverged from this log, where its last epoch ends at this offset (KIP-595).
+    /// The client has read records that this log does not have (KIP-595). Holds this log's latest leader epoch that is
+    /// not above the client's last fetched epoch, and that epoch's end offset.
     Diverged(LeaderEpoch, Offset),
     /// The client is redirected to this replica in its rack (KIP-392).
     Redirected(NodeId),
@@ -123,8 +125,8 @@ impl Entry {
     }
 }
 
-/// All inputs of a visit other than the partition itself. They include the caller's identity, because any connection
-/// can use a session's id.
+/// Everything that a partition's status depends on, other than the partition itself. If any of it changes, all
+/// partitions are rechecked. The caller's identity is included, because any connection can use a session's id.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Basis {
     pub(crate) metadata: Option<LogIndex>,
@@ -164,7 +166,8 @@ impl FetchSet {
     /// Replaces the set with the partitions of a full fetch. If a partition is listed twice, its last entry counts.
     pub(crate) fn replace(&mut self, topics: &[FetchTopic]) {
         if self.free.len() > self.by_key.len().max(256) {
-            // Start afresh to free memory, because the consumer has lost most of its partitions in a rebalance.
+            // Most slots are unused, for example because the consumer lost most of its partitions in a rebalance. Start
+            // with an empty set to free their memory.
             *self = Self::default();
         }
         let mut listed = self.listed.take().unwrap_or_default();
@@ -209,8 +212,8 @@ impl FetchSet {
 
     fn add(&mut self, topics: &[FetchTopic], mut on_entry: impl FnMut(usize, &mut Entry)) {
         self.retry_unserved();
-        // Guess that each partition follows the previous one, because clients keep the order of their partitions and at
-        // most rotate it.
+        // To avoid a map lookup, first try the entry after the previous partition's entry. That usually matches,
+        // because clients keep their partitions in the same order and at most rotate them.
         let mut guess = 0;
         for topic in topics {
             // Copy the name, so that the key does not keep the request's frame in memory.
@@ -293,7 +296,8 @@ impl FetchSet {
         self.charge.is_some()
     }
 
-    /// If the basis has changed, every partition is resolved and authorized again.
+    /// Stores the basis of the current request. If it has changed, or `REFRESH` has elapsed, marks every partition to
+    /// be resolved and authorized again.
     pub(crate) fn set_basis(&mut self, basis: Basis, now: Instant) {
         if self
             .basis
@@ -309,12 +313,13 @@ impl FetchSet {
         self.due.extend(self.by_key.values());
     }
 
-    /// Marks the unserved partitions as due for another visit.
+    /// Marks the partitions that have failed, diverged or been redirected, so that they are checked again.
     pub(crate) fn retry_unserved(&mut self) {
         self.due.extend(&self.unserved);
     }
 
-    /// Takes the partitions that are due for a visit. The caller must not wait before it has visited all of them.
+    /// Takes the partitions that need to be rechecked. The caller must recheck all of them before it next awaits,
+    /// because the set no longer tracks them.
     pub(crate) fn take_due(&mut self) -> BTreeSet<usize> {
         let mut due = std::mem::take(&mut self.due);
         due.extend(

@@ -1,4 +1,5 @@
-//! Finds the log start offset and the high watermark of any partition in the cluster, for the lag history of groups.
+//! Finds the log start offset and the high watermark of any partition in the cluster. They are used to compute the lag
+//! of groups.
 //!
 //! ```text
 //! request:  version u8, list of (topic id, partition i32)
@@ -85,9 +86,9 @@ impl Broker {
         Ok(encode_response(&bounds.collect::<Vec<_>>()))
     }
 
-    /// Returns the bounds of this node's replica. A replica outside the ISR does not count, because it may lack most of
-    /// the log. If only the manifest has a tiered partition's start, a follower reports 0, as if no record were
-    /// deleted.
+    /// Returns the bounds of this node's replica, or `None` if it is offline or outside the ISR, where it may lack most
+    /// of the log. A follower may not know the start of a tiered partition, which is recorded in the manifest. It then
+    /// reports 0, as if no record had been deleted.
     fn local_bounds(&self, image: &MetadataImage, (topic, id): Key) -> Option<Bounds> {
         let state = image.topic_by_id(topic)?.partition(id)?;
         let replica = self.replicas.get(topic, id).ok()?;

@@ -23,7 +23,8 @@ const FORMAT: MessageFormat = MessageFormat {
     what: "a message about log ends",
     version: 0,
 };
-/// If a node takes longer to respond, the controller elects no leader for that node's partitions.
+/// How long to wait for the other nodes. If a node does not respond in time, the controller elects no leader for the
+/// partitions that have a replica on it.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {

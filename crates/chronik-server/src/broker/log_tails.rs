@@ -1,4 +1,5 @@
-//! Collects the log tails that a pending election compares. The message needs level 16 of `chronik.version`.
+//! Collects the log tails (end offset and recent leader epochs) of replicas, so that the controller can compare them in
+//! a pending leader election. The message needs level 16 of `chronik.version`.
 //!
 //! ```text
 //! request:  version u8, list of (topic id, partition i32)
@@ -23,8 +24,8 @@ const FORMAT: MessageFormat = MessageFormat {
     version: 0,
 };
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// The number of recent leader epochs in a tail. A log that is further behind has lost more than its most recent
-/// writes.
+/// The number of recent leader epochs that a log tail lists. Older epochs are not needed: a replica that is further
+/// behind than this has lost more than just its most recent writes.
 const EPOCHS_MAX: usize = 8;
 
 /// Returns the log tails from the nodes that respond in time.
@@ -70,7 +71,7 @@ pub(crate) async fn collect(
     tails
 }
 
-/// Responds to the controller.
+/// Responds to the controller's request for log tails.
 pub(crate) fn respond(node: &Broker, body: &[u8]) -> Result<Bytes, String> {
     let logs = FORMAT
         .decode_partitions(body)
@@ -91,7 +92,8 @@ fn tail_of(node: &Broker, key: TopicIdPartition) -> LogTail {
     let offsets = log.offsets();
     tail.log_start = offsets.log_start;
     tail.is_intact = log.findings().is_empty();
-    // A replica that is being rebuilt reports no epochs, because it would lead with its old log.
+    // Report no epochs for a replica that is being rebuilt. If it were elected, it would lead with its old log and not
+    // with this partly rebuilt one.
     if !log.cleanup_offsets().has_old_log {
         let mut end = offsets.durable_end;
         for (epoch, start) in log.epochs().into_iter().rev().take(EPOCHS_MAX) {

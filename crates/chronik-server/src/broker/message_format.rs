@@ -1,4 +1,4 @@
-//! Peer messages that begin with a version byte, and have one version so far.
+//! Encodes and decodes peer messages that begin with a version byte and have only one version.
 
 use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};

@@ -11,7 +11,8 @@ use chronik_types::NodeId;
 use super::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
-/// This timeout is longer than the other node's own, so that its response normally arrives first.
+/// The timeout of a call. It is longer than the timeout that the other node applies to the request, so that the other
+/// node's response normally arrives first.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The reason why a peer returned no result. The request may still have taken effect.
@@ -45,8 +46,8 @@ impl Broker {
         }
     }
 
-    /// Closes the connection to a node once that node is fenced. After a network partition, a new connection recovers
-    /// sooner than TCP's retransmissions would.
+    /// Waits until a node is fenced, and then closes the connection to it. When a network partition ends, opening a new
+    /// connection is faster than waiting for TCP to retransmit on the old one.
     pub(crate) async fn hang_up_once_fenced(&self, node: NodeId, channel: Channel) {
         let mut images = self.image.clone();
         drop(images.wait_for(|image| is_fenced(image, node)).await);

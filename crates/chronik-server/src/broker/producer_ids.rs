@@ -34,8 +34,9 @@ impl ProducerIds {
             let granted = granted.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
             let granted = granted.map_err(|error| error.code)?;
             let end = ProducerId::new(granted.start.get() + i64::from(granted.len));
-            // Metadata restored from an older copy grants the same block again. Ids that the local logs already contain
-            // are skipped, because a log would treat the new producer's batches as duplicates.
+            // Skip the ids that already appear in the local logs. If the metadata was restored from an older copy, the
+            // controller can grant a block again, and a log would treat the batches of a producer with a reused id as
+            // duplicates.
             let logs = node.replicas.logs().all();
             let used = logs
                 .iter()

@@ -1,8 +1,8 @@
 //! The batches of idempotent producers that this node has just refused with a retriable error.
 //!
 //! Upholds invariant I7. A log accepts any first sequence from a producer for which it has no state. If the producer's
-//! first batch is refused for a transient reason, the next batch in flight could be stored first, and the retry would
-//! then fail permanently. To prevent that, the later batch gets the same error.
+//! first batch is refused for a transient reason, the next batch in flight could be stored first, and the retry of the
+//! first batch would then fail permanently. To prevent that, the later batch is refused with the same error.
 //!
 //! ```text
 //! none ── a batch is refused ──► pending ── it is refused again ──► pending, timer restarted
@@ -19,7 +19,8 @@ use chronik_log::AppendError;
 use chronik_protocol::BatchHeader;
 use chronik_types::{ErrorCode, Instant, PartitionId, ProducerEpoch, ProducerId, Sequence};
 
-/// The default of `request.timeout.ms`. After this time, no batch is still in flight behind the refused batch.
+/// How long a refusal is remembered. This is the default of `request.timeout.ms`, after which none of the batches that
+/// were sent behind the refused one can still be in flight.
 pub(crate) const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
 /// The most refusals that are kept, about 3 MiB. Beyond this limit, the oldest refusal is evicted.
@@ -91,9 +92,9 @@ impl SequencedBatch {
         }
     }
 
-    /// Checks that a producer's first sequence in a new log is 0 (KAFKA-15591), because an earlier batch may have gone
-    /// to another node or to a deleted topic of the same name. Producers for which OUT_OF_ORDER_SEQUENCE_NUMBER is
-    /// fatal are exempt (decision 0055).
+    /// Checks that a producer's first batch in a new log has sequence 0 (KAFKA-15591). A higher sequence means that an
+    /// earlier batch is missing: it may have gone to another node, or to a deleted topic of the same name. The check is
+    /// skipped for producers that treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal (decision 0055).
     pub(crate) fn check_first(&self) -> Result<(), AppendError> {
         let expected = Sequence::new(0);
         if self.can_restart && self.sequence != expected {
@@ -112,7 +113,7 @@ impl SequencedBatch {
 }
 
 impl RefusedBatches {
-    /// The error of an earlier batch of the same producer that has not been retried yet.
+    /// If an earlier batch of the same producer was refused and has not been stored since, returns that batch's error.
     pub(crate) fn error_before(&self, batch: &SequencedBatch, now: Instant) -> Option<ErrorCode> {
         let earlier = self.0.lock().refusal_before(batch, now);
         earlier.map(|refusal| refusal.code)
@@ -122,15 +123,16 @@ impl RefusedBatches {
     pub(crate) fn record(&self, batch: &SequencedBatch, code: ErrorCode, now: Instant) {
         let mut state = self.0.lock();
         if code != ErrorCode::None && state.refusal_before(batch, now).is_some() {
-            // The expiry is not extended, so that a producer that has abandoned the earlier batch is eventually
-            // unblocked.
+            // This batch is behind an earlier refused batch, so keep that refusal and do not extend its expiry. If the
+            // producer has abandoned the earlier batch, the refusal then expires and unblocks it.
             return;
         }
         if let Some(previous) = state.by_writer.remove(&batch.writer) {
             state.by_time.remove(&(previous.at, batch.writer));
         }
-        // A batch that failed `check_first` is recorded too. Otherwise, once another producer has appended, the log
-        // would accept the batches behind it.
+        // Remember the refusal only if the producer will resend the batch. That includes a batch that failed
+        // `check_first`: once another producer has appended, that check no longer applies, and the log would accept the
+        // batches sent behind this one.
         let is_sent_again = code.is_retriable()
             || (batch.can_restart && code == ErrorCode::OutOfOrderSequenceNumber);
         if !is_sent_again {

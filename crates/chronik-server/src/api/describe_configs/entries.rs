@@ -40,8 +40,8 @@ impl<'a> Wanted<'a> {
     }
 
     fn has(&self, name: &str) -> bool {
-        // These two are returned only if requested by name, because a tool that copies all configurations of a topic
-        // would be refused when it sets them.
+        // These two configurations are returned only if requested by name. Clients may not set them, so listing them
+        // would break tools that copy all configurations of a topic.
         let is_listed =
             ![topic_import::PROMOTED, chronik_controller::tiering::STORE].contains(&name);
         self.0
@@ -87,8 +87,9 @@ impl Entries<'_> {
         }
     }
 
-    /// Lists every candidate value of a broker configuration in order of precedence, including those under the names
-    /// that Kafka falls back to. The default of `min.insync.replicas` depends on `replicas`.
+    /// Lists every candidate value of a broker configuration in order of precedence. This includes the values of its
+    /// fallback names, such as `log.retention.hours` for `log.retention.ms`. The default of `min.insync.replicas`
+    /// depends on `replicas`.
     fn chain<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
         let names = std::iter::once(name).chain(fallbacks(name).iter().copied());
         let settings = self.in_force.settings;
@@ -103,8 +104,8 @@ impl Entries<'_> {
         names.flat_map(found).collect()
     }
 
-    /// Lists the broker-level values that provide a topic's default. Kafka omits the fallback names unless the primary
-    /// name is set.
+    /// Lists the broker-level values that provide the default of a topic configuration. As in Kafka, the list is empty
+    /// if `name` itself has no value, even if one of its fallback names has one.
     fn chain_of_topic<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
         match self.in_force.settings.value(name) {
             Some(_) => self.chain(name, replicas),
@@ -303,7 +304,8 @@ impl Entries<'_> {
     }
 }
 
-/// Formats a value as Kafka would. Kafka's listeners always have a name, whereas Chronik's settings may omit it.
+/// Formats a value as Kafka would. This changes only listener lists: every listener gets a name, which Kafka requires
+/// but Chronik's settings may omit.
 fn as_kafka_writes(name: &str, value: &str) -> Str {
     let endpoints = match name {
         "listeners" | "advertised.listeners" => parse_endpoints(value).ok(),

@@ -1,7 +1,8 @@
 //! Encodes a DescribeConfigs response one resource at a time.
 //!
-//! Upholds invariant I14: a request of a few bytes per resource can produce a response of gigabytes. Most resources
-//! have the same configurations, so those are encoded once and the frame refers to them repeatedly.
+//! Upholds invariant I14: a request of a few bytes per resource can produce a response of gigabytes, which must not all
+//! be held in memory. Most resources have the same list of configurations, so each distinct list is stored once, and
+//! the frame refers to it repeatedly.
 //!
 //! ```text
 //! size, correlation id, [tags], throttle time, count, (resource, configurations, [tags])*, [tags]

@@ -17,7 +17,8 @@ use crate::resources::memory_budget::Reservation;
 const PARTITION_HEADER_BYTES: usize = 128;
 /// The lower bound for a fetch's read limit while other fetches wait for memory.
 const SHARE_BYTES_MIN: usize = 64 << 10;
-/// A fetch of up to this many bytes of recent records does not queue behind consumers that are catching up.
+/// The largest read of recent records that may use spare memory when the response budget is exhausted. This keeps
+/// consumers at the end of the log from queueing behind consumers that are catching up.
 const LIVE_BYTES_MAX: usize = 2 << 20;
 /// The task yields to other connections after this many bytes, because verifying the records takes time.
 const YIELD_BYTES: usize = 512 << 10;
@@ -36,15 +37,16 @@ pub(super) struct Outcome {
     /// The first partition that got no records because the response was full.
     passed_over: Option<usize>,
     last_served: Option<usize>,
-    /// Whether the response has records from the store, so that waiting would add no more.
+    /// Whether the response already has evicted records, read from the store. If so, the fetch does not wait for more
+    /// of them.
     has_evicted: bool,
     /// The deadline for waiting for evicted records; set while they are loading from the store.
     awaited_until: Option<Instant>,
 }
 
 impl Outcome {
-    /// The time until which the fetch waits for evicted records, even if it has found other records. Otherwise a
-    /// consumer that fetches rarely would get only local records.
+    /// The time until which the fetch waits for evicted records to load, even if it already has local records of other
+    /// partitions. Without this wait, a consumer that fetches rarely would only ever get local records.
     pub(super) fn awaits_store(&self) -> Option<Instant> {
         self.awaited_until.filter(|_| !self.has_evicted)
     }
@@ -54,8 +56,9 @@ impl Outcome {
         self.passed_over.or_else(|| Some(self.last_served? + 1))
     }
 
-    /// Takes the reservation that the response holds until it is sent. Records that are sent from their file need no
-    /// memory, so a consumer that does not read its responses blocks no other consumer.
+    /// Takes the memory reservation, shrunk to what the response needs until it is sent. Zero-copy records are sent
+    /// from their file and need almost no memory, so a consumer that does not read its responses blocks no other
+    /// consumer.
     pub(super) fn take_memory(&mut self, partitions: usize) -> Option<Reservation> {
         let mut held = self.held.take()?;
         held.shrink_to(
@@ -170,8 +173,9 @@ impl Reader<'_, '_> {
         }
         let mut limit = wanted;
         if held.is_none() {
-            // With this limit, even thousands of waiting fetches together need about one pool of memory. No fetch then
-            // has to wait until all earlier clients have read their responses.
+            // Memory is short, so read less: the more fetches are waiting, the smaller the limit. Even thousands of
+            // waiting fetches then fit into about one memory budget together, so a fetch does not have to wait until
+            // all earlier clients have read their responses.
             let waiters = budget.pressure().waiters() + 1;
             limit = (budget.total() / 8 / waiters)
                 .max(SHARE_BYTES_MIN)
@@ -219,7 +223,9 @@ impl Reader<'_, '_> {
                     .as_ref()
                     .and_then(Watch::partition)
                     .is_some_and(is_old);
-            // Once a batch has not fit, skip the partitions whose backlog exceeds the remaining space.
+            // Skip the partition if it needs a cold read after this fetch's turn for cold reads has ended. Also skip it
+            // if the response is nearly full (an earlier batch did not fit) and its backlog exceeds the remaining
+            // space.
             if is_late || (is_full && is_cut) {
                 outcome.passed_over.get_or_insert(index);
                 continue;
@@ -239,7 +245,8 @@ impl Reader<'_, '_> {
 
     async fn read_partition(&mut self, index: usize, left: usize, outcome: &mut Outcome) {
         let visitor = &mut *self.visitor;
-        // Visit the partition again, because the positions from the last visit may predate a wait (I2).
+        // Get the partition's current positions, because the fetch may have waited since it last checked them, and they
+        // may be outdated (I2).
         let Some((partition, positions)) = visitor.visit(index) else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Builds a Fetch response from the statuses in the set and the records that were read.
+//! Builds a Fetch response from the status of each partition in the fetch set and from the records that were read.
 
 use std::collections::BTreeSet;
 

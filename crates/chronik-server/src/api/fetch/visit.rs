@@ -27,8 +27,8 @@ pub(super) struct Visitor<'a> {
     rack: Option<Str>,
     /// The ACLs as they were before the partitions were checked; `None` if no ACLs apply.
     pub(super) acls: Option<Arc<Acls>>,
-    /// Whether the fetch has been parked. After that, a new error can only come from a metadata change on this node, so
-    /// it needs no read barrier.
+    /// Whether the fetch has been parked. An error that appears after parking was caused by a metadata change that this
+    /// node has already applied, so it needs no read barrier to confirm it.
     pub(super) has_waited: bool,
     visits: u64,
 }
@@ -79,8 +79,8 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Updates the statuses in the fetch set. A backlog's position in the log is looked up only if its size decides
-    /// whether the fetch waits.
+    /// Updates the status of each partition in the fetch set. Measuring a partition's backlog exactly requires finding
+    /// the fetch offset in the log, so that is done only if it decides whether `min_bytes` is reached.
     pub(super) async fn refresh(&mut self, min_bytes: usize) {
         let mut unlocated = self.visit_due();
         if !self.set.unserved().is_empty() {
@@ -102,7 +102,8 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// On a node that is cut off, fails the replicated partitions once the consumer has read all their records.
+    /// Used on a node that is cut off from the controller. Once the consumer has read all their records, fails the
+    /// replicated partitions with NOT_LEADER_OR_FOLLOWER, so that the consumer moves to another broker.
     pub(super) fn reject_replicated_partitions(&mut self) {
         let replicated = self.set.indexes().filter_map(|index| {
             let key = self.set.entry(index).watch.as_ref()?.partition()?.key();
@@ -122,7 +123,8 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Visits the partitions that are due, and returns those whose backlog has not been located in the log yet.
+    /// Rechecks the partitions that may have changed. Returns those that have a backlog but whose fetch offset has not
+    /// been located in the log yet.
     fn visit_due(&mut self) -> Vec<(usize, Arc<Partition>)> {
         let context = self.context;
         self.acls = context.acls();
@@ -151,14 +153,15 @@ impl<'a> Visitor<'a> {
     async fn confirm_errors(&mut self) {
         let node = &self.context.node;
         if self.errors().any(|(_, code)| may_be_outdated(code.code())) && !self.has_waited {
-            // The client may have newer metadata than this node.
+            // Catch up with the metadata log before reporting the error, because the client may have newer metadata
+            // than this node.
             node.wait_for_read_barrier().await;
             self.set.retry_unserved();
             self.visit_due();
         }
         if !self.past_log_end().is_empty() {
-            // Confirm the metadata first, because OFFSET_OUT_OF_RANGE resets the consumer's position, and the offset
-            // may come from a newer leader that has replaced this node.
+            // OFFSET_OUT_OF_RANGE resets the consumer's position, so first confirm that this node's metadata is
+            // current. If another node has taken over as leader, the offset may be valid in that leader's log.
             let is_current = node.confirm_metadata().await;
             self.set.retry_unserved();
             self.visit_due();
@@ -267,9 +270,9 @@ impl<'a> Visitor<'a> {
         Ok((partition, positions, status))
     }
 
-    /// Chooses the preferred read replica: an in-sync replica in the consumer's rack, if the leader is in another rack.
-    /// A follower that lacks the records redirects the consumer to the leader. It returns no error, because franz-go
-    /// would then stay on the follower until the leader changes.
+    /// Chooses the preferred read replica. A leader outside the consumer's rack chooses an in-sync replica in that
+    /// rack. A follower that lacks the records or is out of sync chooses the leader. The follower redirects instead of
+    /// returning an error, because after an error franz-go stays on the follower until the leader changes.
     fn preferred_read_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let context = self.context;
@@ -313,8 +316,8 @@ fn find(
         .partition(topic.id, PartitionId::new(key.partition))?)
 }
 
-/// Whether the record before the fetch offset was imported. The client's last fetched epoch may then be the other
-/// cluster's, and proves no divergence.
+/// Whether the record before the fetch offset was imported from another cluster. If so, the client's last fetched epoch
+/// may be a leader epoch of that cluster, so a mismatch does not mean that the logs have diverged.
 fn follows_imported(
     context: &Context,
     partition: &Partition,
@@ -327,8 +330,8 @@ fn follows_imported(
     end.is_some_and(|end| (positions.log_start.get()..=end).contains(&wanted.from.get()))
 }
 
-/// Checks whether the client has read records that this log does not have (KIP-595). An offset or an epoch outside the
-/// log is no evidence of that.
+/// Checks whether the client has read records that this log does not have (KIP-595). A fetch offset below the log
+/// start, or an epoch unknown to the log, does not prove a divergence and gets OFFSET_OUT_OF_RANGE instead.
 fn diverging(
     partition: &Partition,
     wanted: Wanted,

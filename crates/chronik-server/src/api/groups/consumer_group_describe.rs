@@ -45,7 +45,8 @@ pub(super) async fn describe(
     with_operations: bool,
 ) -> Vec<DescribedGroup> {
     let GroupsByShard { by_shard, rejected } = group_by_shard(context, ids);
-    // This check does not wait for the controller, because admin clients send this request for classic groups too.
+    // Use `is_served` instead of `check_protocol`, which may wait for the controller. Admin clients send this request
+    // for classic groups too, and describing those must not be delayed.
     let is_served = is_served(context, protocol);
     let mut groups: Vec<_> = rejected
         .into_iter()

@@ -80,8 +80,8 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Fills in the groups that use another protocol than the classic one, for Chronik's own clients. Topics that the
-/// client may not describe are left out.
+/// Describes the groups that were not found as classic groups but use another protocol. Only Chronik's own clients get
+/// these descriptions. Topics that the client may not describe are left out.
 async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
     let missing = groups
         .iter_mut()

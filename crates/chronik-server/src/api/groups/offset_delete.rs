@@ -77,8 +77,8 @@ impl Handler for OffsetDelete {
     }
 }
 
-/// Merges the refused partitions into the response's topics, because the Java client keeps only one entry for each
-/// topic.
+/// Merges the refused partitions into the response's existing topic entries. A topic must not appear twice, because the
+/// Java client keeps only one entry for each topic.
 fn merge(topics: &mut Vec<OffsetDeleteResponseTopic>, refused: Vec<OffsetDeleteResponseTopic>) {
     let served = topics.iter().enumerate();
     let served: BTreeMap<_, _> = served

@@ -99,7 +99,8 @@ async fn fetch(
             let key = TopicKey::new(by_id, &requested.name, requested.topic_id);
             let found = match context.resolve_topic(&image, key) {
                 Ok(found) => Some(found),
-                // A topic that is requested by name need not exist, because its offsets outlive it for a while.
+                // A topic that is requested by name need not exist, because committed offsets are kept for a while
+                // after their topic is deleted.
                 Err(ErrorCode::UnknownTopicOrPartition) => None,
                 Err(code) => {
                     unknown.push(failed(requested, code));

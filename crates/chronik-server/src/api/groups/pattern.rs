@@ -18,11 +18,12 @@ use super::super::Context;
 
 const PATTERN_BYTES_MAX: usize = 16 << 10;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
-/// The limit both for waiting until other expressions are matched and for matching this expression.
+/// The time limit for each of two steps: waiting until other expressions have been matched, and matching this
+/// expression.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Matches an expression against the topics. A failure is an error only if the expression `is_new`; otherwise the group
-/// keeps its earlier result.
+/// Matches an expression against the topics. If matching fails for a new expression (`is_new`), returns the error. For
+/// an expression that the group already uses, logs a warning, and the group keeps its current topics.
 pub(super) async fn match_topics(
     context: &Context,
     group: &str,
@@ -58,7 +59,7 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     })?;
     let context = context.clone();
     let matched = task::blocking(move || {
-        // The blocking task holds the permit, because it keeps running if the client disconnects.
+        // Move the permit into the blocking task, because that task keeps running even if the client disconnects.
         let _permit = permit;
         let clock = &context.node.env.clock;
         let image = context.node.image();
@@ -85,8 +86,8 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
     matched.await
 }
 
-/// Captures `\d`, `\p{L}` and the like. It also matches an escaped backslash, so that its second half is not mistaken
-/// for the start of a class.
+/// Captures named character classes such as `\d` and `\p{L}`. It also consumes escaped backslashes, so that the second
+/// backslash in `\\d` is not mistaken for the start of a class.
 static NAMED_CLASS: LazyLock<regex::Regex> = LazyLock::new(|| {
     regex::Regex::new(r"\\\\|(\\[dDsSwW]|\\[pP]\{[A-Za-z_]+\})").expect("the expression is valid")
 });
@@ -105,8 +106,8 @@ fn compile(pattern: &str) -> Result<Regex, String> {
             .build()
             .map_err(|error| cause(error.to_string()).trim_end_matches('.').to_owned())
     };
-    // Topic names are ASCII. Unicode makes classes far larger, so it is on only where the syntax needs it,
-    // and named classes are cut down to ASCII.
+    // Topic names are ASCII, and Unicode makes compiled character classes far larger. So Unicode is enabled only if the
+    // pattern does not compile without it, and named classes are restricted to ASCII.
     let build = |text: &str| build(text, false).or_else(|_| build(text, true));
     let pattern = translate(pattern, Dialect::Re2);
     let pattern =

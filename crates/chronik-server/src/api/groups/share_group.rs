@@ -1,7 +1,7 @@
 //! ShareGroupHeartbeat: v1, and ShareGroupDescribe: v1. The members of share groups (KIP-932).
 //!
-//! Behaviour: every subscribed or assigned topic needs DESCRIBE. A member gets its partitions with its first heartbeat,
-//! because the state of a share partition is not created until the first fetch.
+//! Behaviour: every subscribed or assigned topic needs DESCRIBE. A member is assigned its partitions in its first
+//! heartbeat. There is no share partition state to initialise beforehand, because the first fetch creates it.
 
 use std::ops::RangeInclusive;
 

@@ -1,9 +1,9 @@
 //! DescribeShareGroupOffsets: v0-v1, AlterShareGroupOffsets: v0, and DeleteShareGroupOffsets: v0.
 //!
-//! Behaviour: a group has an offset in a partition once a member has fetched from the partition, or once the partition
-//! is added to a topic of the group. Offsets can be changed only while the group has no members; altering them creates
-//! the group if it is missing. Version notes: v1 the lag, which leaves out finished records after the start offset
-//! (KIP-1226).
+//! Behaviour: a group gets an offset for a partition when a member first fetches from it, or when the partition is
+//! added to a topic that the group already consumes. Offsets can be changed only while the group has no members;
+//! altering them creates the group if it is missing. Version notes: v1 adds the lag, which does not count the records
+//! after the start offset whose delivery is already complete (KIP-1226).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

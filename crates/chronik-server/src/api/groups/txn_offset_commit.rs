@@ -36,7 +36,7 @@ use super::offset_commit::{failed, resolve};
 
 pub(in crate::api) struct TxnOffsetCommit;
 
-/// The version of OffsetCommit that has the same error codes.
+/// Maps a TxnOffsetCommit version to the OffsetCommit version that uses the same error codes.
 const fn like_offset_commit(version: i16) -> i16 {
     if version < 6 { 8 } else { 10 }
 }
@@ -118,7 +118,8 @@ async fn commit(
         );
         match checked.await[0] {
             ErrorCode::None => {}
-            // Every client retries COORDINATOR_LOAD_IN_PROGRESS without looking up its group coordinator again.
+            // The transaction coordinator is unavailable or busy. Return COORDINATOR_LOAD_IN_PROGRESS, because every
+            // client retries that error without looking up its group coordinator again.
             ErrorCode::CoordinatorNotAvailable | ErrorCode::ConcurrentTransactions => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }

@@ -1,8 +1,9 @@
 //! Verifies the partitions of a transactional Produce request with the transaction coordinator (KIP-890).
 //!
-//! Below v12 the coordinator verifies that the client has added the partitions; from v12 on it adds them. One call
-//! covers the whole request, and includes only the partitions where the transaction is not open yet. The handler waits
-//! for the call before it appends anything, so that no later batch on the connection can overtake this request.
+//! Below v12 the coordinator verifies that the client has added the partitions to the transaction; from v12 on the
+//! coordinator adds them itself. One call to the coordinator covers the whole request, and includes only the partitions
+//! on which the transaction is not open yet. The handler waits for that call before it appends anything, so that no
+//! later batch on the connection can overtake this request.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ use crate::replica::validator::Rejected;
 /// A batch for a topic that the client may write to.
 pub(super) type Batch<'a> = (RequestIndex, TopicId, &'a PartitionProduceData);
 
-/// The guard or the refusal of each batch. Batches that need neither have no entry.
+/// For each batch, its verification guard or the reason why it is rejected. Batches that need no verification have no
+/// entry.
 pub(super) type Verified = BTreeMap<RequestIndex, Result<VerificationGuard, Rejected>>;
 
 /// Returns the transactional id if the request has one and contains a transactional batch. The client needs WRITE on
@@ -48,7 +50,8 @@ pub(super) fn authorized_id<'r>(
     Ok(Some(id))
 }
 
-/// Takes a guard for each batch that would open a transaction, then verifies those partitions with the coordinator.
+/// Takes a verification guard for each batch that would open a transaction on its partition, then verifies those
+/// partitions with the coordinator.
 pub(super) async fn verify(
     context: &Context,
     transactional_id: &str,
@@ -102,7 +105,8 @@ pub(super) async fn verify(
     verified
 }
 
-/// The producer of a transactional batch. The validator checks the rest of the batch later.
+/// Reads the producer id and epoch from the header of a transactional batch; returns `None` for any other batch. The
+/// validator checks the rest of the batch later.
 fn write_of(data: &PartitionProduceData, version: i16) -> Option<TransactionalWrite> {
     let header = BatchHeader::parse(data.records.as_deref()?).ok()?;
     (header.is_transactional() && header.has_producer()).then(|| TransactionalWrite {
@@ -149,7 +153,7 @@ fn to_produce_error(code: ErrorCode, version: i16) -> Failure {
             "the producer is fenced, or its transaction has ended or timed out",
         ),
         ErrorCode::ConcurrentTransactions if version >= 12 => Failure::bare(code),
-        // Every client retries NOT_ENOUGH_REPLICAS.
+        // These errors are temporary, so report them as NOT_ENOUGH_REPLICAS, which every client retries.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable

@@ -52,7 +52,7 @@ pub(super) fn filter(wire: &DeleteAclsFilter) -> Result<AclFilter, ApiError> {
 }
 
 /// Repeats a request-level error for each of the request's items. Only the first few copies have the message, so that
-/// the response is no larger than the request.
+/// the response is not much larger than the request.
 pub(super) fn repeated(error: &ApiError, count: usize) -> impl Iterator<Item = ApiError> {
     const MESSAGES_MAX: usize = 100;
     (0..count).map(|index| {

@@ -23,11 +23,11 @@ use chronik_types::{CollectBTree, ErrorCode, Principal};
 
 use super::super::{Access, Context, Handled, Handler, message};
 
-/// The request has no timeout field, so the client's own timeout applies. This value is the one that Kafka's clients
-/// use.
+/// How long to wait for the controller. The request has no timeout field, so this is the default request timeout of
+/// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
-/// The salt's length is limited because it is sent to every client that claims the user's name, and decoy salts imitate
-/// its length.
+/// The maximum length of a salt. A limit is needed because any client that starts a login with the user's name is sent
+/// the salt, and the decoy salts for unknown users imitate its length.
 const SALT_BYTES_MAX: usize = 1024;
 
 pub(in crate::api) struct AlterUserScramCredentials;
@@ -101,8 +101,10 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         }
     });
     let alterations: Vec<_> = deletions.chain(upsertions).collect();
-    // For a deletion, the user's other credential is deleted first: if the second change fails, the client retries and
-    // no credential is left behind. For an upsertion it is deleted last, so that a refused password deletes nothing.
+    // A user's credential for the other SCRAM mechanism may have to be deleted too, in a separate change. When the
+    // request deletes a credential, do that first: if the requested deletion then fails, the client retries it, and no
+    // credential is left behind. When the request sets a password, do it last, so that a refused password deletes
+    // nothing.
     let before = leftovers(context, &alterations, false);
     let mut after = leftovers(context, &alterations, true);
     if !before.is_empty() {
@@ -120,8 +122,9 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
     Ok(results)
 }
 
-/// Returns deletions for the users' other credentials that would keep a revoked password valid. `of_upsertions` selects
-/// whether the request's upsertions or its deletions are considered.
+/// Finds the credentials that would keep a revoked password valid, and returns their deletions. Such a credential
+/// belongs to a changed user, but to the SCRAM mechanism that the request does not change. If `of_upsertions` is true,
+/// only the request's upsertions are considered, and otherwise only its deletions.
 fn leftovers(
     context: &Context,
     alterations: &[ScramAlteration],
@@ -148,8 +151,9 @@ fn leftovers(
         stored.scram(user, other)?;
         let is_leftover = match stored.scram(user, changed) {
             Some(_) => is_plain_alone || (has_scram(changed) && !has_scram(other)),
-            // If only PLAIN is enabled, it would ignore the new credential in favour of the old one. A user that adds a
-            // credential for itself is exempt, so that it keeps its connection.
+            // The user gets a first credential for this mechanism. If only PLAIN is enabled, logins would ignore a new
+            // SHA-256 credential and keep checking the old SHA-512 one, so the old one is deleted. It is kept if the
+            // caller is that same user, because deleting it would close the caller's connection.
             None => {
                 of_upsertions
                     && is_plain_alone

@@ -25,10 +25,11 @@ use chronik_types::{CollectBTree, ErrorCode, Principal, Timestamp, Uuid};
 
 use super::super::{Access, Context, Handled, Handler};
 
-/// The requests have no timeout field, so the client's own timeout applies. This value is the one that Kafka's clients
-/// use.
+/// How long to wait for the controller. The requests have no timeout field, so this is the default request timeout of
+/// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
-/// Limits the number of renewers that are sent to the controller, which then limits their total length.
+/// The maximum number of renewers of a token. It bounds the size of the request to the controller, which separately
+/// limits the total length of their names.
 const RENEWERS_MAX: usize = 1000;
 
 pub(in crate::api) struct CreateDelegationToken;
@@ -275,7 +276,8 @@ fn described(
 }
 
 fn check_login(context: &Context) -> Result<(), ErrorCode> {
-    // A single sign-on user is refused, because its delegation token could outlive its account.
+    // Besides anonymous and token logins, single sign-on users are refused, because a delegation token could stay valid
+    // after the user's account is removed.
     if context.principal == Principal::anonymous()
         || context.principal.is_oidc()
         || *context.connection.has_token_login.lock()

@@ -1,7 +1,8 @@
-//! DescribeSecurity: v0, Chronik's own. This node's entry points, certificates and weaknesses.
+//! DescribeSecurity: v0, a Chronik extension. Lists this node's network entry points, its certificates, and the
+//! weaknesses of its security configuration.
 //!
-//! Behaviour: a certificate is reported as a finding if it expires within the request's `expiry_warning_ms`. Release
-//! 0.1.0 closes the connection on this request.
+//! Behaviour: a certificate is reported as a finding if it expires within the request's `expiry_warning_ms`. A node
+//! that runs Chronik 0.1.0 does not know this request, and closes the connection.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -111,7 +112,7 @@ fn describe(entry: EntryPoint) -> DescribedEntryPoint {
     }
 }
 
-/// The certificate that expires first, for each store in use.
+/// Returns the certificate that expires first in each key store and trust store of each TLS listener.
 fn certificates(node: &Broker) -> Vec<DescribedCertificate> {
     let mut described = Vec::new();
     for listener in node.config.tls_listeners() {

@@ -29,7 +29,7 @@ impl Handler for DescribeUserScramCredentials {
         });
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
-        // The client may have changed a user through another node a moment ago.
+        // Wait for current metadata, because the client may have just changed a user through another node.
         context.node.wait_for_read_barrier().await;
         let image = context.node.image();
         let stored = image.credentials();

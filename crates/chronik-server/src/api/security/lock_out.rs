@@ -1,8 +1,8 @@
-//! Prevents Chronik's commands, the console, a migration and a restore from removing their own user's permission to
-//! alter ACLs.
+//! Refuses an ACL change that would take away the caller's own permission to alter ACLs. This applies only to Chronik's
+//! own clients: its commands, the console, a migration and a restore.
 //!
-//! The check runs on the node, because only the node knows the caller's groups and address. Out of scope: a check for
-//! Kafka's clients, which get Kafka's behaviour.
+//! The check runs on the node and not in the client, because only the node knows the caller's groups and address. Out
+//! of scope: Kafka's clients, which may lock themselves out as they can in Kafka.
 
 use chronik_controller::acl::{
     Acl, AclFilter, AclOperation, Acls, Action, LOCK_OUT_PREFIX, Resource, ResourceType,

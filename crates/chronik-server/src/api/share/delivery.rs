@@ -1,5 +1,5 @@
-//! DescribeShareDelivery: v0, Chronik's own. Reports this node's deliveries to share groups, and whether the groups are
-//! losing dead letters.
+//! DescribeShareDelivery: v0, a Chronik extension. Reports this node's deliveries to share groups, and whether records
+//! that should go to a group's dead-letter topic are being lost.
 //!
 //! Behaviour: a request without a group lists the groups that have a dead-letter fault. As in ListGroups, a client with
 //! Describe on the cluster sees all of them, and any other client only the groups that it may describe.

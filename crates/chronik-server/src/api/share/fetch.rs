@@ -1,9 +1,10 @@
 //! ShareFetch: v1-v2. Acknowledges records, and acquires more records for a member of a share group.
 //!
-//! Behaviour: responds as soon as it has acquired any record, regardless of `min_bytes`. A single stored snapshot
-//! confirms both the acknowledgements and the acquisition. While the coordinator is unavailable the response is empty,
-//! because clients treat coordinator errors of a fetch as fatal. A client over its quota acquires nothing. Version
-//! notes: v2 an exact record limit (KIP-1206), and the renewal of locks (KIP-1222).
+//! Behaviour: responds as soon as it has acquired any record, regardless of `min_bytes`. Before the response is sent,
+//! the acknowledgements and the new acquisition are stored together, in one snapshot of the share partition's state.
+//! While the coordinator is unavailable the response is empty, because clients treat a coordinator error in a fetch as
+//! fatal. A client over its quota acquires nothing. Version notes: v2 an exact record limit (KIP-1206), and the renewal
+//! of locks (KIP-1222).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -27,9 +28,10 @@ use crate::telemetry::clients::Direction;
 
 /// The pause before another attempt to load a partition's state.
 const LOAD_RETRY: Duration = Duration::from_millis(100);
-/// A parked fetch holds its request's memory, so it completes after this time if other requests are waiting for memory.
+/// The longest that a fetch stays parked while other requests are waiting for memory. A parked fetch holds its
+/// request's memory reservation, and responding early frees it.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
-/// The acquire mode in which `max_records` applies within a batch too.
+/// The acquire mode in which `max_records` is an exact limit, even if that means acquiring only part of a batch.
 const RECORD_LIMIT: i8 = 1;
 
 pub(in crate::api) struct ShareFetch;
@@ -174,7 +176,8 @@ fn validate(request: &ShareFetchRequest) -> Result<(), &'static str> {
 }
 
 impl Exchange<'_> {
-    /// On a node that is cut off, fails the replicated partitions of a consumer that gets no records.
+    /// Used on a node that is cut off from the controller. If the consumer got no records, fails its replicated
+    /// partitions with NOT_LEADER_OR_FOLLOWER, so that it moves to another broker.
     fn reject_replicated_partitions(
         &mut self,
         session: &[(PartitionKey, bool)],
@@ -213,18 +216,21 @@ impl Exchange<'_> {
                 .is_err_and(|(code, _)| may_be_outdated(code.code()))
         };
         if session.iter().any(|entry| entry.1 && is_outdated(entry)) {
-            // The client may have learned of a new topic or leader before this node.
+            // Catch up with the metadata log, because the client may have learned of a new topic or leader before this
+            // node.
             node.wait_for_read_barrier().await;
         }
         if !self.unsaved.is_empty() {
-            // Let the fetches that these acknowledgements woke run first, because they have waited longer.
+            // This request's acknowledgements may have woken other members' fetches. Let those acquire records first,
+            // because they have waited longer.
             tokio::task::yield_now().await;
         }
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
         while self.has_session() {
             let (partitions, mut is_complete) = self.load(session).await;
-            // One snapshot must confirm both acknowledgements and acquisition. So if a partition's state was replaced,
-            // its pending acknowledgements are saved before records are acquired from the new state.
+            // Skip for now any partition whose state was replaced after this request acknowledged records in it. A
+            // request saves one snapshot per partition, so the acknowledgements in the old state must be saved before
+            // records are acquired from the new state.
             let (replaced, partitions): (Vec<_>, Vec<_>) =
                 partitions.into_iter().partition(|new| {
                     let unsaved = self.unsaved.get(&new.key());
@@ -264,8 +270,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Loads the session's partitions that the client may read on this node. The flag is false if some of them are not
-    /// loaded yet.
+    /// Returns the share state of each session partition that this node leads and the client may read, loading it if
+    /// necessary. The returned flag is false if some of those states are not loaded yet.
     async fn load(&mut self, session: &[(PartitionKey, bool)]) -> (Vec<Arc<SharePartition>>, bool) {
         let mut loaded = Vec::new();
         let mut missing = Vec::new();

@@ -39,7 +39,8 @@ async fn add(context: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), 
     let id = &request.transactional_id;
     admit(context, id).await?;
     context.authorize_group(&request.group_id)?;
-    // Clients look up the group's coordinator only after this request, so the topic may be missing.
+    // Create `__consumer_offsets` if it is missing. FindCoordinator normally creates it, but clients look up the
+    // group's coordinator only after this request.
     if node.image().topic(CONSUMER_OFFSETS).is_none() {
         node.auto_create(None, &[CONSUMER_OFFSETS]).await;
     }

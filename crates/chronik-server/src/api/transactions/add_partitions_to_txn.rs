@@ -1,9 +1,10 @@
 //! AddPartitionsToTxn: v0-v5. Adds partitions to a transaction before its producer writes to them.
 //!
 //! Behaviour: either all partitions are added or none. If one is unknown or denied, the others get
-//! OPERATION_NOT_ATTEMPTED. The response is sent once the record is committed. Version notes: v2 PRODUCER_FENCED; v4 is
-//! for brokers: several transactions, verification only, and ClusterAction instead of the producer's permissions.
-//! Chronik's own nodes use the peer protocol.
+//! OPERATION_NOT_ATTEMPTED. The response is sent once the change is committed to the transaction log. Version notes: v2
+//! PRODUCER_FENCED. From v4 the request is meant for brokers: it can cover several transactions, can verify partitions
+//! without adding them, and needs ClusterAction instead of the producer's permissions. Chronik's own nodes do not send
+//! it; they use the peer protocol.
 
 use std::ops::RangeInclusive;
 
@@ -80,7 +81,8 @@ async fn add(context: &Context, transaction: &AddPartitionsToTxnTransaction) -> 
     let node = &context.node;
     let mut resolved = resolve(context, &transaction.topics);
     if resolved.contains(&Err(ErrorCode::UnknownTopicOrPartition)) {
-        // The client may know a new topic from a node that applied it earlier.
+        // Catch up with the metadata log and try again, because the client may have learned of a new topic from another
+        // node before this node did.
         node.wait_for_read_barrier().await;
         resolved = resolve(context, &transaction.topics);
     }

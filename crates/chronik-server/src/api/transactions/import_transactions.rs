@@ -1,7 +1,8 @@
-//! ImportTransactions: v0, Chronik's own. Imports transactional ids, with their last outcome, from another cluster.
+//! ImportTransactions: v0, a Chronik extension. Imports transactional ids from another cluster, each with the outcome
+//! of its last transaction.
 //!
-//! Behaviour: each id has its own result, which is NOT_COORDINATOR if this node is not its coordinator. An id that has
-//! since been used in this cluster is left unchanged.
+//! Behaviour: each id has its own result, which is NOT_COORDINATOR if this node is not its coordinator. An id that a
+//! producer has already used in this cluster is left unchanged.
 
 use std::ops::RangeInclusive;
 
