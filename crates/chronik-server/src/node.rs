@@ -4,8 +4,8 @@
 //! HTTP ─► data directory ─► recovery of logs ─► metadata log ─► listeners ─► lifecycle (in the background)
 //! ```
 //!
-//! [`Node::start`] returns when the listeners are bound. No stage waits for consensus; the lifecycle task does that. A
-//! single node takes the same path with a quorum of one.
+//! [`Node::start`] returns when the listeners are bound. No stage of the start waits for the metadata quorum; only the
+//! lifecycle task in the background does. A single node takes the same path with a quorum of one.
 
 mod adjustments;
 mod background;
@@ -113,8 +113,8 @@ impl Node {
     pub async fn until_ready(&self) {
         self.broker.health.reached(Stage::Ready).await;
         let listening: Vec<String> = self.kafka.iter().map(ToString::to_string).collect();
-        // The default durability comes from the cluster's metadata. The setting applies only when a new cluster is
-        // formed.
+        // The default durability comes from the cluster's metadata. The `chronik.durability` setting applies only when
+        // a new cluster is formed, so a different value only causes a warning.
         let durability = self.broker.image().default_durability();
         let asked = self.broker.config.durability;
         if self.broker.config.given("chronik.durability").is_some() && asked != durability {
@@ -147,7 +147,8 @@ impl Node {
         self.registry
     }
 
-    /// Serves an anonymous request to the schema registry, for a simulation, which has no HTTP.
+    /// Serves an anonymous request to the schema registry directly. Simulations use this because they have no HTTP
+    /// listener.
     #[must_use]
     pub fn call_registry(&self, request: RegistryRequest) -> BoxFuture<'_, RegistryResponse> {
         Box::pin(self.services.registry.call(RegistryCall {
@@ -178,7 +179,8 @@ impl Node {
 
     async fn stop(mut self) {
         self.broker.health.enter(Stage::Stopping);
-        // In a cluster the next leader uploads the records that arrive meanwhile.
+        // Uploads the pending records to the store. In a cluster, records that arrive after this flush are uploaded by
+        // the partition's next leader.
         Box::pin(self.services.remote.flush_before_stop()).await;
         lifecycle::leave(&self.broker, &self.raft).await;
         // The timeout ensures that a hung disk only loses the last diagnostic events, and does not block the shutdown.

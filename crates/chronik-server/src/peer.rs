@@ -4,10 +4,9 @@
 //! connect ─► TLS, if set ─► handshake (caller, target, cluster id, nonce) ─► mutual proof of the cluster secret
 //!   ─► requests (key, correlation, body) and responses (correlation, status, body) of one channel, with checksums
 //! ```
-//! Each peer has one connection per channel, so that a slow request does not delay the requests of other channels. No
-//! request
-//! is read before the peer has proven that it belongs to this cluster, which protects I3 and I4. `chronik-raft` and the
-//! controller interpret the messages.
+//! Each peer has one connection per channel, so that a slow request does not delay the requests of other channels.
+//! No request is read before the peer has proven that it belongs to this cluster, which protects I3 and I4.
+//! `chronik-raft` and the controller interpret the messages.
 
 mod channel;
 pub(crate) mod connection_limits;
@@ -95,7 +94,8 @@ pub(crate) enum PeerApiKey {
     DeadLetters,
     /// A schema registry request, forwarded to the leader of `_schemas`.
     Registry,
-    /// Tests the link between two nodes, and exchanges their reports of what they have been waiting for.
+    /// Tests the link between two nodes. The nodes also exchange health reports, which say what each node has been
+    /// waiting for.
     Probe,
 }
 

@@ -4,8 +4,9 @@
 //! Upholds invariant I12: a request waits for a leader only until its deadline, and then gets a 5xx response. Upholds
 //! invariant I17: a 404 is sent only by a leader that has confirmed its leadership, because clients take it as final.
 //!
-//! On the leader of `_schemas`, `coordinator/registry.rs` takes a committed snapshot, on which `chronik-registry`
-//! decides. The shard appends the records if the log has not grown meanwhile, and the response waits for their commit.
+//! On the leader of `_schemas`, `coordinator/registry.rs` takes a snapshot of the committed state. `chronik-registry`
+//! evaluates the request against that snapshot, and returns the response and any records to write. The records are
+//! appended only if the log has not grown since the snapshot, and the response waits for their commit.
 
 mod cache;
 mod lookup;
@@ -39,8 +40,8 @@ use crate::coordinator::registry::{PARTITION, RegistryCoordinator, Unserved};
 use crate::peer::{Channel, PeerApiKey};
 
 const PEER: (Channel, PeerApiKey) = (Channel::Console, PeerApiKey::Registry);
-/// A request waits for a leader for one broker session timeout plus this time for the election. The two limits below
-/// keep the total within client timeouts.
+/// The time allowed for a leader election. A request waits for a leader for one broker session timeout plus this time.
+/// The total is clamped to the two limits below, so that it stays within client timeouts.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 const LEADER_WAIT_MIN: Duration = Duration::from_secs(5);
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(25);
@@ -78,7 +79,8 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// The cache, the codecs and the waiting requests of validation each get `validation_bytes`.
+    /// Creates the registry. `validation_bytes` is the memory limit that schema validation applies separately to its
+    /// cache, its codecs and its waiting requests.
     pub(crate) fn new(
         node: Arc<Broker>,
         coordinator: Option<Arc<RegistryCoordinator>>,
@@ -99,7 +101,7 @@ impl Registry {
         response
     }
 
-    /// Like [`Self::call`], but only while the registry is in use.
+    /// Like [`Self::call`], but responds with 503 if the built-in registry is not in use.
     pub(crate) async fn call_for_console(self: &Arc<Self>, call: RegistryCall) -> RegistryResponse {
         if !self.is_in_use() {
             return RegistryResponse::error(
@@ -132,7 +134,7 @@ impl Registry {
             }
             RegistryRight::Login | RegistryRight::ReadTopic(_) => None,
         };
-        // The change is logged even if the client disconnects.
+        // The request runs in a detached task, so that the change reaches the audit log even if the client disconnects.
         let this = Arc::clone(self);
         task::detached(async move {
             let response = this.send(&call, true).await;
@@ -167,7 +169,8 @@ impl Registry {
         }
     }
 
-    /// Checks the user's permission. Both the receiving node and the leader do, since their settings may differ.
+    /// Checks the user's permission. The check runs both on the node that receives the request and on the leader of
+    /// `_schemas`, because their settings may differ.
     async fn admit(
         &self,
         call: &RegistryCall,
@@ -252,7 +255,8 @@ impl Registry {
         let deadline = clock.now()
             + (self.node.config.broker_sessions.timeout + ELECTION_WAIT)
                 .clamp(LEADER_WAIT_MIN, LEADER_WAIT_MAX);
-        // A second DELETE of `latest` would remove another version; the other requests are idempotent.
+        // A DELETE whose outcome is unknown is not retried, because a second DELETE of `latest` would remove another
+        // version. All other requests are idempotent.
         let may_repeat = call.request.method != "DELETE";
         let mut may_be_written = false;
         loop {
@@ -309,8 +313,8 @@ impl Registry {
         Ok(response)
     }
 
-    /// Confirms that this node still leads `_schemas`. A leader that was replaced without noticing lacks the schemas
-    /// that its successor has registered.
+    /// Confirms that this node still leads `_schemas`. A 404 needs this check, because a leader that was replaced
+    /// without noticing lacks the schemas that its successor has registered.
     async fn confirm_leader(self: &Arc<Self>, leader: Option<(NodeId, LeaderEpoch)>) -> bool {
         leader.is_some_and(|(node, _)| node == self.node.config.node_id)
             && self.node.confirm_metadata().await

@@ -8,15 +8,18 @@
 //! - `flush`: runs a backup round on request.
 //! - `status`: the state that operators see.
 //!
-//! Invariant: no partition waits for another partition's request, except to get a free slot (`lane`). Only three other
-//! things wait for the store: reads of evicted records, the removal of tombstones (for a limited time), and any
-//! deletion from tiered topics. Out of scope: the decision logic (`chronik-remote`).
+//! Invariant: no partition waits for another partition's request to the store, except to get a free request slot (see
+//! the `lane` module). Apart from the backup, only three operations wait for the store: reads of evicted records, the
+//! removal of tombstones (for a limited time), and any deletion from tiered topics. Out of scope: the decision logic
+//! (`chronik-remote`).
 //!
-//! Backup: `supervisor` begins a round, `chronik-remote` decides on each step, and `upload/chunks.rs` reads the log
-//! below the last stable offset. After the restore window, `sweep` deletes the chunk.
+//! Backup: `supervisor` periodically begins a backup round, and `chronik-remote` decides what each partition uploads
+//! next. `upload/chunks.rs` reads the records below the last stable offset and uploads them as chunks. `sweep` deletes
+//! a chunk once no restore within the restore window needs it.
 //!
-//! Tiering: `eviction` checks the store and the leadership, and `replica/partition/tiering.rs` moves the log start
-//! offset, which followers adopt. A fetch below that offset waits while `reader` loads the blocks from the store.
+//! Tiering: `eviction` verifies that the records are in the store and that this node is still the leader.
+//! `replica/partition/tiering.rs` then advances the start offset of the local log, which followers adopt. A fetch below
+//! that offset waits while `reader` loads the blocks from the store.
 
 mod catalog;
 mod context;

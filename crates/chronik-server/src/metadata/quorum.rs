@@ -1,9 +1,9 @@
 //! Reports the state of the metadata quorum, on any node.
 //!
-//! Only the leader knows the progress of the other members, so a follower requests the state from the leader. A node
-//! reports its own image's lag and its last contact with the leader even if there is no leader, so that a stale image
-//! can be recognised. Times are sent as ages, because clocks differ between machines. Membership changes are in
-//! `membership.rs`.
+//! Only the leader knows the progress of the other members, so a follower requests the state from the leader. Even
+//! without a leader, a node reports how far its own metadata image lags and when it last had contact with a leader, so
+//! that a stale image can be recognised. Times are sent as ages, because clocks differ between machines. Membership
+//! changes are in `membership.rs`.
 //!
 //! ```text
 //! leader's response: leader i32, term u64, high watermark u64, replicas
@@ -104,7 +104,7 @@ impl fmt::Display for ImageAge {
             write!(f, ", {} entries behind", self.behind())?;
         }
         match self.contact_ago {
-            // A single node is its own majority.
+            // The time since the last contact is zero on a single node, which is its own majority, so it is not shown.
             Some(Duration::ZERO) => Ok(()),
             Some(ago) => write!(
                 f,
@@ -150,7 +150,8 @@ impl QuorumClient {
                     reported = self.request_from_leader(leader, &state) => if reported.is_some() {
                         return reported;
                     },
-                    // A leader whose machine is down never responds.
+                    // Retries as soon as the leadership changes, because the request would never complete if the old
+                    // leader's machine is down.
                     Ok(()) = leadership.changed() => continue,
                 }
             }
@@ -200,9 +201,9 @@ impl QuorumClient {
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
     }
 
-    /// Returns once a majority has confirmed this node as the leader, or the node no longer considers itself the
-    /// leader. An isolated leader keeps considering itself the leader for [`LEADER_CONTACT_TIMEOUT`], which is long
-    /// enough for the other nodes to replace and fence it.
+    /// Waits until a majority has confirmed this node as the leader, or until the node no longer considers itself the
+    /// leader. The confirmation is needed because an isolated leader keeps considering itself the leader for
+    /// [`LEADER_CONTACT_TIMEOUT`]. In that time, the other nodes can replace and fence it.
     pub(crate) async fn confirm_own_leadership(&self) {
         while self.is_led_here() && self.raft.read_barrier().await.is_err() {
             tokio::time::sleep(RETRY).await;
@@ -235,7 +236,8 @@ impl QuorumClient {
             state.unfinished.is_none()
                 && members.any(|m| m.voter && m.member.node_id == node) == votes
         };
-        // The end of this node's log when the change was first seen in it.
+        // The last index of this node's log when the change first appeared in the log. The change is committed once
+        // that index has been applied.
         let mut seen_at = None;
         loop {
             let state = self.raft.metrics();

@@ -15,7 +15,7 @@ const TIME_MAX: Duration = Duration::from_millis(500);
 /// How long requests skip the barrier after a timeout.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Lets requests share one wait until this node has applied all committed metadata.
+/// Lets concurrent requests share a read barrier, which waits until this node has applied all committed metadata.
 pub(crate) struct ReadBarrier {
     clock: Clock,
     last: Mutex<LastBarrier>,

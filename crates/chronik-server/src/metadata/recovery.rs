@@ -5,8 +5,8 @@
 //! survey all members ─(no majority)─► survey again ─(no majority, no leader, this log is longest)─► plan
 //!   ─► reserve the survivors ─► force the new quorum
 //! ```
-//! The new voters are this node and the surviving voters. The reservation keeps two
-//! survivors from running a recovery at the same time.
+//! The new voters are this node and the surviving voters. Each survivor is reserved for this
+//! node's recovery, so that two survivors cannot run a recovery at the same time.
 //! Out of scope: the metadata changes (`chronik-controller`), and keeping the old voters out (`lost_voters`).
 
 mod survey;
@@ -29,7 +29,8 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How long a member may take to respond; longer than a connection attempt.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// A leader with contact within this time counts as alive. This is also the pause between the two surveys.
+/// A leader counts as alive if there was contact with it within this time. The two surveys of the members are also this
+/// far apart.
 const LEADER_SILENCE: Duration = Duration::from_secs(1);
 /// How long a survivor stays reserved for one node's recovery.
 const RESERVED_FOR: Duration = Duration::from_secs(15);
@@ -55,7 +56,7 @@ pub(crate) struct Outcome {
     pub(crate) silent_observers: BTreeSet<Member>,
     /// The index of the recovery in the metadata log; `None` after a dry run.
     pub(crate) recorded_at: Option<LogIndex>,
-    /// The recovery plan, with its metadata records taken out.
+    /// The recovery plan. Its `records` are empty, because they are moved out to be written to the metadata log.
     pub(crate) plan: RecoveryPlan,
 }
 
@@ -77,8 +78,8 @@ impl Recovery {
         if self.raft.image_of_whole_log().cluster_id().is_none() {
             return Err(Refusal::NoMetadata);
         }
-        // The survey runs twice, so that one failed connection does not cost a live voter its data, and because it
-        // takes time to notice a dead leader.
+        // The members are surveyed twice, because it takes time to notice a dead leader. Also, a single failed
+        // connection must not make a live voter count as lost, which would discard its data.
         let again = self.clock.now() + LEADER_SILENCE;
         self.survey().await?;
         self.clock.sleep_until(again).await;
@@ -143,8 +144,8 @@ impl Recovery {
         for (member, response) in self.call_members(PeerApiKey::Survey, |_| true).await {
             match response {
                 Ok(body) => {
-                    // A report of a different member is ignored: the node may have been restarted with another
-                    // directory.
+                    // The report is ignored if it comes from a different member than expected. That happens if the node
+                    // was restarted with another data directory.
                     let report = Report::decode(&body).ok().filter(|r| r.member == member);
                     reports.extend(report.map(|report| (member, report)));
                 }

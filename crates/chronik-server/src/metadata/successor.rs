@@ -18,7 +18,7 @@ use super::quorum::LEADER_CONTACT_TIMEOUT;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum HealthPenalty {
     None,
-    /// The node cannot reach another running node, which it would fence as the controller.
+    /// The node cannot reach another running node. As the controller, it would wrongly fence that node.
     FailedLink,
     SlowDisk,
     Aside,
@@ -51,12 +51,12 @@ impl Successors {
         )
     }
 
-    /// The best voter that is healthier than this controller. Voters in maintenance are skipped, because they would
-    /// hand the role back.
+    /// Returns the best voter that is healthier than this controller. Voters in maintenance are skipped, because they
+    /// would hand the controller role back.
     ///
     /// Returns `None` while the other responding voters do not form a majority, because the successor's commits would
-    /// still wait for this node. The exception is a failed link of this node: more voters may then be running than it
-    /// can reach.
+    /// still wait for this node. That check is skipped if this node has a failed network link, because voters that it
+    /// cannot reach may still be running.
     pub(crate) fn healthier(&self) -> Option<Member> {
         let mut voters = self.raft.metrics().members;
         voters.retain(|member| member.voter);
@@ -155,7 +155,7 @@ mod tests {
     use super::super::membership::tests::{member, quorum};
     use super::*;
 
-    /// Node 1 leads, and node 2 has the longer log.
+    /// Returns the successor of node 1, which is the leader. Node 2 has a longer log than node 3.
     fn successor(assessment: &Assessment) -> Option<i32> {
         let mut state = quorum(&[(1, 1, true, 1_000), (2, 2, true, 1_000), (3, 3, true, 999)]);
         state.leadership.leader = Some(member(1, 1));

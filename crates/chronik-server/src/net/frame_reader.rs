@@ -1,9 +1,9 @@
 //! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
 //!
-//! Upholds invariant I14: a declared size alone reserves no memory. The buffer grows in steps, each to at most
-//! [`GROWTH`] times the bytes received so far, or twice the size of the connection's previous frame. The connection is
-//! closed if a frame stalls, or if it arrives slowly while other clients wait for memory or for a connection slot.
-//! Cancel-safe: dropping [`FrameReader::next`] loses no byte.
+//! Upholds invariant I14: a declared size alone reserves no memory. The buffer grows in steps. After a step it holds at
+//! most [`GROWTH`] times the bytes received so far, or twice the size of the connection's previous frame if that is
+//! more. The connection is closed if a frame stalls, or if it arrives slowly while other clients wait for memory or for
+//! a connection slot. Cancel-safe: dropping [`FrameReader::next`] loses no byte.
 
 use std::fmt;
 use std::io;
@@ -124,7 +124,7 @@ impl fmt::Display for ReadEnd {
 pub(crate) struct FrameReader {
     socket: ReadBuffer,
     budget: RequestBudget,
-    /// On while new clients wait for a connection slot.
+    /// Signals that new clients are waiting for a connection slot.
     connections: Pressure,
     frame_bytes_max: usize,
     /// A stricter frame size limit that applies until the client has authenticated.
@@ -329,7 +329,8 @@ impl FrameReader {
             }
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
-        // The first, small buffer is skipped if more bytes than it holds have already arrived.
+        // If more bytes have already arrived than a small buffer holds, only the API key and version are buffered here,
+        // because the buffer must grow at once anyway.
         let capacity = if size.min(self.socket.len()) > SMALL_REQUEST_BYTES {
             HEAD - 4
         } else {

@@ -1,7 +1,8 @@
 //! Buffers the bytes that were read from a client's socket ahead of its current frame.
 //!
 //! A producer's pipelined requests are read with one system call, into a large buffer. Upholds invariant I14: that
-//! buffer is charged to the budget, is taken only from spare memory, and is held only while it is not empty.
+//! buffer is charged to the memory budget, is used only if the budget has spare memory, and is released as soon as it
+//! is empty.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -39,7 +40,8 @@ pub(super) struct ReadBuffer {
     position: usize,
     /// While `bytes` is a large buffer, this holds the small buffer and the large buffer's reservation.
     large: Option<(Vec<u8>, Reservation)>,
-    /// Whether more frames are expected that are small enough to be worth reading through the buffer.
+    /// Whether the last frame was a small Produce request. More of them are then expected, so it is worth reading ahead
+    /// into a large buffer.
     is_pipelined: bool,
 }
 
@@ -85,8 +87,8 @@ impl ReadBuffer {
     }
 
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        // Large buffers may fill only an eighth of the pool, because fetch sessions and share sessions need the rest of
-        // its spare half.
+        // A large buffer is taken only if the pool then stays within an eighth of its capacity. Optional reservations
+        // may use half of the pool, and fetch sessions and share sessions need the rest of that half.
         if self.is_pipelined
             && self.spare.used() + LARGE_BYTES <= self.spare.total() / 8
             && let Some(charge) = self.spare.try_reserve_spare(LARGE_BYTES)

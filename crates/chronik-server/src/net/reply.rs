@@ -80,8 +80,8 @@ impl Reply {
         }
     }
 
-    /// Moves the next bytes into `chunk`, and stops at the first that would need a disk read. Returns the number of
-    /// bytes moved.
+    /// Moves the next bytes into `chunk`, and stops at the first byte that would need a disk read. Returns the number
+    /// of bytes moved.
     fn fill(&mut self, chunk: &mut [u8]) -> usize {
         let mut filled = 0;
         while filled < chunk.len() {
@@ -103,7 +103,8 @@ impl Reply {
                 break;
             }
             let read = file.read_confirmed(&mut space[..count], position);
-            // `Self::read` reports errors and truncations.
+            // After a read error or a log truncation, this only stops filling. The next call of `Self::read` reports
+            // the failure.
             if !read.is_ok_and(|read| read == Some(count)) || !region.is_valid() {
                 break;
             }
@@ -129,9 +130,9 @@ impl Reply {
             return Ok(Sent::MustRead);
         };
         if !region.is_valid() {
-            // The log was truncated during the send. The read that follows fails and closes the connection, so the
-            // client gets no complete frame. The exception is if these were the frame's last bytes, which is possible
-            // before Fetch v12.
+            // The log was truncated during the send, so the sent bytes may be wrong. `MustRead` leads to a read that
+            // fails and closes the connection, so the client never gets a complete frame. The exception is a frame that
+            // ended with the bytes just sent, which is possible before Fetch v12.
             return Ok(Sent::MustRead);
         }
         self.advance_region(sent);

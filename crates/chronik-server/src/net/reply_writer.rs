@@ -1,9 +1,9 @@
 //! Writes responses to a socket, and disconnects a client that does not read them.
 //!
 //! Upholds invariant I14: a response that does not fit into the socket buffer is charged to a memory pool. A Fetch
-//! response keeps its reservation. Any other response is charged to the connections' pool; if that pool is full, the
-//! connection is closed, because waiting would keep the response in memory without a charge. A client may stop reading
-//! for `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if it reads less than
+//! response keeps its reservation. Any other response is charged to the memory pool for connections. If that pool is
+//! full, the connection is closed, because waiting would keep the response in memory without a charge. A client may
+//! stop reading for `connections.max.idle.ms`, as in Kafka. It is disconnected sooner only if it reads less than
 //! [`PROGRESS_BYTES_MIN`] in a [`STEP`] and holds memory that other clients need. Out of scope: the order of responses.
 
 use std::fmt;
@@ -19,10 +19,11 @@ use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 
 /// The interval at which a blocked write checks the client's progress.
 const STEP: Duration = Duration::from_secs(1);
-/// A client that reads fewer bytes in a step counts as paused.
+/// A client that reads fewer bytes than this in one [`STEP`] counts as paused.
 const PROGRESS_BYTES_MIN: usize = 8 << 10;
-/// A reservation up to this size is moved to the connections' pool while the client reads. Busy consumers often wait
-/// for the responses' pool, and a paused consumer with a small zero-copy response should not be disconnected for that.
+/// While a response waits for the client to read it, a reservation up to this size is moved from the memory pool for
+/// responses to the pool for connections. The pool for responses is often exhausted by busy consumers. Without the
+/// move, that would disconnect a paused consumer that holds only a small zero-copy response.
 const MOVED_BYTES_MAX: usize = 256 << 10;
 
 /// Why a reply was not written.
@@ -107,7 +108,8 @@ impl Pools {
     fn is_needed(&self, charge: &Charge, holds_requests: bool) -> bool {
         let is_charge_needed = match charge {
             Charge::Replies { .. } => self.replies.is_on(),
-            // Responses do not wait for this pool, so its memory counts as needed before the pool is full.
+            // The memory counts as needed once this pool is three quarters full. Responses never wait for this pool, so
+            // there are no waiters to signal a shortage.
             Charge::Unread { .. } => self.unread.used() > self.unread.total() / 4 * 3,
         };
         is_charge_needed
@@ -181,8 +183,9 @@ impl ReplyWriter {
         let _chunk = self.reserve_chunk(size);
         let mut unsent_bytes_max = self.pools.connection_slots.unsent_bytes_max();
         if held.is_none() && self.pools.unread.used() + size > self.pools.unread.total() / 2 {
-            // In a burst of large Metadata responses, the socket buffer may hold a whole response, so that the client
-            // is not disconnected for lack of memory.
+            // Memory is short, as in a burst of large Metadata responses. The socket's limit on unsent bytes is raised
+            // so that its buffer can take the whole response. Otherwise the client could be disconnected for lack of
+            // memory.
             unsent_bytes_max = unsent_bytes_max.max(2 * size);
         }
         self.limit_unsent(unsent_bytes_max);

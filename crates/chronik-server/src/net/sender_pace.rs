@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The furthest that the deadline can be in the future, and so the longest allowed pause. It is longer than one TCP
-/// retransmission.
+/// The furthest that the deadline can be in the future, and therefore the longest that a sender may pause. It is long
+/// enough for one TCP retransmission.
 const GRACE: Duration = Duration::from_millis(300);
 /// A sender is fast enough if it fills its reserved memory within this time, which is the clients' request timeout.
 const FILL_TIME: Duration = Duration::from_secs(30);
@@ -21,7 +21,7 @@ pub(super) struct SenderPace {
 }
 
 impl SenderPace {
-    /// Starts the deadline of a request that has just begun, or has just been granted more memory.
+    /// Sets the first deadline for a request that has just begun, or has just been granted more memory.
     pub(super) fn new(now: Instant) -> Self {
         Self {
             deadline: now + GRACE,

@@ -36,7 +36,8 @@ impl Derived<'_> {
             ),
             ("broker.id", config.node_id.to_string()),
             ("broker.session.timeout.ms", timeout.as_millis().to_string()),
-            // The logs start a checkpoint at half of the setting.
+            // The setting is twice `checkpoint_bytes`, because a checkpoint starts when half of the configured maximum
+            // is reached.
             (
                 "chronik.checkpoint.max.bytes",
                 (logs.checkpoint_bytes * 2).to_string(),

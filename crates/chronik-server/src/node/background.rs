@@ -20,7 +20,7 @@ use crate::tasks::{
 };
 use crate::telemetry::stalls;
 
-/// The tasks that keep the node in its cluster and its replicas in sync.
+/// Spawns the tasks that keep the node in its cluster and its replicas in sync.
 pub(super) fn spawn_cluster_tasks(
     services: &Arc<Services>,
     raft: &RaftNode,
@@ -72,7 +72,7 @@ pub(super) fn spawn_cluster_tasks(
     tasks.spawn("clock check", check);
 }
 
-/// The tasks that need only the broker and its services.
+/// Spawns the tasks that need only the broker and its services.
 pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     let Services {
         broker,
@@ -122,7 +122,8 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
         "tables",
         async move { node.tables.run(Arc::new(source)).await },
     );
-    // Diagnostics reuse this principal, because older nodes would deny a new principal during a rolling upgrade.
+    // Diagnostics use the same principal as the client that applies the `chronik.apply` files. A new principal would be
+    // denied by older nodes during a rolling upgrade.
     let access = Arc::new(InternalClient::new(services, Principal::startup_files()));
     tasks.spawn("diagnostics", Arc::clone(&services.diagnostics).run(access));
     tasks.spawn("memory", memory::run(Arc::clone(broker)));

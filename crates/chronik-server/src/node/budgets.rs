@@ -20,8 +20,8 @@ pub(super) struct Budgets {
     pub(super) client_metrics: usize,
     /// The limit for the schema registry's state, equal to the group limit.
     pub(super) schemas: usize,
-    /// The limit for each of schema validation's cache, codecs and waiting requests. It is an eighth of the group
-    /// limit.
+    /// The limit that schema validation applies separately to its cache, its codecs and its waiting requests. It is an
+    /// eighth of the group limit.
     pub(super) validation: usize,
 }
 

@@ -217,7 +217,7 @@ impl Setup {
         })
     }
 
-    /// Opens the HTTP listener first, so that it can report the later stages.
+    /// Opens the HTTP listener. It is opened first, so that `/readyz` can report the later stages of the startup.
     async fn serve_http(
         &self,
         pages: &Pages,
@@ -268,12 +268,13 @@ impl Storage {
         let Setup { env, config, .. } = setup;
         let voters = voters(config);
         let is_listed = voters.iter().any(|v| v.node_id == config.node_id);
-        // This is checked before the directory is created and bound to this node id.
+        // A new node must be a listed voter or have an address to join. This is checked first, because opening the data
+        // directory creates it and binds it to this node id.
         if !is_listed && config.join.is_empty() && !DataDir::is_in_cluster(env, &config.data_dir) {
             return Err(StartError::NotListed(config.node_id, voters));
         }
-        // Test the addresses now, so that an address in use is reported before recovery removes the clean-shutdown
-        // marker.
+        // Bind each address once as a test, so that an address in use is reported before recovery removes the
+        // clean-shutdown marker.
         for endpoint in &config.listeners {
             drop(bind(endpoint).await.map_err(StartError::Bind)?);
         }
@@ -347,7 +348,8 @@ impl Cluster {
         formation::warn_of_obsolete_settings(config, &raft.metrics());
 
         let (kafka_listeners, kafka) = listeners::bind_kafka(config).await?;
-        // The configured voters are used only to form a cluster. Afterwards the members in the metadata log count.
+        // The metadata log is checked as well as the settings, because the configured voters are used only to form a
+        // cluster, and other nodes may have joined since.
         let has_others = !is_alone(config) || raft.metrics().members.len() > 1;
         let (internal_listener, internal) =
             listeners::bind_internal(config, has_others).await?.unzip();

@@ -1,7 +1,7 @@
 //! Checks a configuration's TLS and single sign-on files without a running node, for `chronik config check`.
 //!
-//! Out of scope: the trust stores of clients and of other nodes. This node's trust store is used in place of the other
-//! nodes'.
+//! Out of scope: the trust stores of clients and of other nodes. The check assumes that the other nodes have the same
+//! trust store as this node.
 
 use crate::diagnostics::Receivers;
 use chronik_io::Clock;
@@ -36,8 +36,8 @@ pub fn check_files(
 
 fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> Result<(), String> {
     let stores = listener.context.stores();
-    // The host of a wildcard address is not checked, because it stands for the host name, which may differ on the
-    // machine that runs the node.
+    // For a wildcard address, the certificate's host name is not checked. The node would advertise its machine's host
+    // name, and this check may run on a different machine.
     if listener.name == INTERNAL_LISTENER {
         let endpoint = config.internal.as_ref();
         let endpoint = endpoint.map(|own| advertised_internal(config, own));

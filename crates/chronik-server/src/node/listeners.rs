@@ -32,7 +32,8 @@ pub(super) async fn bind_internal(
     if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
         return Err(StartError::NoSecret(endpoint.clone()));
     }
-    // The other nodes appear only in the metadata, so validating the settings did not produce this warning.
+    // Settings validation logs this warning only if the settings show that the node is in a cluster. Here the other
+    // nodes are known only from the metadata log, so the warning is logged now.
     if config.cluster_secret.is_empty()
         && config.restricts_clients()
         && !config.has_internal_listener()

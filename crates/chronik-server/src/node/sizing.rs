@@ -1,5 +1,5 @@
 //! Limits the journal, the segments and the metadata log to what a small volume or a small memory budget allows. The
-//! defaults are unchanged with at least a 64 GiB volume, 12 GiB of memory and a 256 MiB budget.
+//! defaults are unchanged if the node has at least a 64 GiB volume, 12 GiB of memory and a 256 MiB memory budget.
 
 use std::path::Path;
 
@@ -27,9 +27,9 @@ impl Sizing {
         }
     }
 
-    /// The journal takes at most a sixteenth of the volume. One segment takes at most a 64th: retention
-    /// frees whole segments only, and compaction must be able to rewrite one within the default reserve,
-    /// which grows with the volume up to 20 GiB.
+    /// Limits the journal to a sixteenth of the volume, and one segment to a 64th. Segments must be small because
+    /// retention frees only whole segments, and because compaction must be able to rewrite a segment within the default
+    /// disk reserve. That reserve grows with the volume, up to 20 GiB.
     pub(super) fn limit_logs(&self, options: &mut LogManagerOptions) {
         let sixteenth = self.volume / 16;
         let file = whole_mib(sixteenth / options.journal_files_max as u64);
@@ -37,18 +37,21 @@ impl Sizing {
         lower(&mut options.journal_first_file_bytes, file);
         lower(&mut options.checkpoint_bytes, file / 2);
         lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
-        // A burst is limited by memory, because up to half of it is in dirty pages and Linux throttles writers once
-        // those exceed a tenth of the memory. It is also limited by open files, because each journal file stays open.
+        // A burst (extra journal space for a spike of writes) is limited by memory: up to half of it is in dirty pages,
+        // and Linux throttles writers once dirty pages exceed a tenth of the memory. It is also limited by the number
+        // of open files, because each journal file stays open.
         let files_bytes = options.journal_file_bytes * (options.open_files_max as u64 / 4).min(64);
         let burst_max = sixteenth.min(self.memory / 6).min(files_bytes);
-        // Two more files are needed, because a burst cannot use the last journal file and the first is partly used.
+        // Bursts are disabled if their limit is below this minimum. The minimum includes two extra journal files,
+        // because a burst cannot use the last file, and the first file is already partly used.
         let burst_min = options.burst_bytes_min() + 2 * options.journal_file_bytes;
         let burst_bytes = options.burst_bytes.map(|bytes| bytes.min(burst_max));
         options.burst_bytes = burst_bytes.filter(|bytes| *bytes >= burst_min);
         let buffered = whole_mib(self.memory_budget / 4);
         lower(&mut options.pending_bytes_max, buffered);
         lower(&mut options.recent_bytes, buffered);
-        // Each recovery thread reads 4 MiB ahead, and holds a producer snapshot or a batch.
+        // The memory budget limits the number of recovery threads, because each thread reads 4 MiB ahead and also holds
+        // a producer snapshot or a batch.
         let threads = usize::try_from(self.memory_budget / (8 * MIB)).unwrap_or(usize::MAX);
         options.recovery_threads = options.recovery_threads.min(threads.max(8));
     }

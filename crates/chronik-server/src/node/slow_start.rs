@@ -8,12 +8,12 @@ use chronik_io::Clock;
 use crate::listener::http::Pages;
 use crate::telemetry::health::{Health, Stage};
 
-/// The pause before the first line. It doubles up to [`PAUSE_MAX`], because a node may wait for its
-/// quorum for hours.
+/// The pause before the first progress message. It doubles up to [`PAUSE_MAX`], because a node may wait for its quorum
+/// for hours.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Returns when the node is ready or stops.
+/// Logs the progress of the startup until the node is ready or stops.
 pub(super) async fn log_progress(clock: Clock, pages: Pages) {
     let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let recovery = &pages.recovery;

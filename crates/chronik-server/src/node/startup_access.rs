@@ -1,4 +1,4 @@
-//! The access to the node that the binary needs to apply the files of `chronik.apply`.
+//! Gives the `chronik` binary the access to a node that it needs to apply the files listed in `chronik.apply`.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::telemetry::health::FilesStatus;
 
 /// Access as a super user, without a listener or a login.
 pub struct StartupAccess {
-    /// The internal client. Its requests go through admission and the audit log like any other request.
+    /// The internal client. Its requests go through the same request handling and audit log as those of any other
+    /// client.
     pub client: Arc<dyn NodeAccess>,
     broker: Arc<Broker>,
     remote: Arc<Remote>,
@@ -73,7 +74,7 @@ impl StartupAccess {
             .map_err(|error| error.to_string())
     }
 
-    /// Sets the status of the files that `/readyz` reports.
+    /// Sets the status of the `chronik.apply` files, which `/readyz` reports.
     pub fn report(&self, status: FilesStatus) {
         self.broker.health.set_files_status(status);
     }

@@ -17,7 +17,8 @@ use crate::resources::data_dir::{DataDir, DataDirError};
 use crate::resources::disk_space::{ReserveUse, reserve_of};
 use crate::tasks::lifecycle::PreviousRun;
 
-/// Recovery threads mostly wait for the disk, so their number does not depend on the number of CPUs.
+/// The number of threads that recover logs. They mostly wait for the disk, so the number does not depend on the number
+/// of CPUs.
 const RECOVERY_THREADS: usize = 32;
 
 /// Locks the data directory, and creates it if it does not exist.
@@ -73,7 +74,8 @@ pub(super) fn sized_options(
     let mut options = LogManagerOptions {
         // Compaction frees space, so it may continue when the disk is already too full for Produce requests.
         cleaner_free_bytes_min: ReserveUse::Compaction.floor(reserve),
-        // The journal can work with fewer files, so it leaves the disk reserve to writes that need it.
+        // The journal stops adding files when free space falls to this level. It can work with fewer files, so it
+        // leaves the disk reserve to writes that need it.
         journal_free_bytes_min: if config.text("chronik.journal.dir").is_empty() {
             reserve
         } else {
@@ -108,7 +110,7 @@ pub(super) async fn recover(
     Ok((logs, report))
 }
 
-/// The state of the previous run that the broker reports when it registers.
+/// Returns the state of this node's previous run, which the broker reports to the controller when it registers.
 pub(super) fn previous_run(logs: &LogManager, report: &RecoveryReport) -> PreviousRun {
     let offline = report.offline.iter();
     let damaged = offline.map(|log| (log.0.topic_id, log.0.partition));

@@ -23,7 +23,8 @@ pub(crate) enum Channel {
     Share,
     /// Link probes, padded to be larger than one packet.
     Probe,
-    /// Link probes without padding, whose reports still arrive on a link that drops large packets or new connections.
+    /// Link probes without padding. They carry a node's health report even over a link that drops large packets or new
+    /// connections.
     Report,
 }
 

@@ -1,8 +1,9 @@
 //! Limits the connections to the internal listener.
 //!
-//! Each source address gets a few slots for unauthenticated connections, so that a silent client cannot lock out the
-//! nodes. An authenticated node may have a few connections per channel, and beyond that its oldest is closed: a node
-//! reconnects when the network has silently dropped a connection, which this side never notices. Upholds invariant I14.
+//! Each source address gets only a few slots for unauthenticated connections, so that a client that connects and sends
+//! nothing cannot lock out the nodes. An authenticated node may have a few connections per channel. Beyond that, its
+//! oldest connection is closed, because it is probably dead: when the network silently drops a connection, the other
+//! node reconnects, but this node never notices the drop. Upholds invariant I14.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,16 +15,16 @@ use tokio::sync::oneshot;
 
 use super::Channel;
 
-/// The limit on unauthenticated connections from one address. Several nodes may share an address, and each has several
-/// connections that are unauthenticated for two messages.
+/// The limit on unauthenticated connections from one address. It allows for several nodes that share an address and
+/// each open several connections at once. A connection is unauthenticated only for the two messages of its handshake.
 const UNAUTHENTICATED_MAX: usize = 16;
 /// The limit on a node's connections per channel. A node normally has one, and a second while the first has not been
 /// closed yet.
 const PER_CHANNEL_MAX: usize = 4;
 
-/// The most connections that one node may have on a channel. Replication and markers allow only one, because a late
-/// message on an older connection must not undo a newer message about the same partitions, and a late marker must not
-/// end the producer's next transaction.
+/// The most connections that one node may have on a channel. The replication channel allows only one, so that a late
+/// message on an older connection cannot undo a newer message about the same partitions. The markers channel also
+/// allows only one, so that a late marker cannot end the producer's next transaction.
 const fn connections_max(channel: Channel) -> usize {
     match channel {
         Channel::Replication | Channel::Markers | Channel::Probe | Channel::Report => 1,

@@ -40,7 +40,7 @@ impl CorruptMessages {
         }
     }
 
-    /// Counts one message. Logs at most once in a window for each node.
+    /// Counts one corrupt message from `node`. Logs a warning at most once per [`WINDOW`] for each node.
     pub(crate) fn add(&self, node: NodeId) {
         let now = self.clock.now();
         let mut by_node = self.by_node.lock();

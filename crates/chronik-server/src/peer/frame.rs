@@ -7,14 +7,13 @@
 //! request:           key u16, correlation u32, body
 //! response:          correlation u32, status u8 (0 done, 1 refused with a reason), body
 //! ```
-//! The handshake uses plain frames, and negotiates the [`Framing`] of all later frames. Checksums are CRC-32C. A
-//! frame's
-//! checksum covers its list of ranges and its message, except for the bytes inside those ranges. These are the payloads
-//! of large
-//! record batches, whose own CRC the follower verifies. A second pass over them would make bulk replication slower.
+//! The handshake uses plain frames, and negotiates the [`Framing`] of all later frames. Checksums are CRC-32C.
+//! A frame's checksum covers its list of ranges and its message, except for the bytes inside those ranges.
+//! The ranges are the payloads of large record batches. The follower already verifies each batch's own CRC,
+//! and checksumming those bytes twice would slow down bulk replication.
 //!
-//! Upholds invariant I14: a length is checked before anything is allocated. The head has its own checksum, because the
-//! reader would otherwise wait for the bytes of a corrupt length.
+//! Upholds invariant I14: a length is checked before anything is allocated. The head of a frame has its own checksum,
+//! so that a corrupt length is detected at once. Otherwise the reader would wait for bytes that never arrive.
 
 use std::io;
 use std::ops::Range;
@@ -24,7 +23,8 @@ use chronik_protocol::Rope;
 use crc_fast::{CrcAlgorithm, Digest, crc32_iscsi};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 
-/// The limit on a message body. A record batch is never split, and may be as large as a client's request.
+/// The size limit of a message body. It is large because a record batch is never split, and may be as large as a
+/// client's request.
 pub(crate) const BODY_BYTES_MAX: usize = 256 << 20;
 /// The most memory that is allocated for a message up front. A longer message's buffer grows as its bytes arrive.
 const READ_BYTES: usize = 8 << 20;
@@ -90,7 +90,8 @@ pub(crate) fn is_corrupt(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-/// Buffers a reader, so that a small frame takes one read and no further read that finds the socket empty.
+/// Buffers a reader, so that a small frame takes a single system call, without an extra read that finds the socket
+/// empty.
 pub(crate) fn buffered<R: AsyncRead>(from: R) -> BufReader<R> {
     BufReader::with_capacity(2048, from)
 }

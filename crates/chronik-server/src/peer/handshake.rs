@@ -7,9 +7,9 @@
 //!           or: 0xff, the reason for the refusal
 //! caller:   proof 32 bytes
 //! ```
-//! The caller sends version 1, and offers checksums in its nonce (see `secret`). The acceptor agrees by sending version
-//! 2,
-//! and all later frames then have checksums. The proofs cover the offer, so a flipped bit cannot turn checksums off.
+//! The caller sends version 1, and offers checksums in its nonce (see the `secret` module).
+//! The acceptor agrees by sending version 2, and all later frames then have checksums.
+//! The proofs cover the offer, so a flipped bit cannot turn checksums off.
 //!
 //! A proof is the HMAC-SHA-256 of both sides' first messages, keyed with the secret. Each side adds its own label, so
 //! that a proof cannot be replayed or reflected. Without a secret (loopback only) the key is empty, and the listener

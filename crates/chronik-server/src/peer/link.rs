@@ -30,8 +30,8 @@ use super::{Channel, PeerApiKey};
 
 /// The most messages that may be queued on one connection.
 const OUTBOX: usize = 256;
-/// A connection that has been idle for this long sends a keepalive request, so that a firewall neither expires it nor
-/// drops it unnoticed.
+/// A connection that has been idle for this long sends a keepalive request. This keeps a firewall from expiring the
+/// connection, and reveals when a firewall has silently dropped it.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Padding that makes a message larger than a jumbo frame.
 pub(crate) static PADDING: [u8; 9216] = [0; 9216];
@@ -41,8 +41,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A probed connection is broken after this many silent intervals.
 const SILENT_INTERVALS_MAX: u32 = 6;
 
-/// The error for every request from a voter that a quorum recovery has removed. The text is part of the protocol: the
-/// voter exits when it receives it.
+/// The error that is returned for every request from a voter that was removed by a quorum recovery. The text is part of
+/// the protocol: the voter exits when it receives it.
 pub(crate) const LOST_VOTER: &str = "fenced: the metadata quorum was recovered without this voter";
 
 /// A queued request, with the sender for its response.
@@ -161,8 +161,8 @@ pub(super) async fn introduce(
     };
     match introduced.await {
         Ok((stream, (peer, framing))) => {
-            // Voters with different cluster ids also pass the handshake, to agree on one, so the recorded refusal is
-            // cleared only if the ids match.
+            // The recorded refusal is cleared only if the cluster ids match. A successful handshake alone does not show
+            // that, because the control channel accepts different cluster ids so that voters can agree on one.
             if peer.cluster_id == me.cluster_id {
                 caller.contacts.agreed(address);
             }
@@ -219,7 +219,8 @@ async fn run_connection(
     let mut correlation = 0_u32;
     let mut seen = None;
     let mut silence_check = tokio::time::interval(silence_max);
-    // After a long write or a pause of the process, two silence checks must not run back to back.
+    // Missed ticks are delayed, because two silence checks back to back would see no progress and close the connection.
+    // Ticks are missed during a long write or a pause of the process.
     silence_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probe = tokio::time::interval(PROBE_INTERVAL);
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -242,8 +243,8 @@ async fn run_connection(
                     SILENT_INTERVALS_MAX.. => break,
                     _ => continue,
                 }
-                // Every version responds to DescribeQuorum at once, even if only with an error. The response is
-                // discarded.
+                // DescribeQuorum serves as the probe, because nodes of every version respond to it at once, even if
+                // only with an error. The response is discarded.
                 correlation = correlation.wrapping_add(1);
                 (PeerApiKey::DescribeQuorum, Bytes::new())
             }
@@ -268,7 +269,7 @@ async fn run_connection(
                 pending.lock().insert(correlation, message.reply);
                 (message.key, message.body)
             }
-            // A replica fetcher keeps its connection busy by itself.
+            // The replication channel needs no keepalive, because the replica fetcher sends requests continuously.
             _ = idle_check.tick(), if channel != Channel::Replication => {
                 if checked_correlation.replace(correlation) != Some(correlation) {
                     continue;
@@ -308,14 +309,14 @@ async fn read_responses(
     fenced: Arc<Notify>,
 ) {
     while let Ok(response) = peer.read_response(&mut reader).await {
-        // The error is trusted only here, after the handshake, where the peer has proven that it knows the cluster
-        // secret.
+        // `LOST_VOTER` makes this node exit, so it is accepted only after the handshake, when the peer has proven that
+        // it knows the cluster secret.
         if response.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
             fenced.notify_one();
         }
         let reply = pending.lock().remove(&response.correlation);
         if let Some(reply) = reply {
-            // The caller may have given up.
+            // A send error is ignored, because the caller may have stopped waiting for the response.
             let _ = reply.send(response.result.map_err(TransportError::Unreachable));
         }
     }

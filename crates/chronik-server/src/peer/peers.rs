@@ -78,7 +78,7 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// Sends each node its request at once, and returns the responses that arrive within `limit`.
+    /// Sends the requests to their nodes concurrently, and returns the responses that arrive within `limit`.
     pub(crate) async fn call_all(
         self: &Arc<Self>,
         (channel, key): (Channel, PeerApiKey),
@@ -98,7 +98,8 @@ impl Peers {
             tokio::select! {
                 biased;
                 response = call => responses.extend(response.ok().map(|body| (node, body))),
-                // Close the connection, because the peer's machine may have lost power.
+                // On a timeout, close the connection: it may be dead, for example because the peer's machine has lost
+                // power.
                 () = &mut timeout => self.hang_up(node, channel),
             }
         }
@@ -217,7 +218,8 @@ impl Peers {
         registered.map(|(_, address)| address.clone())
     }
 
-    /// The known address of a member. Another directory with the same node id may be on another machine.
+    /// Returns the member's announced address, or else its registered address. The registration counts only if its
+    /// directory id matches, because another directory with the same node id may be on another machine.
     pub(crate) fn address_of(&self, member: &Member) -> Option<String> {
         let addresses = self.addresses.read();
         let registered = addresses.registered.get(&member.node_id);
@@ -262,8 +264,8 @@ impl Peers {
         links.retain(|(other, _, of), _| (*other, *of) != (node, channel));
     }
 
-    /// Closes all connections. They were authenticated for a cluster that this node has left, so peers no longer accept
-    /// them.
+    /// Closes all connections. Used when this node has left a cluster: the connections were authenticated with the old
+    /// cluster id, so peers no longer accept them.
     pub(crate) fn hang_up_all(&self) {
         let mut links = self.links.lock();
         links.clear();
@@ -291,16 +293,16 @@ impl Peers {
         }
         remove_broken(&mut links);
         let outbox = link::open(self.caller.clone(), node, address.to_owned(), channel);
-        // A new queue has space for the first message.
+        // This cannot fail, because a new queue has space for the first message.
         let _ = outbox.try_send(message);
         links.insert(key, outbox);
         Ok(())
     }
 }
 
-/// Removes the broken connections, and the append connection of each node whose heartbeat connection
-/// broke. An append may wait for the follower's disk, so its connection takes up to 20 s to time out;
-/// a broken heartbeat connection shows that the cause is the network.
+/// Removes the broken connections. If a node's heartbeat connection is broken, its append connection is removed too,
+/// because the network has probably failed. The append connection alone would take up to 20 s to time out, because an
+/// append may have to wait for the follower's disk.
 fn remove_broken(links: &mut Links) {
     let broken = links.iter().filter(|(_, outbox)| outbox.is_closed());
     let silent: BTreeSet<NodeId> = broken
@@ -322,7 +324,7 @@ impl Transport for Peers {
         kind: RpcKind,
         message: Bytes,
     ) -> TransportFuture {
-        // The address with which the member joined is only a fallback.
+        // Prefer the member's announced or registered address. The address with which it joined is only a fallback.
         let announced = self.address_of(to);
         Self::call(
             self,

@@ -19,8 +19,9 @@ pub(crate) struct ProbeConnection {
 }
 
 impl ProbeConnection {
-    /// Connects to a node. A timeout after TCP has connected is reported as [`LinkFailure::LargePackets`], here and in
-    /// [`Self::call`]. The caller has to confirm that small packets arrive.
+    /// Connects to a node. If the TCP connection succeeds but the handshake times out, the failure is reported as
+    /// [`LinkFailure::LargePackets`], as is a timeout in [`Self::call`]. The caller must still confirm that diagnosis
+    /// by checking that small packets arrive.
     pub(crate) async fn open(
         peers: &Peers,
         node: NodeId,

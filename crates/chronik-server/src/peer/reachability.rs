@@ -1,7 +1,7 @@
-//! Tracks which nodes have just disconnected, in either direction, and which nodes refuse this node's handshake.
+//! Tracks which nodes have just lost a connection to or from this node, and which nodes refuse this node's handshake.
 //!
-//! A connection may end although its node is running, so this state is used only for short waits and log messages,
-//! never for a decision.
+//! A connection may end although its node is still running. This state is therefore only a hint, used for short waits
+//! and log messages and never for a decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,8 @@
 //! Polls a future again at once if it has woken itself.
 //!
-//! The parts of one connection pass messages to each other within one task. Tokio treats a task that wakes itself as
-//! yielding and wakes another thread to run it, which polling again avoids.
+//! The futures that serve one connection run in one task and send messages to each other, so the task often wakes
+//! itself. Tokio treats that as a yield and wakes another thread to run the task. Polling again at once avoids this
+//! cost.
 
 use std::future::poll_fn;
 use std::pin::Pin;

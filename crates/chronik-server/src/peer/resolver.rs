@@ -1,7 +1,7 @@
 //! Connects to a peer at its last known addresses, while its name is looked up again in the background.
 //!
-//! A slow or failing resolver therefore delays only the first connection to a name. An outdated address does no harm,
-//! because the handshake rejects a wrong node. Out of scope: addresses that outlast the process.
+//! A slow or failing DNS resolver therefore delays only the first connection to a name. An outdated address does no
+//! harm, because the handshake rejects a wrong node. Out of scope: keeping the addresses across a restart.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

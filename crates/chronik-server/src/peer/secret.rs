@@ -7,8 +7,9 @@
 //! an older node would refuse any other change to the handshake.
 //!
 //! During a rotation of the secret, a node also has the previous secret. The accepting node sends its proof first, so
-//! it must choose a key: the current one if the caller's nonce was made with it, else the previous one. Release 0.1.0
-//! sends 16 unpredictable bytes and never examines a nonce.
+//! it must work out which key the caller has. It uses the current key if the caller's nonce was made with that key, and
+//! otherwise the previous key. This is compatible with release 0.1.0, whose nonce is 16 unpredictable bytes and which
+//! never examines the peer's nonce.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub(super) fn offers_checksums(nonce: &[u8; NONCE_BYTES]) -> bool {
     nonce[..RANDOM_BYTES].ends_with(CHECKSUM_OFFER)
 }
 
-/// The secrets that a node accepts. An empty one stands for no secret.
+/// The cluster secrets that a node accepts. An empty secret means that none is configured.
 #[derive(Clone, Default)]
 pub(crate) struct Secret {
     current: Arc<[u8]>,
@@ -128,7 +129,7 @@ impl Key<'_> {
     }
 }
 
-/// Never shows a key.
+/// Omits the keys, so that they cannot appear in logs.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret")

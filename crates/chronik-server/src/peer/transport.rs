@@ -17,7 +17,8 @@ pub(crate) type Stream = Join<ReadHalf, WriteHalf>;
 
 type Halves = Established<chronik_io::net::OwnedReadHalf, chronik_io::net::OwnedWriteHalf>;
 
-/// The stream of a connection to `address`, and the secret for its handshake.
+/// Sets up an outgoing connection to `address`, with TLS if `tls` is set. Returns the stream and the secret to use in
+/// its handshake.
 pub(super) async fn connect(
     socket: TcpStream,
     address: &str,
@@ -44,7 +45,8 @@ pub(super) async fn connect(
     ))
 }
 
-/// The stream of an accepted connection, and the secret for its handshake.
+/// Sets up an accepted connection, with TLS if the peer starts it. Returns the stream and the secret to use in its
+/// handshake.
 pub(crate) async fn accept(
     socket: TcpStream,
     tls: Option<&TlsContext>,

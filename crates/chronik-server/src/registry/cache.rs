@@ -1,4 +1,4 @@
-//! The schema ids that the leader of `_schemas` has accepted for this node's topics.
+//! Caches the schema ids that the leader of `_schemas` has accepted for this node's topics.
 //!
 //! All entries belong to one [`Generation`], and are dropped when it changes. A refusal is never cached, because the id
 //! may be registered a moment later. Upholds invariant I14: when the cache is full, the oldest entries are evicted.
@@ -36,8 +36,8 @@ pub(super) struct SchemaCache {
 pub(super) struct Generation {
     /// The topic id of `_schemas`.
     pub(super) topic: TopicId,
-    /// The leader epoch is included because replicas compact at different times, so `changed` cannot be compared
-    /// between leaders.
+    /// The leader epoch of `_schemas`. It is part of the generation because the `changed` offsets of different leaders
+    /// cannot be compared, as replicas compact at different times.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) changed: Offset,
 }
@@ -96,8 +96,9 @@ impl SchemaCache {
         }
     }
 
-    /// Records the leader's generation as of `checked`, or `None` if the registry is not in use. If a late response
-    /// restores an old generation, the next check replaces it again.
+    /// Records the leader's generation as of `checked`, and clears the cache if the generation has changed. `None`
+    /// means that the registry is not in use. A late response may restore an old generation, which the next check
+    /// corrects.
     pub(super) fn set_generation(&mut self, generation: Option<Generation>, checked: Instant) {
         if self.generation != generation {
             self.generation = generation;

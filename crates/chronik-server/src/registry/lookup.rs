@@ -3,9 +3,9 @@
 //! ```text
 //! cache age:  below 1 s ─► use    up to 2 s ─► use, and check in the background    older ─► check first
 //! ```
-//! Upholds invariant I12: a lookup is one attempt with a deadline. A refusal comes only from a leader that has confirmed
-//! its leadership, because producers take it as final. Lookups run in their own tasks, because a connection
-//! does not poll its request while it writes to a slow client.
+//! Upholds invariant I12: a lookup is one attempt with a deadline. Only a leader that has confirmed its
+//! leadership may refuse a schema id, because producers treat a refusal as final. Each lookup runs in its
+//! own task, because a connection stops polling its requests while it writes to a slow client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVer
 
 const CHECK_AFTER: Duration = Duration::from_secs(1);
 const STALE_AFTER: Duration = Duration::from_secs(2);
-/// The timeout of a check. It is short enough that steady producers never wait for a check, even if the leader does not
+/// The timeout for checking the cache's generation with the leader. It is short enough that a background check ends
+/// before the cache becomes stale. Steady producers therefore never wait for a check, even if the leader does not
 /// respond.
 const CHECK_MAX: Duration = Duration::from_millis(750);
 /// The timeout for getting a lookup permit, and separately for the leader's response.

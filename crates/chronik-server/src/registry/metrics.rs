@@ -1,4 +1,4 @@
-//! The schema registry and schema validation on `/metrics`.
+//! Reports the metrics of the schema registry and of schema validation on `/metrics`.
 
 use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;

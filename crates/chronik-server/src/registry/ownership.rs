@@ -1,5 +1,5 @@
-//! How the registry comes to own `_schemas`: its very first change creates the topic, and an existing topic must be
-//! handed over by an operator.
+//! Makes the built-in registry the owner of `_schemas`. If the topic does not exist, the first request that changes the
+//! registry creates it. An existing topic must be handed over by an operator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,15 +22,17 @@ const CREATE_TIMEOUT_MS: i32 = 5_000;
 const RECORD_CHECK_MAX: Duration = Duration::from_secs(5);
 
 impl Registry {
-    /// Whether the registry owns `_schemas`, or a change through this node's listener would create it.
+    /// Whether the built-in registry owns `_schemas`, or could still create the topic for a request to this node's
+    /// registry listener.
     pub(crate) fn is_in_use(&self) -> bool {
         let image = self.node.image();
         let may_create = || image.topic(TOPIC).is_none() && !image.has_had_registry_topic();
         image.registry_topic().is_some() || (self.node.config.registry.is_some() && may_create())
     }
 
-    /// Serves a request as an empty registry, or refuses it. Returns `None` once the registry owns `_schemas`. Only a
-    /// request that writes records creates the topic.
+    /// Handles a request while the registry does not own `_schemas`: responds as an empty registry would, or refuses
+    /// the request. A request that writes records creates the topic instead. Returns `None` once the registry owns the
+    /// topic, so that the caller sends the request to its leader.
     pub(super) async fn serve_without_topic(
         self: &Arc<Self>,
         call: &RegistryCall,
@@ -98,8 +100,9 @@ impl Registry {
         }
     }
 
-    /// Refuses to hand `_schemas` over if it has an unreadable record, or while another registry is running on it. The
-    /// records are checked first, so that the operator learns of a bad record before stopping the other registry.
+    /// Checks that `_schemas` can be handed over to the built-in registry. Fails if the topic has an unreadable record,
+    /// or while another registry is running on it. The records are checked first, so that the operator learns of a bad
+    /// record before stopping the other registry.
     pub(crate) async fn check_handover(self: &Arc<Self>) -> ItemResult<()> {
         self.node.wait_for_level(Capability::Registry).await?;
         self.check_records().await?;
@@ -140,8 +143,8 @@ impl Registry {
         Err(ApiError::new(ErrorCode::PolicyViolation, text))
     }
 
-    /// Runs on the leader of `_schemas`. Returns the reason why one of its records cannot be read, or no bytes if none
-    /// was found.
+    /// Checks that the records of `_schemas` are readable. Runs on the topic's leader. Returns the reason why a record
+    /// cannot be read, or an empty body if no unreadable record was found.
     pub(super) async fn serve_record_check(&self) -> Result<Bytes, String> {
         let not_leader = || format!("this node does not lead {TOPIC}");
         let topic = self.node.image().topic(TOPIC).map(|topic| topic.id);
@@ -208,7 +211,8 @@ impl Registry {
         Err(ApiError::new(ErrorCode::InvalidConfig, text))
     }
 
-    /// Runs on the coordinator of [`GROUP`]. Returns one byte, which is 1 if the group has members.
+    /// Checks whether [`GROUP`] has members, which means that another registry is running. Runs on the group's
+    /// coordinator. Returns one byte, which is 1 if there are members.
     pub(super) async fn serve_group_check(&self) -> Result<Bytes, String> {
         let request = Request::DescribeGroups(vec![GROUP.into()]);
         match self

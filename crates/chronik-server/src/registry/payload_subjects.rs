@@ -1,6 +1,6 @@
-//! Finds the subjects of topics with payload validation. The registry refuses to register a schema under such a subject
-//! if the schema cannot be used to validate payloads. The broker refuses to enable payload validation while the subject
-//! has such a schema.
+//! Finds the subjects against which topics validate payloads. Some schemas cannot be used for payload validation, and
+//! the registry refuses to register such a schema under one of these subjects. Conversely, the broker refuses to enable
+//! payload validation for a topic whose subject already has such a schema.
 //!
 //! Out of scope: the record name strategies, whose subjects belong to no topic.
 
@@ -21,7 +21,7 @@ use chronik_types::{ErrorCode, TopicName};
 use super::{Registry, RegistryCall};
 use crate::coordinator::registry::interface::RegistryRequest;
 
-/// The timeout of the check. If the registry takes longer, the setting is accepted unchecked.
+/// The timeout for checking one subject. If the registry takes longer, the topic's configuration is accepted unchecked.
 const CHECK_MAX: Duration = Duration::from_secs(3);
 const INVALID_SCHEMA: u64 = 42201;
 
@@ -62,8 +62,8 @@ pub(super) fn is_validated(image: &MetadataImage, context: &str, subject: &str) 
 }
 
 impl Registry {
-    /// Fails if a topic with this configuration would validate payloads against a subject whose latest version cannot
-    /// be used for that. Subjects that the caller may not read are not checked.
+    /// Checks a topic configuration that enables payload validation. Fails if the latest version of one of the topic's
+    /// subjects cannot be used to validate payloads. Subjects that the caller may not read are not checked.
     pub(crate) async fn check_payload_subjects<'a>(
         self: &Arc<Self>,
         caller: Caller<'_>,

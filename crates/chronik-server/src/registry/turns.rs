@@ -1,4 +1,5 @@
-//! Shares the threads and the memory of validation between topics, so that a costly topic slows only itself.
+//! Shares the threads and the memory of schema validation between topics, so that a topic that is expensive to validate
+//! does not slow down the others.
 //!
 //! A single topic can take neither all threads nor all memory. A batch releases its thread after each time slice, and
 //! threads are granted in the order of the requests.

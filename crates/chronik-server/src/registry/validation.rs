@@ -4,9 +4,9 @@
 //! ids, from the validator ─► cache or lookup ─┬─ all accepted, no payload validation ─► append
 //!                                             └─► second pass: decode payloads, list the bad records
 //! ```
-//! The request waits here, so no later batch of its connection overtakes it. Upholds invariant I14: the second pass has
-//! its own threads and codec memory. Beyond a limit, requests are refused instead of waiting, so that the
-//! request memory stays available to other topics.
+//! The Produce request waits for the check, so no later batch of its connection overtakes it.
+//! Upholds invariant I14: the second pass has its own threads and codec memory. If too many bytes are
+//! already waiting, further requests are refused, so that request memory stays available to other topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +53,8 @@ pub(super) struct SchemaValidation {
 }
 
 impl SchemaValidation {
-    /// The cache, the codecs and the waiting requests each get `bytes`.
+    /// Creates the state. `bytes` is the memory limit that applies separately to the cache, the codecs and the waiting
+    /// requests.
     pub(super) fn new(env: &Env, bytes: usize) -> Self {
         Self {
             cache: Mutex::new(SchemaCache::new(bytes)),
@@ -165,7 +166,8 @@ impl Registry {
     }
 }
 
-/// The second pass over a batch.
+/// The second pass over a batch, which decodes payloads and lists the invalid records. The first pass, in the batch
+/// validator, only collects the schema ids.
 struct Pass {
     batch: Bytes,
     rules: SchemaRules,
@@ -218,8 +220,8 @@ impl Pass {
         }
     }
 
-    /// Checks the next records, at least one, for one time slice. Each slice has to decompress the batch again, so it
-    /// lasts at least four times that overhead.
+    /// Checks the next records, at least one, for one time slice. Each slice has to decompress the batch again. To
+    /// limit that waste, a slice lasts at least four times as long as the previous slice's overhead.
     fn check_slice(
         &self,
         limits: CodecLimits,

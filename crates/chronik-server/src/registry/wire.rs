@@ -2,9 +2,8 @@
 //!
 //! ```text
 //! request: version u8, kind u8, then by kind:
-//!   0 HTTP request: the principal with its groups; the client's address, the method, the path and the query as
-//!   strings;
-//!                   the body
+//!   0 HTTP request: the principal with its groups; the client's address, the method, the path and the
+//!                   query as strings; the body
 //!   1 group check:  nothing
 //!   2 lookup:       optionally the topic, the context, is-value bool, strategy u8, wants-source bool, and the id as
 //!                   encoded in a record
@@ -12,10 +11,9 @@
 //! response, by kind:
 //!   0: outcome u8 (0 served, 1 not the leader, 2 unknown), then if served the status u16 and the body
 //!   1: a byte that says whether another registry is running
-//!   2: optionally (absent if the node is not the leader) the topic id of `_schemas`, the leader epoch i32, an offset
-//!   i64,
-//!      and a verdict u8: 0 accepted; 1 accepted, with the schema's format, text and list of imports (name, text);
-//!      2 refused, with the reason
+//!   2: optionally (absent if the node is not the leader) the topic id of `_schemas`, the leader epoch i32,
+//!      an offset i64, and a verdict u8: 0 accepted; 1 accepted, with the schema's format, text and list
+//!      of imports (name, text); 2 refused, with the reason
 //!   3: the reason why a record of `_schemas` cannot be read, in UTF-8, or nothing
 //! ```
 

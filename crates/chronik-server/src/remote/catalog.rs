@@ -1,5 +1,6 @@
-//! Writes the backup's catalog while this node is the controller. It is written in each backup round in which the
-//! metadata has changed, and sooner if topics were created or deleted.
+//! Writes the backup's catalog (its list of topics and its metadata image) while this node is the controller. The
+//! catalog is written in each backup round in which the metadata has changed, and sooner if topics were created or
+//! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,19 +22,21 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::context::{Context, Tick};
 use super::jobs::hedged;
 
-/// The most concurrent listings of topics that have objects in the store but are in no catalog.
+/// The most topic directories that are listed concurrently. A directory is listed if its topic has objects in the store
+/// but is in no catalog.
 const LISTS_AT_ONCE: usize = 16;
-/// The most partitions assumed for a topic that is in no catalog, regardless of the names in its directory.
+/// Caps the partition count that is inferred from the directory names of a topic that is in no catalog.
 const PARTITIONS_MAX: i32 = 100_000;
 
 /// The state of the catalog in one store, during one term of this node as the controller.
 struct CatalogWriter {
     store_changes: u64,
     backoff: Backoff,
-    /// The start time of the last round whose catalog is stored, or that needed no new catalog.
+    /// The start time of the last backup round for which a catalog was stored or no new catalog was needed.
     round: Option<Timestamp>,
     written: Option<Written>,
-    /// The deletion times of topics in a catalog that is not stored yet, for example because the store is full.
+    /// The deletion times of topics from a catalog that could not be stored, for example because the store is full. The
+    /// next attempt reuses these times.
     unrecorded: BTreeMap<TopicId, Timestamp>,
 }
 
@@ -91,7 +94,7 @@ impl CatalogWriter {
         }
     }
 
-    /// Publishes the state of the stored catalog for the status and the node's index.
+    /// Publishes the state of the stored catalog, which the backup status and the node's index include.
     fn report(&self, context: &Context, round: Option<Timestamp>) {
         let newest = self.written.as_ref().map(|written| written.version);
         let mut backup_state = context.remote.backup_state.lock();
@@ -144,8 +147,8 @@ impl CatalogWriter {
         let versions = hedged(|| archive.versions_with_copies(Folder::Catalog)).await?;
         let mut before = newest(archive, &versions).await?;
         let stored = hedged(|| archive.topics()).await?;
-        // The metadata is confirmed after reading the store, so that the image has every topic found there that has not
-        // been deleted.
+        // The metadata is confirmed as current only after the store has been read. A topic that is in the store but not
+        // in the image is then known to be deleted, rather than newly created.
         if !node.confirm_metadata().await || !context.is_controller() {
             return Ok(false);
         }
@@ -244,7 +247,8 @@ pub(super) async fn other_images(
     Ok(images)
 }
 
-/// Whether a delayed write has stored a newer catalog, or objects of a topic that `written` does not list.
+/// Whether the store has changed since `written` was stored: a delayed write has added a newer catalog, or objects of a
+/// topic that `written` does not list.
 async fn is_superseded(context: &Context, written: &Written) -> Result<bool, ArchiveError> {
     let archive = &context.archive;
     let versions = hedged(|| archive.versions(Folder::Catalog));
@@ -281,7 +285,8 @@ fn describe(image: &MetadataImage, config: &NodeConfig, topic: &TopicImage) -> C
             is_own,
         })
     });
-    // The minimum is used, because a partition that is being reassigned has extra replicas.
+    // The replication factor is the smallest replica count of any partition, because a partition that is being
+    // reassigned has extra replicas.
     let replicas = topic
         .partitions()
         .map(|(_, partition)| partition.replicas.len())

@@ -18,10 +18,10 @@ use super::lane::{Lane, Limits};
 use crate::broker::Broker;
 use crate::resources::pace::Pace;
 
-/// The weight of a full chunk in [`Context::chunks`].
+/// The capacity of [`Context::chunks`] that a chunk of the maximum size takes. Smaller chunks take proportionally less.
 pub(super) const CHUNK_WEIGHT: u32 = 128;
-/// The range for the number of concurrent full chunks. One connection to a bucket is slower than a node can write, so a
-/// node with enough memory uses more.
+/// The range for the number of full-size chunks that are uploaded concurrently. A node with enough memory uploads more
+/// at once, because one connection to a bucket is slower than the node can write.
 const FULL_CHUNKS: std::ops::RangeInclusive<u64> = 2..=4;
 const MEMORY_PER_FULL_CHUNK: u64 = 256 << 20;
 const STALLED_FULL_CHUNKS: u32 = 3;
@@ -33,13 +33,15 @@ const SWEEPS: Limits = Limits {
     active: 8,
     stalled: 8,
 };
-/// An unchanged object that all topics depend on is read back and verified after this many upload intervals.
+/// Objects that all topics depend on, such as the catalog, are read back and verified after this many upload intervals
+/// without a change.
 const READ_BACK_INTERVALS: u32 = 10;
 const READ_BACK_MAX: Duration = Duration::from_secs(3_600);
 /// The extra time that a full chunk may take, compared with a small request.
 const TRANSFER: Duration = Duration::from_secs(1);
 
-/// Sent at each check of the partitions, to wake the loops that write the node's and the cluster's objects.
+/// A notification that the supervisor sends each time it checks the partitions. It wakes the loops that write the
+/// node's and the cluster's objects, such as the index and the catalog.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Tick {
     /// The start time of the current backup round.
@@ -60,10 +62,10 @@ pub(super) struct Context {
     pub(super) requests: Lane,
     pub(super) chunks: Lane,
     pub(super) sweeps: Lane,
-    /// Held while a large chunk of backlog is read under the cold read throttle, so that such reads leave upload slots
-    /// free for new records.
+    /// Limits the concurrent reads of large chunks of old records. These reads wait for the cold read throttle, and
+    /// could otherwise occupy all upload slots and delay new records.
     pub(super) backlog_reads: Semaphore,
-    /// Held by the sweep of a partition whose listing is large.
+    /// Allows only one sweep at a time of a partition that has a large listing of objects.
     pub(super) large_sweep: Semaphore,
     /// Limits the upload rate to `remote.log.manager.copy.max.bytes.per.second`.
     pub(super) pace: Pace,
@@ -84,8 +86,8 @@ impl Context {
             interval: node.config.upload_interval,
             sizes: sizes.unwrap_or_default(),
         };
-        // The machine's memory is ignored if the sizes are set, because the simulation sets them and must not depend on
-        // its machine.
+        // If the chunk sizes are configured, the machine's memory is ignored. The simulation configures them, and must
+        // behave the same on every machine.
         let memory = chronik_io::memory_bytes().filter(|_| sizes.is_none());
         let full = (memory.unwrap_or(0) / MEMORY_PER_FULL_CHUNK)
             .clamp(*FULL_CHUNKS.start(), *FULL_CHUNKS.end());
@@ -123,8 +125,8 @@ impl Context {
         self.node.env.clock.now()
     }
 
-    /// The wall time for new objects, corrected if the local clock is far behind. Otherwise a new object would appear
-    /// to have left the restore window.
+    /// The wall time with which new objects are stamped. It is corrected if the local clock is far behind, because a
+    /// new object would otherwise appear older than the restore window.
     pub(super) fn wall(&self) -> Timestamp {
         self.node.env.clock.latest_wall()
     }
@@ -155,7 +157,8 @@ impl Context {
         self.node.image().has_level(ChronikVersion::Safeguards)
     }
 
-    /// Stores an object that all topics depend on, and then its second copy.
+    /// Stores an object and then a second copy of it, if the feature level supports copies. Used for objects that all
+    /// topics depend on.
     pub(super) async fn put_twice<T: Object + Sync>(
         &self,
         folder: Folder,
@@ -169,7 +172,7 @@ impl Context {
         Ok(())
     }
 
-    /// The time of the next read-back for an object that all topics depend on, if it was written or read just now.
+    /// Returns when an object that was written or verified just now should next be read back and verified.
     pub(super) fn next_read_back(&self) -> Instant {
         self.now() + (self.settings.interval * READ_BACK_INTERVALS).min(READ_BACK_MAX)
     }

@@ -61,7 +61,7 @@ pub(super) fn next_check(
         && replicas(context, led.partition_key())
             .iter()
             .any(|node| filling.contains(node));
-    // Without a trusted clock, no record is evicted because of its age.
+    // Without a trusted wall clock, time zero is passed, so that no record is evicted because of its age.
     let evictable = led
         .partition
         .evictable(view.trusted_wall.unwrap_or_default(), is_short_of_space);

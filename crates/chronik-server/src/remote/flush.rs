@@ -106,8 +106,8 @@ impl<'a> Flush<'a> {
         Some(format!("{name} is not in the catalog yet"))
     }
 
-    /// Waits until the flush is complete. If `is_patient`, it also waits, up to `limit`, for a store that makes no
-    /// progress but reports no error.
+    /// Waits up to `limit` for the flush to complete. Gives up early if the store has stored nothing for
+    /// [`SILENCE_MAX`]. With `is_patient`, it gives up early only if the store also reports an error.
     async fn wait(mut self, limit: Duration, is_patient: bool) -> Result<(), Unflushed> {
         let remote = self.remote;
         let clock = &self.remote.node.env.clock;
@@ -148,7 +148,8 @@ impl<'a> Flush<'a> {
 }
 
 impl Remote {
-    /// Returns once the store has all records that this node currently has of these topics. `None` flushes everything.
+    /// Waits until the store has all records of `topics` that this node has now. If `topics` is `None`, all topics and
+    /// the group offsets are flushed.
     pub(crate) async fn flush(
         &self,
         topics: Option<&BTreeSet<TopicId>>,
@@ -160,7 +161,8 @@ impl Remote {
         Flush::new(self, topics).wait(limit, true).await
     }
 
-    /// Like [`Self::flush`] of everything, but a store that hangs delays the shutdown only briefly.
+    /// Flushes everything before a shutdown. Unlike [`Self::flush`], it soon gives up on a store that hangs, so that
+    /// the shutdown is delayed only briefly.
     pub(crate) async fn flush_before_stop(&self) {
         if self.backup_state.lock().started.is_some()
             && let Err(reason) = Flush::new(self, None).wait(STOP_MAX, false).await

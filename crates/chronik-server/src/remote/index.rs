@@ -1,4 +1,5 @@
-//! Writes this node's index to the backup. Out of scope: when to write it (`chronik-remote`: `rounds`).
+//! Writes this node's index to the backup. The index lists the node's backed-up partitions and its snapshots of group
+//! offsets. Out of scope: when to write it (`chronik-remote`: `rounds`).
 
 use chronik_remote::{ArchiveError, Folder, IndexedPartition, NodeIndex, Version};
 use chronik_types::{Instant, LeaderEpoch, PartitionId, Timestamp};
@@ -12,7 +13,8 @@ type Lists = (Vec<(PartitionId, Version)>, Vec<IndexedPartition>);
 struct IndexWriter {
     store_changes: u64,
     newest: Option<Version>,
-    /// The last index that contains its lists, rather than referring to a base index.
+    /// The base index: the last index that was written with its lists. While the lists are unchanged, later indexes
+    /// only refer to it.
     base: Option<(Version, Lists)>,
     /// When the base index is next read back and verified.
     read_back: Instant,
@@ -46,7 +48,8 @@ pub(super) async fn run(context: &Context) {
         led.retain(|led| {
             let indexed = led.lock().upload.indexed(led.partition_key(), sampled);
             partitions.extend(indexed);
-            // An entry with a zero time has a manifest, but its first backup is not complete yet.
+            // A `covered` time of zero means that the partition has a manifest but its first backup is incomplete, so
+            // the partition is not marked as indexed yet.
             indexed.is_some_and(|entry| entry.covered != Some(Timestamp::default()))
         });
         let written = Box::pin(writer.write(context, sampled, partitions)).await;
@@ -100,8 +103,8 @@ impl IndexWriter {
             Some((base, same)) if *same == lists && archive.has(folder, *base).await? => {
                 index.base = Some(*base);
             }
-            // The sweep relies on this: an index refers only to the most recent index with lists, never to an older
-            // one.
+            // Write the lists in full, and forget the old base index. The sweep relies on an index referring only to
+            // the most recent index with lists, never to an older one.
             _ => (self.base, (index.groups, index.partitions)) = (None, lists),
         }
         let version = context.next_version(self.newest, LeaderEpoch::new(0));

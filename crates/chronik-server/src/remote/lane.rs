@@ -1,7 +1,8 @@
 //! Limits concurrent requests to the store, in such a way that hanging requests do not block the others.
 //!
-//! Slots are granted in the order of arrival. An overdue request moves to a second pool and frees its slot. Both pools
-//! are bounded, which also bounds the memory, the connections and the threads of the requests.
+//! Slots are granted in the order of arrival. A request that runs for too long moves to a second pool for stalled
+//! requests, which frees its slot for the next request. Both pools are bounded, which also bounds the memory, the
+//! connections and the threads of the requests.
 
 use std::sync::Arc;
 use std::time::Duration;

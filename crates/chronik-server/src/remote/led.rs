@@ -17,10 +17,10 @@ use crate::replica::partition::{Partition, Positions};
 
 pub(super) struct LedPartition {
     pub(super) partition: Arc<Partition>,
-    /// The first of the consecutive leader epochs that this node has led.
+    /// The leader epoch since which this node has led the partition without interruption.
     pub(super) since: LeaderEpoch,
     is_retired: AtomicBool,
-    /// The partition's own lock may be taken under this one.
+    /// The partition's state machines. Lock order: the partition's own lock may be taken while this lock is held.
     machines: Mutex<Machines>,
 }
 
@@ -38,7 +38,8 @@ impl LedPartition {
         let view = view(context, &partition, since)?;
         let machines = Machines {
             upload: Upload::new(settings, &view),
-            // An isolated controller keeps responding for this long.
+            // Eviction waits this long before it relies on a new manifest, because an isolated controller can keep
+            // confirming outdated leadership for that long.
             eviction: Eviction::new(settings, LEADER_CONTACT_TIMEOUT),
             sweep: SweepSchedule::new(settings.interval, view.now),
         };
@@ -58,8 +59,9 @@ impl LedPartition {
         self.machines.lock()
     }
 
-    /// Stops this instance's jobs from acting. If the topic's backup is turned off and on again, this node starts a
-    /// second upload in the same leader epoch, and the old jobs do not know its chunks.
+    /// Disables the remaining jobs of this instance. If the topic's backup is turned off and on again, this node
+    /// creates a second instance in the same leader epoch. The old jobs must not act then, because they do not know the
+    /// new instance's chunks.
     pub(super) fn retire(&self) {
         self.is_retired.store(true, Relaxed);
     }
@@ -91,11 +93,12 @@ impl LedPartition {
 }
 
 fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<PartitionView> {
-    // The tiering state is read before the log's offsets, because the log start stays fixed once the topic has its
-    // store id.
+    // The tiering state must be read before the log's offsets. Once the topic has its store id, the log start offset
+    // stays fixed, so the offsets read afterwards are consistent with that state.
     let tiering = partition.tiering();
     let store = tiering.and_then(|tiering| tiering.store);
-    // The clock is read before the positions, so that the sample has every record that was committed before its time.
+    // The clock is read before the positions, so that the positions include every record that was committed before the
+    // time `wall`.
     let wall = context.wall();
     let positions = partition.positions(None).ok();
     if partition.led_since() != Some(since) || !partition.is_backed_up() {

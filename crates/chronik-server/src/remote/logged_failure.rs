@@ -1,15 +1,16 @@
 //! Decides when a lasting failure is logged: when it starts, and again when its cause changes.
 //!
-//! Without the second rule, a lasting cause would be hidden by an earlier, transient one.
+//! A changed cause is logged so that an earlier, transient cause does not hide the lasting one.
 
 use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The minimum interval between two log lines, because a cause may name an object and so differ in every attempt.
+/// The minimum interval between two log lines. The error text may name an object and so differ in every attempt, which
+/// would otherwise flood the log.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-/// The last logged cause of one kind of failure, and its time, until the failure ends.
+/// The cause that was last logged for one kind of failure, and when it was logged. Cleared when the failure ends.
 #[derive(Default)]
 pub(super) struct LoggedFailure(Option<(String, Instant)>);
 

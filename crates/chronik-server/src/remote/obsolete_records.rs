@@ -1,8 +1,9 @@
-//! Compacts batches from the store before they are used to repair a log whose compaction is further ahead.
+//! Compacts batches from the store before they are used to repair a log. This is needed if the log has been compacted
+//! further than its copy in the store.
 //!
-//! Upholds invariant I11: the log may have removed a tombstone or an abort marker, and the records that it deleted or
-//! aborted must not reappear. The store still has those tombstones and markers, so its later batches show which records
-//! are obsolete.
+//! Upholds invariant I11: deleted and aborted records must not reappear, even if the log has already removed their
+//! tombstones or abort markers. The store still has those tombstones and markers, so its later batches show which
+//! records are obsolete.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -133,7 +133,7 @@ impl OffsetsWriter {
         writes
     }
 
-    /// Publishes the state of the stored snapshots for the status and the node's index.
+    /// Publishes the state of the stored snapshots, which the backup status and the node's index include.
     pub(super) fn report(&self, context: &Context) {
         let mut round = Some(self.round);
         let mut error = None;
@@ -206,7 +206,8 @@ impl Write {
         let previous = before.version;
         let groups = self.groups;
         let mut version = context.next_version(previous, epoch);
-        // The coordinator's state must become the newest version even if a recovery has lowered the leader epoch.
+        // Versions are ordered by epoch first, so the epoch must not decrease. This keeps the new snapshot the newest
+        // version even if a recovery has lowered the leader epoch.
         version.epoch = version
             .epoch
             .max(previous.map_or(0, |previous| previous.epoch));

@@ -51,8 +51,8 @@ pub(super) struct Reader {
     searches: Lane,
     /// A limit on concurrent searches for each partition that currently has any.
     searching: Mutex<BTreeMap<PartitionKey, Arc<Semaphore>>>,
-    /// Limits the download rate to `remote.log.manager.fetch.max.bytes.per.second`. Loads also reserve their memory in
-    /// the order in which they pass this limiter.
+    /// Limits the download rate to `remote.log.manager.fetch.max.bytes.per.second`. It also acts as the queue for cache
+    /// memory: loads reserve their memory in the order in which they pass this limiter.
     pub(super) pace: Pace,
     problems: Mutex<ReadProblems>,
 }
@@ -192,7 +192,8 @@ impl Remote {
                 },
                 offset: request.from,
             };
-            // The other partitions of a fetch do not wait for a partition whose reads are known to fail.
+            // If this partition's reads are known to fail, no wait time is returned, so that it does not delay the
+            // other partitions of the fetch.
             let pending = |until: Option<Instant>| {
                 Ok(Some(Read::nothing(
                     until.filter(|_| !self.has_read_problem(partition)),

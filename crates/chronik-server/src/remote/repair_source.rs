@@ -1,9 +1,10 @@
 //! Repairs a log from the store, as an alternative to the other replicas (decision 0016).
 //!
-//! Upholds invariant I2: batches are returned only if the store and the log have the same leader epoch at an offset at
-//! or after the batches' end, which proves that their histories match. Upholds invariant I11: a compacted log never
-//! gets back a value whose tombstone it has removed, unless that tombstone is damaged in the store. Out of scope: the
-//! store's earlier generations, which are histories that an unclean election has ended.
+//! Upholds invariant I2: batches are returned only if the store and the log have the same leader epoch at some offset
+//! at or after the end of the batches. That proves that their histories match. Upholds invariant I11: if a compacted
+//! log has removed a tombstone, a repair never restores the deleted value, unless the store's copy of the tombstone is
+//! damaged. Out of scope: the store's earlier generations of a partition, which hold histories that were ended by an
+//! unclean election.
 
 use std::ops::Range;
 
@@ -39,8 +40,8 @@ pub(crate) struct StoredLog<'a> {
     pub(super) manifest: Manifest,
 }
 
-/// Batches from the store, with the offsets and leader epochs of records at or after their end, to compare with the
-/// log.
+/// Batches read from the store. `later_epochs` lists offsets at or after the end of the batches with their leader
+/// epochs, which show whether the store's history matches the log's.
 pub(super) struct StoredBatches {
     pub(super) read: LogRead,
     later_epochs: Vec<(Offset, LeaderEpoch)>,
@@ -63,8 +64,8 @@ impl Remote {
             return Ok(None);
         };
         match StoredLog::open(archive, partition.key(), partition.store()).await {
-            // The store may still have the partition from before its backup was turned off, but the repair does not
-            // wait for an unavailable store in that case.
+            // An unavailable store is ignored if the partition's backup is turned off. The store might still have an
+            // older copy, but the repair should not wait for that.
             Err(_) if !self.backs_up(partition) => Ok(None),
             opened => opened,
         }
@@ -72,8 +73,8 @@ impl Remote {
 }
 
 impl<'a> StoredLog<'a> {
-    /// Opens a partition in the store. Fails if the store may be the wrong one, such as an empty mount point: that is,
-    /// if it has no id, or not the id that a tiered topic has recorded.
+    /// Opens a partition in the store. Fails if the store has no id, or if its id differs from `store_id`, which a
+    /// tiered topic has recorded. Either case suggests the wrong store, such as an empty mount point.
     pub(super) async fn open(
         archive: &'a Archive,
         key: PartitionKey,
@@ -107,12 +108,13 @@ impl<'a> StoredLog<'a> {
         self.manifest.log_start..self.manifest.end()
     }
 
-    /// The batches may lack tombstones and markers below this offset.
+    /// The offset below which compaction may have removed tombstones and transaction markers from the stored batches.
     pub(crate) const fn removal_offset(&self) -> Offset {
         self.manifest.removal
     }
 
-    /// Reads about `bytes_max` bytes from the start of a corrupt range. Returns `None` if the store cannot supply them.
+    /// Reads about `bytes_max` bytes of replacement batches for the start of the log's corrupt range `offsets`. Returns
+    /// `None` if the store cannot supply them.
     pub(crate) async fn read_for(
         &self,
         partition: &Partition,
@@ -166,8 +168,8 @@ impl<'a> StoredLog<'a> {
         }
     }
 
-    /// Reads the batches unchanged. Returns `None` unless their history matches the log's and they have every tombstone
-    /// that the log still needs.
+    /// Reads batches from the store without compacting them. Returns `None` if their history differs from the log's, or
+    /// if the store may have removed a tombstone that the log still needs.
     async fn read_matching(
         &self,
         partition: &Partition,
@@ -242,7 +244,8 @@ impl<'a> StoredLog<'a> {
         }
         let last = BatchIter::new(&batches).map_while(Result::ok).last();
         let last_end = last.map(|(_, header)| Offset::new(header.next_offset()));
-        // Only the last piece of a repair may end in a gap between batches. Any other piece ends with its last batch.
+        // A result that reaches the end of `offsets` ends there, even if that offset lies in a gap between batches. Any
+        // other result ends with its last batch.
         let Some(next_offset) = (next == offsets.end).then_some(next).or(last_end) else {
             return Ok(None);
         };

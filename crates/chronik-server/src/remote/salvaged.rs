@@ -1,10 +1,10 @@
 //! Completes the logs that `chronik log salvage` has truncated, by appending the records that the store still has.
 //!
-//! This runs at startup, before any of these logs can lead, so that no new record gets the offset of an uploaded one.
-//! If the store is unavailable, the startup waits. A damaged block of the store becomes an empty batch, so that later
-//! records keep their offsets. That block may have contained transaction markers, so the transactions that are open
-//! before it are ended there, with the outcome from the store's index. Out of scope: a log whose history differs from
-//! the store's, which is left unchanged.
+//! This runs at startup, before this node can lead any of these partitions, so that no new record gets an offset that
+//! is already used in the store. If the store is unavailable, the startup waits. A damaged block in the store is
+//! replaced by an empty batch, so that later records keep their offsets. The block may have contained transaction
+//! markers, so a marker is written for each transaction that is open before the block, with the outcome from the
+//! store's index. Out of scope: a log whose history differs from the store's, which is left unchanged.
 
 use std::ops::Range;
 use std::path::Path;
@@ -166,8 +166,8 @@ async fn complete(
     Ok(())
 }
 
-/// A marker for each transaction that is open at `lost`, the aborts first. A transaction whose outcome is unknown is
-/// aborted.
+/// Returns a marker for each transaction that is open at the offset `lost`, with the abort markers first. A transaction
+/// whose outcome is unknown is aborted.
 async fn lost_markers(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
@@ -192,8 +192,9 @@ async fn lost_markers(
     Ok(markers)
 }
 
-/// Fills the lost offsets with as many of the markers as fit, and the rest with an empty batch. If the range ends where
-/// the store ends, the batches get the store's leader epoch, so that the upload can continue.
+/// Builds the batches that replace the lost offsets: as many of the markers as fit, then an empty batch for the
+/// remaining offsets. If the lost range reaches the end of the store's records, the batches get the store's last leader
+/// epoch, so that uploads can continue from there.
 fn filler(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
@@ -238,7 +239,7 @@ fn last_epoch(stored: &StoredLog<'_>) -> Option<LeaderEpoch> {
 /// How to complete a log that ends before its backup does.
 enum Start {
     Append,
-    /// The log is reset to this offset, because the store has all of its records.
+    /// The log is emptied and refilled from this offset, because the store has all of its records.
     Replace(Offset),
     Diverged,
 }
@@ -267,15 +268,17 @@ async fn find_start(
     let last = own.log_end.plus(-1);
     let has_same_history = match first_batch(stored, last).await? {
         Some((base, epoch)) if base <= last => log.epoch_at(last) == Some(epoch),
-        // In a compacted topic, the store may have only a later batch.
+        // In a compacted topic, the store may no longer have the log's last offset. The histories then match unless the
+        // log's epoch is newer than that of the store's next batch.
         Some((_, epoch)) => log.epoch_at(last) <= Some(epoch),
         None => log.epoch_at(last) <= last_epoch(stored),
     };
     if !has_same_history {
         return Ok(Start::Diverged);
     }
-    // The log may have a value whose tombstone the store no longer has, so the log is replaced. If the store is
-    // damaged, keeping that value is the lesser harm.
+    // If the store has removed tombstones beyond the log's end, appending could leave a deleted value in the log, so
+    // the whole log is replaced. If the store is damaged, the log is kept instead, because a stale value does less harm
+    // than lost records.
     if manifest.removal > own.log_end && is_intact(stored, manifest.log_start..own.log_end).await? {
         return Ok(Start::Replace(manifest.log_start));
     }

@@ -1,7 +1,7 @@
 //! The state of this node's backup, for DescribeOperations, other nodes and `/metrics`.
 //!
-//! A job may hang on the store for a long time, so the status compares the jobs' last results with the current time and
-//! offsets.
+//! A job may hang on the store for a long time without reporting anything. The status is therefore computed on demand,
+//! by comparing the jobs' last results with the current time and offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,8 +22,8 @@ const BEHIND_MARGIN_MS: i64 = 5_000;
 /// The most names in each list of a status.
 const NAMES_MAX: usize = 1_000;
 
-/// The results of the backup's node-level loops, shared between those loops and with the status. No other lock is taken
-/// while this state is locked.
+/// The results of the backup's node-level loops. The loops share them, and the backup status is built from them. No
+/// other lock is taken while this state is locked.
 #[derive(Default)]
 pub(super) struct BackupState {
     /// When the backup task started.
@@ -41,8 +41,8 @@ pub(super) struct BackupState {
     pub(super) is_swept: bool,
     /// Whether a flush has requested that the next round start immediately.
     pub(super) is_round_requested: bool,
-    /// The last horizon (the start of the restore window) that this node has recorded in the store, or that a
-    /// responsive store keeps refusing to record.
+    /// The last horizon (the start of the restore window) that this node has recorded in the store. A horizon also
+    /// counts as recorded if the store responds but keeps refusing the write.
     pub(super) marked: Option<Timestamp>,
     /// The nodes whose disks are about to be full.
     pub(super) filling: BTreeSet<NodeId>,
@@ -62,7 +62,7 @@ pub(super) struct BackupState {
     pub(super) offsets_error: Option<String>,
     pub(super) indexed_round: Option<Timestamp>,
     pub(super) index_error: Option<String>,
-    /// The errors of the horizon mark and of the sweep, each set after two consecutive failures.
+    /// The errors from recording the horizon and from the sweep. Each is set only after two consecutive failures.
     pub(super) mark_error: Option<String>,
     pub(super) sweep_error: Option<String>,
 }

@@ -7,8 +7,8 @@ use chronik_remote::{ArchiveError, Backoff, StoreIds};
 use super::context::Context;
 use super::jobs::hedged;
 
-/// Nodes that start together each create a store id, so the ids are read again after this time if they are new to this
-/// node.
+/// The longest wait before store ids that are new to this node are read again. Nodes that start together may each
+/// create an id, and the second read finds all of them.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// Checks the store in each round, until the task is aborted. Nothing is uploaded before the first successful check.
@@ -41,18 +41,20 @@ async fn check(context: &Context) -> Result<(), ArchiveError> {
     let (mut ids, topics) = tokio::try_join!(biased; read_ids(), hedged(|| archive.topics()))?;
     let known = remote.backup_state.lock().store_id;
     if known.is_some_and(|id| ids.check(id).is_ok()) {
-        // This is checked here because an idle partition would not notice that its topic's objects were removed.
+        // If a topic's objects have disappeared from the store, its partitions are made to upload again. An idle
+        // partition would not notice the loss by itself.
         stored.retain(|led| !topics.contains(&led.partition_key().0.get()));
         stored
             .iter()
             .for_each(|led| led.lock().upload.forget_store());
     } else {
-        // Reading the id fails if this node has the wrong SSE-C key, with which it would write objects that the other
-        // nodes cannot read.
+        // On the first check, the id object is read to verify this node's SSE-C encryption key. With a wrong key, the
+        // node would write objects that the other nodes cannot read.
         if let Some(id) = ids.least().filter(|_| known.is_none()) {
             hedged(|| archive.read_id(id)).await?;
         }
-        // Publishing the new ids makes tiered partitions stop uploading at once.
+        // The new ids are published before the wait, so that tiered partitions stop uploading to the wrong store at
+        // once.
         remote.backup_state.lock().store_ids = ids;
         tokio::time::sleep(context.settings.interval.min(SETTLE_MAX)).await;
         ids = read_ids().await?;

@@ -1,9 +1,9 @@
-//! Runs on the controller, and marks each topic that has `remote.storage.enable=true` with the id of the store. A topic
-//! may evict records only after that.
+//! Marks each topic that has `remote.storage.enable=true` with the id of the store. A topic may evict records only
+//! after it is marked. Runs on the controller.
 //!
-//! Upholds invariant I20: a topic is marked only when every partition has a manifest, so a missing manifest later means
-//! that it was lost. No manifest may be from an earlier period of tiering, whose evicted records were deleted when
-//! tiering was turned off.
+//! Upholds invariant I20: a topic is marked only when every partition has a manifest, so a manifest that is missing
+//! later must have been lost. A manifest from an earlier period of tiering does not count, because its evicted records
+//! were deleted when tiering was turned off.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,7 +85,8 @@ async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, stor
             .requests
             .run(count_ready(context, topic, ready))
             .await;
-        // If tiering was turned off in the meantime, the loop has dropped its reference to the state.
+        // The reference count shows whether the topic should still be marked: the `run` loop drops its reference to the
+        // state if tiering was turned off in the meantime.
         if ready == topic.partition_count() && Arc::strong_count(&state) > 1 {
             mark(context, topic, store).await;
         }
@@ -102,8 +103,8 @@ async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, stor
 async fn count_ready(context: &Context, topic: &TopicImage, skipped: usize) -> usize {
     let ids: Vec<_> = topic.partitions().skip(skipped).map(|(id, _)| id).collect();
     let mut count = 0;
-    // All reads of a group are awaited, even after one fails, because the caller's slot must cover every running
-    // request.
+    // Each set of concurrent reads is awaited in full, even after one read fails, so that no request is still running
+    // when the caller releases its slot.
     for ids in ids.chunks(READS_AT_ONCE) {
         let reads = ids
             .iter()
@@ -120,7 +121,8 @@ async fn count_ready(context: &Context, topic: &TopicImage, skipped: usize) -> u
 
 /// Sets the store id in the topic's configuration. If that fails, the next check tries again.
 async fn mark(context: &Context, topic: &TopicImage, store: Uuid) {
-    // The request identifies the topic by name, and the topic may have been deleted and recreated in the meantime.
+    // Check that this topic id still exists. The request identifies the topic by name, so it could otherwise mark a
+    // topic that was recreated in the meantime.
     if context.node.image().topic_by_id(topic.id).is_none() {
         return;
     }

@@ -85,7 +85,7 @@ async fn supervise(context: &Context) {
             }
             if is_round {
                 let clock = &context.node.env.clock;
-                // The margin allows for the clock skew of other nodes.
+                // Wait for a margin before sampling the partitions, to allow for the clock skew between nodes.
                 if !is_requested || context.node.image().brokers().count() > 1 {
                     jobs.run_during(clock.sleep_until(began + settings.margin()))
                         .await;
@@ -132,8 +132,8 @@ fn follow_leaders(context: &Context) -> Vec<Arc<LedPartition>> {
                 Arc::ptr_eq(&led.partition, &partition) && led.since == since
             };
             match known.get(&partition.key()).filter(is_same) {
-                // A running upload keeps its entry, so that one leader never runs two uploads of a partition, even if
-                // the topic's backup is turned off and on again.
+                // An entry is kept while its upload is running, even if the topic's backup was turned off. Otherwise,
+                // turning the backup on again could start a second, concurrent upload of the partition.
                 Some(led) if partition.is_backed_up() || led.lock().upload.is_running() => {
                     Some(Arc::clone(led))
                 }
@@ -181,7 +181,8 @@ fn check_partitions<'a>(context: &'a Context, jobs: &Jobs<'a>, is_round: bool) {
             }
         });
     }
-    // While the store refuses every write, the partitions take turns to retry.
+    // While the store refuses every write, only one retry is admitted at a time. The partitions with the fewest
+    // failures go first, so that they take turns.
     refused.sort_by_key(|(failures, _)| *failures);
     for (_, led) in refused {
         if context

@@ -1,9 +1,10 @@
 //! Deletes the objects that have left the restore window. Each leader sweeps its own partitions, and the controller
 //! sweeps everything else.
 //!
-//! Before deleting, a node records the horizon (the start of the restore window) in the store as a mark. A full store
-//! accepts neither that mark nor a catalog, so a node whose writes are refused deletes without them. Until they are
-//! stored, restoring deleted data fails with a missing object, instead of with an error about the restore window.
+//! Before deleting, a node records the horizon (the start of the restore window) in the store, as an object called a
+//! mark. A full store accepts neither a mark nor a catalog, so a node whose writes are refused deletes without writing
+//! them first. Until they are written, an attempt to restore the deleted data fails with a missing object, instead of
+//! with an error about the restore window.
 //!
 //! Out of scope: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
 
@@ -30,7 +31,8 @@ pub(super) fn log_failure(error: &str) {
     tracing::warn!(event = "remote_sweep_failed", %error, "cannot delete expired objects from the backup; retrying");
 }
 
-/// The horizon up to which this node may delete now. Its mark has been stored, or the store has refused it.
+/// Returns the horizon up to which this node may delete now: the last horizon that it has recorded in the store, or
+/// that the store has refused to record.
 pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
     let horizon = context.horizon()?;
     let time = context.remote.backup_state.lock().marked?;
@@ -39,7 +41,7 @@ pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
 
 /// Schedules work that is done once for each horizon, and at most once in each upload interval.
 struct PerHorizon {
-    /// The last horizon for which the work succeeded, and the store's change count at that time.
+    /// The last horizon for which the work succeeded, and how often the store had been emptied or replaced by then.
     done: Option<(Timestamp, u64)>,
     not_before: Instant,
     backoff: Backoff,
@@ -205,7 +207,8 @@ async fn turn_if_large<'a>(
     }
 }
 
-/// Sweeps one partition, after its schedule has marked a sweep as started.
+/// Sweeps one partition. The caller must already have recorded the start of the sweep in the partition's sweep
+/// schedule.
 pub(super) async fn partition(context: &Context, led: Arc<LedPartition>, horizon: Horizon) {
     let end = Box::pin(examine_and_delete(context, &led, horizon)).await;
     let end = end.map_err(|error| error.to_string());
@@ -223,7 +226,7 @@ async fn examine_and_delete(
     let pages = context.sweeps.run(sweep.list_pages(partition_key)).await?;
     let _large = turn_if_large(context, &pages).await;
     let slot = context.sweeps.enter(1).await;
-    // The restore window may have been extended while the sweep waited for its slot.
+    // Check the horizon again, because the restore window may have been extended while the sweep waited for its slot.
     let Some(present) = marked_horizon(context).filter(|present| present.time >= horizon.time)
     else {
         return Ok(SweepEnd::Postponed);
@@ -252,7 +255,8 @@ async fn examine_and_delete(
         SweepDecision::Delete => {}
     }
     if !found.garbage.is_empty() {
-        // An isolated controller keeps responding for this long, so leadership is confirmed only after this wait.
+        // Wait before confirming the leadership, because an isolated controller can keep confirming outdated metadata
+        // for `LEADER_CONTACT_TIMEOUT`.
         node.env
             .clock
             .sleep_until(claimed + LEADER_CONTACT_TIMEOUT)

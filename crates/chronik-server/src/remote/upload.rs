@@ -27,7 +27,7 @@ pub(super) fn stable_end(positions: Positions) -> Offset {
     }
 }
 
-/// Starts a job if the main upload has a step to run.
+/// Starts a job if the upload's main track, which uploads new records, has a step to run.
 pub(super) fn start_main<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
@@ -40,7 +40,7 @@ pub(super) fn start_main<'a>(
     }
 }
 
-/// Starts a job if the upload's replacement track has a step to run.
+/// Starts a job if the upload's replacement track, which rewrites chunks that are already stored, has a step to run.
 pub(super) fn start_replacement<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
@@ -155,8 +155,8 @@ impl Job<'_> {
         }
     }
 
-    /// Waits for the rate limit or a slot. Fails with `Overtaken` if a deletion needs a manifest first, or if another
-    /// node has become the leader.
+    /// Awaits `wait`, which is a wait for the rate limit or for a slot. Gives up with `Overtaken` if a deletion of
+    /// records needs a new manifest first, or if another node has become the leader.
     async fn unless_overtaken<T>(self, wait: impl Future<Output = T>) -> Result<T, Failure> {
         let mut wait = pin!(wait);
         loop {
@@ -210,8 +210,8 @@ impl Job<'_> {
         Ok(Outcome::Manifest(Some(stored)))
     }
 
-    /// Fails if the newest manifest is from a later leader epoch. Then either this node has not learned of the new
-    /// leader yet, or the metadata is older than the backup.
+    /// Fails if the newest manifest is from a later leader epoch than this node's. In that case, either this node has
+    /// not learned of a new leader yet, or the cluster's metadata is older than the backup.
     async fn check_epoch(self, newest: Version) -> Result<(), Failure> {
         let epoch = || self.led.positions().map(|positions| positions.leader_epoch);
         let before = epoch().ok_or(Failure::Overtaken)?;

@@ -45,8 +45,8 @@ pub(crate) fn of_partition(error: &PartitionError) -> ErrorCode {
 }
 
 /// Whether an error code may be caused by this node's metadata being older than the client's. That includes
-/// OUT_OF_ORDER_SEQUENCE_NUMBER, because a producer's earlier records may be in the log of a leader that has replaced
-/// this node.
+/// OUT_OF_ORDER_SEQUENCE_NUMBER: another node may have replaced this node as the leader, and the producer may have
+/// written its earlier records there.
 pub(crate) fn may_be_outdated(code: i16) -> bool {
     let outdated = [
         ErrorCode::UnknownTopicOrPartition,
@@ -150,7 +150,7 @@ impl From<&Rejected> for Failure {
                 ErrorCode::RequestTimedOut,
                 "other batches are using the memory for decompression",
             ),
-            // Every client retries NOT_ENOUGH_REPLICAS, and knows that nothing was appended.
+            // NOT_ENOUGH_REPLICAS is used because every client retries it, and knows from it that nothing was appended.
             Rejected::SchemasUnchecked(reason) => Self::with(
                 ErrorCode::NotEnoughReplicas,
                 format!("cannot validate the records' schemas: {reason}"),
@@ -177,8 +177,8 @@ fn summarize(errors: &[RecordError], total: usize) -> String {
 
 fn of_batch(error: &BatchError) -> ErrorCode {
     match error {
-        // Kafka finds no complete batch in truncated data, and so fails its check for exactly one batch with
-        // INVALID_RECORD.
+        // A truncated batch gives INVALID_RECORD, as in Kafka, where the check for exactly one batch finds no complete
+        // batch.
         BatchError::Truncated { .. }
         | BatchError::MoreThanOneBatch { .. }
         | BatchError::OldMagic(_)
@@ -186,7 +186,8 @@ fn of_batch(error: &BatchError) -> ErrorCode {
         | BatchError::BaseSequence { .. }
         | BatchError::Record { .. }
         | BatchError::TrailingBytes(_)
-        // The CRC is correct in these cases, so the retry that CORRUPT_MESSAGE would cause cannot help.
+        // The following errors occur with a correct CRC, so a retry cannot help. They therefore give INVALID_RECORD
+        // instead of the retriable CORRUPT_MESSAGE.
         | BatchError::Codec(_)
         | BatchError::Compression { .. }
         | BatchError::Empty => ErrorCode::InvalidRecord,

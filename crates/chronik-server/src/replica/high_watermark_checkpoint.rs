@@ -1,8 +1,8 @@
 //! The high watermark checkpoint, which keeps this node's high watermarks across a restart.
 //!
 //! A leader that restarts without another in-sync replica cannot learn the high watermark from its followers, so it
-//! starts from the checkpoint. A follower does not truncate below it (I2). One text file has all partitions. It is
-//! written some seconds after a commit, and at shutdown:
+//! starts from the checkpoint. A follower does not truncate below the checkpointed offset (I2). One text file holds all
+//! partitions. It is written a few seconds after a high watermark advances, and at shutdown:
 //!
 //! ```text
 //! 1                                            the format's version
@@ -12,9 +12,10 @@
 //! AAAAAAAAAAAAAAAAAAAAAA -1 <checksum> 0       1 + the CRC-32C of the partition lines
 //! ```
 //!
-//! The checksum is formatted like a partition's line, so that earlier releases, which write no checksum, can read the
-//! file. No commit waits for the file, because a stale or missing file only gives lower high watermarks. A line is used
-//! only if the log has the record before `offset` in that epoch, because the log may have been truncated since.
+//! Earlier releases know no checksum, so it is formatted like a partition's line to keep the file readable for them. No
+//! commit waits for the file, because a stale or missing file only gives lower high watermarks. The log may have been
+//! truncated since the file was written, so a line is used only if the log still has the record before `offset`, with
+//! the same `epoch`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -50,10 +51,11 @@ pub(crate) struct HighWatermarks {
     path: PathBuf,
     /// `replica.high.watermark.checkpoint.interval.ms`
     interval: Duration,
-    /// The entries that were read at startup, until their partitions have taken them.
+    /// The entries that were read from the file at startup. Each is removed when its partition first becomes a leader
+    /// or a follower.
     before: Mutex<BTreeMap<TopicIdPartition, CheckpointEntry>>,
-    /// Held from reading the high watermarks until the file is written, because at shutdown `keep` may still be writing
-    /// older values.
+    /// Held from collecting the high watermarks until the file is written. Without it, the periodic write in `keep`
+    /// could overwrite the final write at shutdown with older values.
     writing: Mutex<()>,
     has_moved: AtomicBool,
     moved: Notify,
@@ -95,7 +97,8 @@ impl HighWatermarks {
         }
     }
 
-    /// Removes and returns a log's checkpointed high watermark, when the log gets its first role.
+    /// Removes and returns a log's checkpointed high watermark, or zero if no entry matches the log. Called when the
+    /// partition first becomes a leader or a follower.
     pub(crate) fn take(&self, log: &PartitionLog) -> Offset {
         let key = (log.key().topic_id, log.key().partition);
         let mut before = self.before.lock();
@@ -177,7 +180,8 @@ impl HighWatermarks {
             disk.rename(&temporary, &self.path)
         };
         if let Err(error) = write() {
-            // Usually the disk is full, which the produce path reports.
+            // This is logged only at debug level, because the usual cause is a full disk, which the produce path
+            // already reports.
             tracing::debug!(path = %self.path.display(), %error, "cannot write the high watermark checkpoint");
         }
     }

@@ -1,8 +1,8 @@
 //! The replica manager: the partitions on this node.
 //!
 //! Creates, leads, follows and deletes partitions according to the metadata image, and passes the journal's durable
-//! offsets to them. Upholds invariant I3: a partition gets a role only after this process has registered, because a
-//! role from before the restart may depend on records that the restart has lost.
+//! offsets to them. Upholds invariant I3: a partition becomes a leader or a follower only after this process has
+//! registered as a broker. A role assigned before the restart may depend on records that were lost in the restart.
 //!
 //! - `roles`: opens logs, and leads or follows.
 //! - `configs`: applies topic and broker configurations.
@@ -162,7 +162,7 @@ impl ReplicaManager {
 
     /// Applies a metadata delta. Called in the order of the metadata log.
     pub(crate) async fn apply(&self, image: &MetadataImage, delta: &MetadataDelta) {
-        // The rates are applied first, so that no new replica starts at an outdated rate.
+        // The replication throttle rates are applied first, so that no new replica starts at an outdated rate.
         self.apply_rates(image);
         if image.has_level(ChronikVersion::Maintenance) {
             self.replication.enable_cleanup();
@@ -208,13 +208,15 @@ impl ReplicaManager {
         for of_topic in changed.chunk_by(|(a, _), (b, _)| a.id == b.id) {
             let lists = ThrottleLists::of(image, of_topic[0].0);
             for (topic, partition) in of_topic {
-                // A fetcher that this loop wakes may be unable to run until the loop yields.
+                // Yield regularly, because a replica fetcher that this loop wakes may be unable to run until the loop
+                // yields.
                 consume_budget().await;
                 self.apply_partition(image, topic, *partition, &lists, broker_epoch)
                     .await;
             }
         }
-        // This comes after the role changes, because it waits for the disk and producers are waiting for the new roles.
+        // Reassigned replicas are removed only after the role changes. The removal waits for the disk, and must not
+        // delay producers that are waiting for a new leader.
         if broker_epoch.is_some() {
             self.remove_reassigned(&changed, was_present).await;
         }
@@ -224,8 +226,8 @@ impl ReplicaManager {
             }
         }
         if is_first_of_broker_epoch {
-            // All configurations are applied, because a log's durability may come from a configuration that has since
-            // been removed and so appears in no delta.
+            // After registering, apply all configurations, not only those in the delta. A log's stored durability may
+            // come from a configuration that has since been removed, and so appears in no delta.
             return self.apply_configs(image).await;
         }
         for resource in &delta.configs {

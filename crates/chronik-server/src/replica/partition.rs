@@ -84,7 +84,8 @@ impl CurrentLeader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Leadership {
     pub(crate) epoch: LeaderEpoch,
-    /// The first of the consecutive epochs that this node has led. No other leader has written since.
+    /// The leader epoch since which this node has led without interruption, so no other leader has written to the
+    /// partition since then.
     pub(crate) since: LeaderEpoch,
 }
 
@@ -158,7 +159,7 @@ pub(crate) struct Positions {
 }
 
 impl Positions {
-    /// Whether the offset is below the log on the disk, and not known to be deleted.
+    /// Whether the offset has been evicted: it is below the start of the local log, and is not known to be deleted.
     pub(crate) fn is_evicted(&self, offset: Offset) -> bool {
         (self.start.unwrap_or_default()..self.log_start).contains(&offset)
     }
@@ -206,7 +207,7 @@ pub(crate) struct Partition {
 struct State {
     role: Role,
     rules: Arc<ProduceConfig>,
-    /// The topic's durability, if switching the log to it has failed so far.
+    /// The topic's configured durability, while the log has not been switched to it because the attempts have failed.
     pending_durability: Option<Durability>,
     next_waiter: u64,
     /// Waiting appends with `acks=1`, by end offset.
@@ -221,10 +222,11 @@ struct State {
     followers: Vec<FollowerHandle>,
     /// On a follower: the fetcher for its leader.
     source: Option<Arc<Source>>,
-    /// The ISR in the latest registration that this node followed.
+    /// The ISR in the latest partition registration that this node applied as a follower.
     followed_isr: Vec<NodeId>,
     throttled: ThrottledReplicas,
-    /// The sync state of the backlog. It is kept across role changes, because the unsynced records remain too.
+    /// Tracks the syncing of the backlog that this replica has fetched while catching up. It is kept across role
+    /// changes, because those records may still be unsynced.
     backlog_sync: BacklogSync,
     cleanup: cleanup::Cleanup,
     remote: tiering::Remote,
@@ -233,7 +235,7 @@ struct State {
     led_since: LeaderEpoch,
     /// On the leader: whether a replica may still have records that an unclean election has discarded.
     had_unclean_election: bool,
-    /// Whether this replica was in an ISR with another one since the node's start.
+    /// Whether this replica has been in the ISR together with another replica since this node started.
     is_confirmed: bool,
     /// The deadline of the next ISR check.
     isr_check_at: Option<Instant>,
@@ -376,8 +378,8 @@ impl Partition {
         state.end_epoch(self.key());
         self.log.start_epoch(epoch);
         let offsets = self.log.offsets();
-        // A sole replica in `quorum-memory` is elected uncleanly after every restart, even if it has lost nothing, so
-        // no warning is logged for it.
+        // With `quorum-memory` durability, a partition's only replica is elected uncleanly after every restart, even if
+        // it has lost nothing. No warning is logged in that case.
         let is_sole = registration.replicas.len() == 1;
         let may_be_whole = is_sole && self.log.durability() == Durability::QuorumMemory;
         if unclean_epoch == Some(epoch) && !may_be_whole {
@@ -443,14 +445,15 @@ impl Partition {
         Arc::clone(&self.lock().rules)
     }
 
-    /// Stores settings for the next [`Self::lead`] or [`Self::follow`]. If they were applied now, with the old ISR, the
-    /// leader could commit records that other replicas lack.
+    /// Stores new produce settings, which take effect with the next [`Self::lead`] or [`Self::follow`]. Applying a new
+    /// `min.insync.replicas` now, with the old ISR, could let the leader commit records that other replicas lack.
     pub(crate) fn stage_rules(&self, rules: Arc<ProduceConfig>) {
         self.lock().rules = rules;
     }
 
-    /// Applies a new topic configuration from metadata with this leader epoch. A leader of an earlier epoch only stores
-    /// it, because it could otherwise commit records that other replicas lack.
+    /// Applies a new topic configuration. `leader_epoch` is the partition's epoch in the same metadata. A leader that
+    /// is still in an earlier epoch only stores the configuration, because applying it could commit records that other
+    /// replicas lack.
     pub(crate) fn set_rules(&self, rules: Arc<ProduceConfig>, leader_epoch: LeaderEpoch) {
         let settings = self.leader_settings(&rules);
         let mut state = self.lock();
@@ -518,8 +521,8 @@ impl Partition {
             (Origin::ThisCluster, false) | (Origin::Import, true) => {}
         }
         if pending_durability == Some(Durability::QuorumFsync) {
-            // The append is refused, because its acknowledgement would promise a sync that the log does not do yet
-            // (I1).
+            // The log has not switched to `quorum-fsync` yet, so the append is refused. Its acknowledgement would
+            // promise a sync that the log does not do (I1).
             return Err(ProduceError::Log(AppendError::Busy));
         }
         leader.check_append(acks).map_err(ProduceError::Refused)?;
@@ -536,7 +539,8 @@ impl Partition {
             offsets.log_end
         );
         leader.on_append(self.replication.clock.now(), offsets.log_end);
-        // In `quorum-memory` an append counts as durable at once, and the journal does not call back.
+        // Advance the durable end here, because with `quorum-memory` an append counts as durable at once and the
+        // journal never calls `on_durable` for it.
         state.advance(offsets.durable_end);
         if BrokenVariant::AckBeforeSync.is_active() {
             state.advance(offsets.log_end);
@@ -582,7 +586,8 @@ impl Partition {
     pub(crate) fn on_durable(&self, end: Offset) {
         let mut state = self.lock();
         match (&state.role, &state.source) {
-            // The fetcher reports the synced offset, which the leader needs to commit.
+            // On a follower, wake the fetcher so that it reports the synced offset to the leader, which needs it to
+            // commit.
             (Role::Follower { .. }, Some(source)) => source.dirty.mark(self.key()),
             _ => state.advance(end),
         }
@@ -722,7 +727,7 @@ impl State {
         if let Some(source) = self.source.take() {
             source.remove(key);
         }
-        // Each follower's session wakes, and finds that the leader epoch has ended.
+        // Wake each follower's fetch session, so that it notices that the leader epoch has ended.
         for handle in std::mem::take(&mut self.followers) {
             handle.records.mark(handle.index);
         }
@@ -762,7 +767,7 @@ impl State {
         let waiting = std::mem::take(&mut self.awaiting_sync);
         let uncommitted = std::mem::take(&mut self.awaiting_commit);
         for reply in waiting.into_values().chain(uncommitted.into_values()) {
-            // The request may have timed out.
+            // A send error is ignored, because the request may have timed out.
             let _ = reply.send(Err(LeadershipLost));
         }
     }

@@ -13,14 +13,14 @@ use chronik_types::{CollectBTree, NodeId};
 
 use super::{BEHIND_MAX, Change};
 
-/// A member that has been silent for longer does not count towards a majority.
+/// A member that has been silent for longer than this does not count towards a majority.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Chooses the next leader among the voters for which the given predicate is true.
 type ChooseSuccessor<'a> = &'a dyn Fn(&dyn Fn(&MemberProgress) -> bool) -> Option<Member>;
 
-/// Returns the next change of the voters or of the leader, if one is needed. `is_serving` returns whether a member is
-/// the directory of an active broker.
+/// Returns the next change of the voters or of the leader, if one is needed. `is_serving` returns whether an active
+/// broker is registered with the member's node id and data directory.
 pub(super) fn next_change(
     quorum: &QuorumState,
     intent: &dyn Fn(NodeId) -> NodeIntent,
@@ -46,7 +46,8 @@ pub(super) fn next_change(
         (current.count() * 2 > voters.len()).then_some(Change::Voters(voters))
     };
     let vote = |member: &Member| intent(member.node_id).vote;
-    // A new directory of an existing voter is not added here, because it takes over that voter's vote instead.
+    // A voter's node that returns with a new data directory is not added here. The new directory takes over the vote of
+    // the old directory instead.
     let is_new = |member: &Member| voters.iter().all(|voter| voter.node_id != member.node_id);
     let mut to_add = members()
         .filter(|m| vote(&m.member) == Some(true) && is_new(&m.member) && is_serving(&m.member))
@@ -84,8 +85,8 @@ mod tests {
     use super::super::tests::{member, quorum};
     use super::*;
 
-    /// The next change while node 1 leads. Each member is a tuple of its node id, whether it is a voter, whether it
-    /// responds, and whether it is requested to be a voter.
+    /// Returns the next change while node 1 leads and node `maintenance` is in maintenance. Each member is a tuple of
+    /// its node id, whether it is a voter, whether it responds, and whether an operator has requested it as a voter.
     fn change(members: &[(i32, bool, bool, Option<bool>)], maintenance: i32) -> Option<Change> {
         let rows: Vec<_> = members
             .iter()

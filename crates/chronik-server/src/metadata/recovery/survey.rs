@@ -99,8 +99,8 @@ impl fmt::Display for Refusal {
 /// Checks that the recovery may continue from the log of `me`. `reports` are from a minority that includes `me`.
 pub(super) fn check(me: Member, reports: &BTreeMap<Member, Report>) -> Result<(), Refusal> {
     for report in reports.values() {
-        // A surviving leader keeps sending heartbeats even without a majority, so only its own report shows whether it
-        // is active.
+        // If the reported leader is itself a survivor, only its own report shows whether it is active. Its followers
+        // cannot know, because a leader keeps sending heartbeats after it has lost its majority.
         let is_active = |leader: &Member| *leader == report.member || !reports.contains_key(leader);
         if let Some(leader) = report.leader.filter(is_active) {
             return Err(Refusal::LeaderAlive {
@@ -120,7 +120,7 @@ pub(super) fn check(me: Member, reports: &BTreeMap<Member, Report>) -> Result<()
 
 /// Whether the error comes from a running node whose version does not support the survey request.
 pub(super) fn is_unknown_request(error: &TransportError) -> bool {
-    // These are the error texts of nodes with `chronik.version` 1.
+    // A node with `chronik.version` 1 rejects the survey request with one of these error texts.
     let texts = ["does not belong on this connection", "unexpected message"];
     matches!(error, TransportError::Unreachable(why) if texts.iter().any(|text| why.contains(text)))
 }

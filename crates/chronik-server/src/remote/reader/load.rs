@@ -1,5 +1,5 @@
-//! Loads the parts of chunks that readers have requested, or are expected to request next. A load continues after its
-//! request has ended.
+//! Loads the parts of chunks that readers have requested, or are expected to request next. A load continues even after
+//! the fetch that started it has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// How often the next load in line checks whether memory has become free.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A problem that would affect any read of the partition.
+/// Describes a problem that affects every read of the partition, such as an unavailable store.
 pub(super) fn outage(offset: Offset, text: impl ToString) -> ReadProblem {
     ReadProblem {
         offset,
@@ -53,8 +53,8 @@ pub(super) fn not_in_manifest(offset: Offset) -> ReadProblem {
     }
 }
 
-/// A problem with one chunk. Its text names the offset to which an operator should trim the partition if the chunk is
-/// lost.
+/// Describes a problem with one chunk. The text names the chunk's end offset, to which an operator should trim the
+/// partition if the chunk is lost.
 pub(super) fn unreadable(offset: Offset, chunk: &Entry, error: &ArchiveError) -> ReadProblem {
     ReadProblem {
         text: format!("the records before offset {}: {error}", chunk.end),
@@ -126,8 +126,8 @@ impl Remote {
         partition.wake_fetches();
     }
 
-    /// Runs requests to the store, and reports a problem while they are slow. They are not cancelled, because that
-    /// would not stop their thread or their transfer.
+    /// Runs requests to the store, and reports a read problem for as long as they are overdue. Overdue requests are not
+    /// cancelled, because cancelling would stop neither their thread nor their transfer.
     async fn run_reporting_delays<T>(
         &self,
         partition: &Partition,
@@ -237,8 +237,8 @@ impl Remote {
             .map_err(|error| unreadable(from, &chunk, &error))
     }
 
-    /// Returns the newest manifest. If it is not known yet, it is read from the store, so that readers do not wait for
-    /// the upload to read it. A failure is reported for `offset`.
+    /// Returns the partition's newest manifest. If the partition's upload has not loaded it yet, it is read from the
+    /// store here, so that readers do not have to wait for the upload. A failure is reported as a problem at `offset`.
     pub(super) async fn load_manifest(
         &self,
         partition: &Partition,
@@ -262,8 +262,8 @@ impl Remote {
             }
             newest => newest.ok().flatten(),
         };
-        // Without a readable manifest, no record counts as deleted and none can be read. The upload reports this and
-        // writes a new manifest.
+        // If there is no readable manifest, an empty one is used, so evicted records count as unreadable rather than as
+        // deleted. The partition's upload reports the problem and writes a new manifest.
         let newest = newest.unwrap_or_else(|| Manifest {
             may_have_evicted: true,
             ..Manifest::default()

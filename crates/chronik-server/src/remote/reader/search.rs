@@ -1,4 +1,5 @@
-//! The lookups of ListOffsets that need the manifest or the chunks. They wait for the store, up to a deadline.
+//! Serves the ListOffsets lookups that need the manifest or the chunks in the store. These lookups wait for the store,
+//! up to a deadline.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,8 +40,9 @@ impl Search {
 }
 
 impl Remote {
-    /// Runs requests to the store in a separate task, which holds its permit for as long as the store hangs. A timeout
-    /// or a failure of the task is reported for `offset`.
+    /// Runs requests to the store, and waits for them until `deadline`. They run in a separate task that outlives a
+    /// timeout, so a hanging request keeps counting towards the concurrency limits. A timeout or a failure of the task
+    /// is reported as a problem at `offset`.
     async fn request_from_store<T: Send + 'static>(
         &self,
         partition: &Partition,

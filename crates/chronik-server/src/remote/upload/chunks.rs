@@ -20,8 +20,8 @@ const READS_PER_CHUNK: u64 = 16;
 const SMALL_WEIGHT: u32 = 2;
 /// The most full chunks of one partition that are uploaded concurrently.
 const CHUNKS_AT_ONCE: usize = 4;
-/// Under a rate limit, a chunk holds this many seconds' worth of bytes, or one second's worth while other partitions
-/// wait.
+/// Under a rate limit, a chunk holds at most the bytes that the rate allows in this many seconds. While other
+/// partitions are waiting, it holds only one second's worth.
 const PACED_SECONDS: u64 = 8;
 
 /// The upload slot of one chunk, and its permit to read backlog records.
@@ -110,7 +110,8 @@ impl<'a> Job<'a> {
             .rate()
             .map_or(u64::MAX, |rate| rate.saturating_mul(seconds));
         plan.chunk_bytes = plan.chunk_bytes.min(paced.max(self.bytes_of(1)));
-        // An estimate is charged now, so that the next partition need not wait for this read.
+        // An estimated size is charged to the rate limit now and corrected later, so that the next partition need not
+        // wait for this read.
         let estimate = self.pending_bytes(&plan).min(plan.chunk_bytes);
         pace.spend(context.now(), estimate);
         drop(turn);
@@ -132,7 +133,7 @@ impl<'a> Job<'a> {
         count: usize,
     ) -> Result<StoredChunks, Failure> {
         let context = self.context;
-        // The size is doubled, because the log may grow while the job waits for a slot.
+        // The expected size is twice the pending bytes, because the log may grow while the job waits for a slot.
         let expected = self.pending_bytes(&plan).saturating_mul(2);
         plan.chunk_bytes = plan
             .chunk_bytes
@@ -294,7 +295,7 @@ impl Source<'_> {
                 throttle.spend(read.batches.len());
             }
             if read.batches.is_empty() {
-                // Compaction has removed the rest.
+                // An empty read means that compaction has removed all remaining records of the range.
                 plan.from = upto;
                 break;
             }

@@ -51,7 +51,8 @@ impl ReplicaManager {
             let rules = produce_rules(image, &self.config, topic, id);
             partition.set_rules(Arc::new(rules), registration.leader_epoch);
             if partition.log.durability() == durability {
-                // The pending durability is cleared only now that the leader commits with the new durability.
+                // Clear the pending durability change only here, after `set_rules` has made the leader commit with the
+                // new durability.
                 partition.set_pending_durability(None);
             }
             // A change of durability can change which followers are in sync.
@@ -65,8 +66,8 @@ impl ReplicaManager {
         self.has_pending_durability.load(Ordering::Relaxed)
     }
 
-    /// Changes a partition's durability. Returns once the records written under the old durability are durable, so that
-    /// the first acknowledgement under a stronger durability is true.
+    /// Changes a partition's durability. Waits until the records written under the old durability are durable, so that
+    /// the first acknowledgement under a stronger durability also holds for all earlier records.
     async fn apply_durability(&self, held: &Partition, wanted: Durability) {
         if held.log.durability() == wanted || held.log.is_offline() {
             return;

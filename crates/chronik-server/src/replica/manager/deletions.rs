@@ -34,9 +34,9 @@ impl ReplicaManager {
         keys
     }
 
-    /// Deletes the logs of topics that are no longer in the metadata, because they were deleted while this node was
-    /// down. Call it with the first image that has this process's registration, which is newer than any log. Call it
-    /// before opening the partitions, because one of them may need the directory name of a stray log.
+    /// Deletes the logs of topics that were deleted while this node was down, and so are no longer in the metadata.
+    /// Call it with the first image that has this process's registration, because that image is newer than any log.
+    /// Call it before opening the partitions, because a new partition may need the directory name of a stray log.
     pub(super) async fn delete_strays(&self, image: &MetadataImage) {
         let mut logs = self.logs.all();
         logs.retain(|log| {
@@ -44,8 +44,8 @@ impl ReplicaManager {
             topic.is_none_or(|topic| topic.partition(log.key().partition).is_none())
         });
         if image.brokers().nth(1).is_none() {
-            // On a single node nothing can be deleted while the node is down, so the metadata may be an older copy, and
-            // the logs are kept.
+            // A single node keeps these logs as stray directories. No topic can be deleted while the only node is down,
+            // so the likely cause is that the metadata is an older copy.
             return self
                 .set_aside(
                     logs,
@@ -70,10 +70,10 @@ impl ReplicaManager {
     }
 
     /// Stops the partitions that were reassigned to other nodes, and deletes their logs. A log is kept as a stray
-    /// directory instead if the other nodes may lack its records: if it is damaged, if it has committed records that
-    /// its leader lacks, or, as in Kafka, if it was reassigned while this node was down or fenced. Call it only once
-    /// the metadata has this process's registration, because older metadata may be outdated, and a partition that was
-    /// assigned back to this node needs its log.
+    /// directory instead if the other nodes may lack its records. That is the case if it is damaged, if it has
+    /// committed records that its leader lacks, or, as in Kafka, if it was reassigned while this node was down or
+    /// fenced. Call this only once the metadata has this process's registration. With older metadata, it could remove
+    /// the log of a partition that has since been assigned back to this node.
     pub(super) async fn remove_reassigned(
         &self,
         partitions: &[(&TopicImage, PartitionId)],
@@ -90,8 +90,8 @@ impl ReplicaManager {
             let is_ahead = self.get(topic.id, *id).is_ok_and(|held| held.is_ahead());
             self.unopened_mut().remove(&key);
             self.retire_partition(key);
-            // A log must not be renamed during a truncation, which fails without its files. None of the logs kept here
-            // is being truncated.
+            // Renaming a log during a truncation would make the truncation fail on missing files. That cannot happen
+            // here, because none of the logs that are kept is being truncated.
             match self.logs.get(topic.id, *id) {
                 Some(log) if !was_present || is_ahead || log.is_offline() => kept.push(log),
                 Some(log) => complete_elsewhere.push(log),
@@ -154,9 +154,9 @@ impl ReplicaManager {
         while kept.join_next().await.is_some() {}
     }
 
-    /// Deletes a damaged log, so that the partition is replicated again. If the partition is being assigned back to
-    /// this node, the log is kept as a stray directory instead, because it is from an earlier assignment and other
-    /// replicas may lack its records. The same applies after an unclean election.
+    /// Deletes a damaged log, so that the partition is replicated again. In two cases the log is kept as a stray
+    /// directory instead, because other replicas may lack its records: after an unclean election, and when the
+    /// partition is being assigned back to this node, so that the log is from an earlier assignment.
     pub(super) async fn remove_damaged_log(
         &self,
         key: TopicIdPartition,

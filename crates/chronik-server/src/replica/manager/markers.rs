@@ -59,13 +59,14 @@ impl ReplicaManager {
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let partition = match self.get(topic.id, named.partition) {
             Ok(partition) => partition,
-            // The partition exists, so its replicas are on other nodes.
+            // The partition exists in the metadata, so `Unknown` only means that its replicas are on other nodes.
             Err(PartitionError::Unknown) => return Err(ErrorCode::NotLeaderOrFollower),
             Err(error) => return Err(of_partition(&error)),
         };
         match partition.append_marker(marker) {
             Ok(append) => Ok(append.committed),
-            // An importing topic has refused the transaction's records, so there is no transaction to end.
+            // A topic that is being imported refuses produced records. The transaction therefore has no records here,
+            // and needs no marker.
             Err(ProduceError::Importing) if !marker.producer_id.is_imported() => Ok(None),
             Err(error) => Err(of_produce(&error)),
         }

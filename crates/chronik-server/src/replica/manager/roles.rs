@@ -13,7 +13,8 @@ use crate::replica::replication::TopicIdPartition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 
 impl ReplicaManager {
-    /// Opens a partition that is assigned to this node. It gets a role only once this process has a `broker_epoch`.
+    /// Opens a partition that is assigned to this node, and makes it a leader or a follower. The role is assigned only
+    /// once this process has a `broker_epoch`.
     pub(super) async fn apply_partition(
         &self,
         image: &MetadataImage,
@@ -34,7 +35,8 @@ impl ReplicaManager {
         }
         let held = self.get(topic.id, id).ok();
         if let Some(held) = &held {
-            // The effective `min.insync.replicas` depends on the number of replicas.
+            // Recompute the produce rules, because the effective `min.insync.replicas` depends on the number of
+            // replicas, which may have changed.
             let rules = produce_rules(image, &self.config, topic, id);
             held.stage_rules(Arc::new(rules));
         }

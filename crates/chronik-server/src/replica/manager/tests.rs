@@ -389,8 +389,8 @@ async fn broker_configs_apply_to_the_logs_until_they_are_deleted() {
     }
 }
 
-/// This node's log end offset after it has led, appended a record and run `what`, and the other node has then become
-/// the leader and only ISR member.
+/// Makes this node the leader, appends a record, runs `what`, and then makes the other node the leader and only ISR
+/// member. Returns this node's log end offset afterwards.
 async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEpoch>) -> Offset {
     let dir = tempfile::tempdir().unwrap();
     let manager = manager(dir.path()).await;

@@ -49,7 +49,7 @@ async fn a_log_is_not_truncated_while_its_durability_changes() {
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
 }
 
-/// The other node starts fetching with a log that ends at offset 1.
+/// Registers the other node as a follower whose log ends at offset 1, and returns the leader's result.
 fn begin_at_one(led: &Partition, log_start: Offset) -> Result<(), ReplicaFetchError> {
     let epoch = LeaderEpoch::new(0);
     let handle = FollowerHandle {
@@ -172,8 +172,8 @@ async fn a_new_leader_epoch_waits_for_a_truncation_from_the_previous_epoch() {
     assert_eq!(held.log.offsets().log_end, Offset::new(1));
 }
 
-/// A re-elected leader refuses fetches from its previous epoch. When that response arrives, the follower may already be
-/// in the new epoch too.
+/// A re-elected leader refuses fetches from its previous epoch. If the follower is already in the new epoch when that
+/// refusal arrives, it must ignore the refusal and keep fetching.
 #[tokio::test]
 async fn a_response_from_an_older_leader_epoch_does_not_stop_a_follower() {
     let dir = tempfile::tempdir().unwrap();
@@ -248,7 +248,8 @@ async fn a_follower_gets_the_high_watermark_and_log_start_without_new_records() 
             cleanup: chronik_replication::CleanupReport::default(),
         },
     });
-    // The follower reports an unchanged log start, because its log was busy when it learned of the deletion.
+    // This request simulates a follower whose log was busy when it learned of the deletion, so it reports an unchanged
+    // log start.
     let mut unmoved = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     unmoved.offsets.push((1, request.begin[0].offsets));
     let mut received = Vec::new();

@@ -13,7 +13,7 @@ use crate::replica::replication::wire::{
 };
 
 const TOPIC: TopicId = TopicId::new(Uuid::from_bytes([1; 16]));
-/// The partition for which the follower is in sync. It lacks the records of all other partitions.
+/// The only partition for which the follower is in sync. The follower lacks the records of all other partitions.
 const IN_SYNC: u32 = 0;
 const PARTITIONS: u32 = 4;
 const BATCHES: usize = 3;
@@ -194,7 +194,8 @@ async fn a_paused_leader_throttle_stops_neither_in_sync_nor_unlisted_partitions(
     let rate = "leader.replication.throttled.rate";
     link.set(ConfigResource::ClusterDefault, rate, Some("0"))
         .await;
-    // The leader throttle list names the sending broker, so the entry 3:2 throttles nothing on this node.
+    // Entries of the leader throttle list are `partition:sending broker`. This node is broker 1, so the entry `3:2`
+    // leaves partition 3 unthrottled here.
     link.set(topic.clone(), LIST, Some("0:1,1:1,2:1,3:2")).await;
     assert_eq!(link.fetch(None).await, [(IN_SYNC, BATCHES)]);
     assert_eq!(link.next_records(None).await, [(3, BATCHES)]);
@@ -301,7 +302,8 @@ async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
 #[tokio::test]
 async fn with_a_window_new_records_wait_for_neither_a_request_nor_a_backlog() {
     let mut link = Link::new().await;
-    // The number of batches in the smallest window for a backlog. This follower never acknowledges that window.
+    // The number of batches that fit into the smallest flow control window for backlog. The follower in this test never
+    // acknowledges them, so the window stays full.
     let window_batches = (2 << 20) / batch().batch.len();
     (0..2 * window_batches).for_each(|_| link.append(1));
     // The records are synced, because only committed records count as backlog.
