@@ -43,15 +43,24 @@ pub struct Library {
     needs_connection: bool,
     /// Whether the library avoids sending lookups to a node that throttles it.
     avoids_throttle: bool,
+    /// Whether the library repeats a failed lookup on another node at once, but waits for seconds after a stale response.
+    retries_elsewhere: bool,
 }
 
 /// The known libraries, each with a substring of its software name in ApiVersions.
-const LIBRARIES: [(&str, Library); 3] = [
+const LIBRARIES: [(&str, Library); 4] = [
     (
         "apache-kafka-java",
         Library {
-            needs_connection: false,
             avoids_throttle: true,
+            ..Library::OTHER
+        },
+    ),
+    (
+        "kgo",
+        Library {
+            retries_elsewhere: true,
+            ..Library::OTHER
         },
     ),
     ("rdkafka", Library::LIBRDKAFKA),
@@ -61,12 +70,13 @@ const LIBRARIES: [(&str, Library); 3] = [
 impl Library {
     const LIBRDKAFKA: Self = Self {
         needs_connection: true,
-        avoids_throttle: false,
+        ..Self::OTHER
     };
-    /// franz-go, and any library that is not listed.
+    /// Any library that is not listed.
     const OTHER: Self = Self {
         needs_connection: false,
         avoids_throttle: false,
+        retries_elsewhere: false,
     };
 
     /// The library with this software name.
@@ -247,9 +257,10 @@ impl Steering {
         let is_spared = is_served
             || cut_off.others == Others::Down
             || (self.library.needs_connection && is_pause);
-        if self.need == Need::LosesWrites
-            || (!is_spared && now.since(self.opened_at) >= CONNECTION_MIN)
-        {
+        // A new connection normally gets its response, so that clients can still bootstrap from the last survivor.
+        let may_close = now.since(self.opened_at) >= CONNECTION_MIN
+            || (self.library.retries_elsewhere && now.since(cut_off.since) < ROUND);
+        if self.need == Need::LosesWrites || (!is_spared && may_close) {
             closes.add(client, now);
             return true;
         }
@@ -344,6 +355,12 @@ mod tests {
     }
 
     #[test]
+    fn franz_go_gets_no_stale_metadata_during_a_handover() {
+        let closed = closes(FRANZ_GO, SomeRespond, write(Acks::All));
+        assert_eq!(closed, Vec::from_iter((0..12).chain((14..30).step_by(3))));
+    }
+
+    #[test]
     fn a_client_keeps_its_connection_to_the_last_survivor_unless_it_may_lose_writes() {
         assert_eq!(closes(LIBRDKAFKA, Down, write(Acks::All)), []);
         assert_eq!(closes(LIBRDKAFKA, Down, write(Acks::Leader))[..2], [3, 7]);
@@ -360,7 +377,7 @@ mod tests {
 
     #[test]
     fn a_lookup_closes_any_connection_that_is_not_being_served() {
-        assert_eq!(closes(FRANZ_GO, Silent, |_, _| {})[..2], [0, 3]);
+        assert_eq!(closes("sarama", Silent, |_, _| {})[..2], [0, 3]);
         assert_eq!(closes(JAVA, Silent, Steering::on_served_write), []);
     }
 

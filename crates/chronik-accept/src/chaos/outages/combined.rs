@@ -209,11 +209,14 @@ fn replay(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
         // Writes 600 kB/s, which is more than the bandwidth that replication gets on the saturated link.
         let mut writer = start(testbed, "kcat", &["-b", address, "-P", "-t", "old"])?;
         let mut input = writer.child.stdin.take().expect("it is piped");
-        for _ in 0..seconds * 10 {
+        for tick in 1..=seconds * 10 {
             writeln!(input, "{}", "x".repeat(60_000)).map_err(Failure::io("kcat"))?;
             traffic.run_for(Duration::from_millis(100))?;
+            // The stall comes and goes with the readers' share of the link.
+            if tick % 50 == 0 {
+                problems += &testbed.status(first)?["problems"].to_string();
+            }
         }
-        problems = testbed.status(first)?["problems"].to_string();
         drop((readers, writer));
         traffic.drain(WAIT_LIMIT)?;
         let writes = std::mem::take(&mut traffic.writes);
