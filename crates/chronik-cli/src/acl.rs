@@ -22,7 +22,8 @@ use crate::confirm::yes_flag;
 use crate::{failure, guard};
 use selection::Selection;
 
-/// How long `acl remove` waits for a broker's settings, so that a node that is down does not block a revocation.
+/// How long `acl remove` waits for a broker's authorizer settings. The wait is short so that a node that is down does
+/// not block the removal of ACLs.
 const SETTINGS_WAIT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
@@ -85,7 +86,7 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
         .find(|known| known.eq_ignore_ascii_case(kind))
     {
         _ if kind.is_empty() || name.is_empty() => Err("expected User:NAME".to_owned()),
-        // A broker would store an ACL with this type, but the ACL would match no client.
+        // Reject a type in the wrong case. A broker would store the ACL, but it would match no client.
         Some(known) if known != kind => {
             Err(format!("the type is case-sensitive: write {known}:{name}"))
         }
@@ -93,8 +94,8 @@ pub(crate) fn parse_principal(text: &str) -> Result<Principal, String> {
     }
 }
 
-/// Submits an ACL change. If the node rejects it because it would lock this user out, warns or asks for a confirmation,
-/// and then resubmits it with that check disabled.
+/// Submits an ACL change. The node may reject the change because it would lock this user out. In that case, prints a
+/// warning or prompts for confirmation, and then resubmits the change with the lock-out check disabled.
 async fn submit(
     args: &ArgMatches,
     client: &Client,
@@ -145,7 +146,8 @@ async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {
     let client = cluster::connect(args).await?;
     let mut acls = fetch(&client).await?;
     let stored = acls.clone();
-    // The DENY ACLs of a role are removed too, unless a remaining grant also needs them.
+    // A role can add DENY ACLs along with its ALLOW ACLs. Remove those DENY ACLs too, unless an ALLOW ACL that remains
+    // also needs them.
     let [denies_of_removed, denies_of_kept] = [true, false].map(|is_named| {
         let grants = stored.iter().filter(|acl| selection.names(acl) == is_named);
         Vec::from_iter(grants.flat_map(|acl| selection.exceptions(acl)))

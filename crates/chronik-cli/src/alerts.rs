@@ -97,7 +97,7 @@ async fn findings(client: &Client) -> Result<(Vec<Finding>, Reported), Failure> 
 struct Listed<'a> {
     #[serde(flatten)]
     finding: &'a Finding,
-    /// `none`, `sent`, `muted`, `off` or `pending`.
+    /// The state of the finding's alert: `none`, `sent`, `muted`, `off` or `pending`.
     alert: &'static str,
 }
 
@@ -250,7 +250,8 @@ async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
             duration_ms,
         };
         let mut unavailable = Unavailable::default();
-        // One responding node is enough, because the other nodes copy the change when they come back.
+        // Fail only if no node responds. One node is enough, because the others get the change from it when they come
+        // back.
         if client
             .alter_alerts(&change, &mut unavailable)
             .await

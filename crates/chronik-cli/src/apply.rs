@@ -1,4 +1,5 @@
-//! `chronik apply`, `diff` and `export`: their options, the confirmation and the output. `chronik-apply` does the rest.
+//! The commands `chronik apply`, `diff` and `export`. This module has their options, the confirmation prompt and the
+//! output. The `chronik-apply` crate plans and makes the changes.
 
 mod at_start;
 mod files;
@@ -154,8 +155,8 @@ async fn apply(args: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Records the applied files in the cluster. Otherwise a node with the same files would treat their changes as new at
-/// its next start.
+/// Records in the cluster that these files have been applied. Otherwise a node that has the same files in
+/// `chronik.apply` would apply their changes again at its next start.
 async fn record(client: &Client, spec: &Spec) {
     let recorded = async {
         match client.applied_files_salt().await? {
@@ -358,8 +359,8 @@ fn conclude(args: &ArgMatches, plan: &Plan, changes: &[Summary], applied: bool, 
     }
 }
 
-/// Prints, and only warns if that fails. A closed pipe must not end the command with exit code 0, which would mean that
-/// the cluster matches the files.
+/// Writes to standard output, and only warns if that fails. Normally a closed pipe ends a command with exit code 0, but
+/// here that code would wrongly say that the cluster matches the files.
 fn print(write: impl FnOnce(&mut Output) -> Outcome) {
     let mut out = Output::with_clean_up();
     if let Err(failed) = write(&mut out).and_then(|()| out.flush()) {

@@ -84,7 +84,8 @@ pub(crate) fn run(args: &ArgMatches, version: &str) -> Outcome {
     if let Some(notice) = crate::UNOPTIMISED {
         eprintln!("chronik: warning: {notice}");
     }
-    // A failure to raise the limit is ignored, because a connection that cannot be opened reports its own error.
+    // Ignore a failure to raise the open-file limit. If the limit is then reached, the affected connection reports the
+    // error.
     let _ = os::raise_open_files();
     os::keep_free_memory();
     cluster::run(async {

@@ -1,7 +1,7 @@
-//! `chronik cluster`, and the code shared by all commands that connect to a cluster: `--bootstrap`, connecting, and
-//! error messages with advice.
+//! The `chronik cluster` command, and the code that all commands use to reach a cluster: the `--bootstrap` option,
+//! connecting, and error messages with advice.
 //!
-//! Out of scope: any retry beyond the client's own.
+//! Out of scope: retries, apart from those that the Kafka client makes itself.
 
 mod address;
 mod can_restart;
@@ -89,8 +89,8 @@ pub(crate) fn run(command: impl Future<Output = Outcome>) -> Outcome {
     run_erased(std::pin::pin!(command))
 }
 
-/// This function is not generic, to save compile time: tokio's `block_on` is compiled three times for each type of
-/// future.
+/// Implements [`run`] for a type-erased future. This saves compile time, because tokio's `block_on` is compiled three
+/// times for each type of future.
 fn run_erased(command: std::pin::Pin<&mut dyn Future<Output = Outcome>>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -102,7 +102,8 @@ fn run_erased(command: std::pin::Pin<&mut dyn Future<Output = Outcome>>) -> Outc
             )
         })?;
     let outcome = runtime.block_on(command);
-    // The runtime is stopped explicitly, because one of its threads may still be blocked on standard input.
+    // Stop the runtime explicitly. Dropping it would wait for its threads, and one of them may still be blocked on
+    // standard input.
     chronik_io::thread::stop_runtime(runtime);
     outcome
 }
@@ -191,8 +192,8 @@ pub(crate) fn note_unavailable(unavailable: &Unavailable, has_response: bool) ->
     Ok(())
 }
 
-/// Notes that a list may be empty or incomplete, because a broker silently omits resources that the principal may not
-/// describe.
+/// Prints a note that a list may be incomplete if the connection uses TLS or SASL, because a broker silently omits
+/// resources that the principal may not describe.
 pub(crate) fn note_hidden(client: &Client) {
     let security = &client.options().connection.security;
     if security.tls.is_some() || security.sasl.is_some() {

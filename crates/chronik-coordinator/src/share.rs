@@ -8,8 +8,9 @@
 //! once that snapshot is committed. So a replaced leader cannot deliver records, and the new leader knows of every
 //! acknowledgement that was confirmed to a client.
 //!
-//! A partition that is added to a topic that the group already reads starts at offset 0, so that no record is skipped.
-//! Other partitions get their state on the first fetch, and follow `share.auto.offset.reset`.
+//! If a topic gains a partition while the group is already reading the topic, the new partition starts at offset 0, so
+//! that no record is skipped. Other partitions get their state on the first fetch, and start where
+//! `share.auto.offset.reset` says.
 
 mod delivery;
 mod member_record;
@@ -188,7 +189,7 @@ impl ShareGroup {
             .states
             .get(&partition)
             .map(|state| state.snapshot.owner);
-        // The leader epoch stays, so that a replaced leader cannot become the owner.
+        // Keep the stored leader epoch, so that a former leader with an older epoch still cannot become the owner.
         let owner = stored.map(|previous| previous.successor(previous.leader_epoch));
         let owner = owner.unwrap_or_else(|| ShareOwner::first(now.wall));
         self.store(shared, now, partition, ShareSnapshot::at(owner, start));
@@ -212,7 +213,8 @@ impl ShareGroup {
         let own = self.states.get(&partition);
         let known = own.and_then(|state| state.initial_partitions);
         let known = known.or_else(|| self.initial_partitions(shared, partition.topic));
-        // The partition leader may have newer metadata, with more partitions than this node knows of.
+        // Count at least up to this partition, because its leader may have newer metadata, with more partitions than
+        // this node knows of.
         let current =
             || partition_count(shared, partition.topic).max(partition.index.saturating_add(1));
         let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
@@ -231,8 +233,9 @@ impl ShareGroup {
         let mut states = self.states.range(at(0)..=at(i32::MAX));
         let (last, _) = states.clone().next_back()?;
         let stored = states.find_map(|(_, state)| state.initial_partitions);
-        // States without a count were written before the feature level was enabled, so the group has had time to fetch
-        // from every partition. The highest stored partition then gives the count.
+        // If no state has a partition count, derive it from the highest stored partition. Such states were written
+        // before the feature level that stores the count was enabled, so the group has had time to fetch from every
+        // partition.
         let has_level = shared.cluster.has_level(ChronikVersion::ShareState);
         stored.or_else(|| has_level.then(|| last.index.saturating_add(1)))
     }

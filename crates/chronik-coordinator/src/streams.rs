@@ -1,10 +1,10 @@
 //! Streams groups (KIP-1071): the coordinator derives tasks from an application's topology, and assigns
 //! each to one active member and its standby replicas to others.
 //!
-//! A heartbeat changes one member and the group epoch. A timer computes the target assignment, and members
-//! reconcile towards it with later heartbeats. The response is built after the records are replayed.
-//! Upholds invariant I10: a task is active on one member at most, and is never twice in one process.
-//! Absent, as in Kafka 4.4: warm-up tasks, and source topics by regular expression.
+//! A heartbeat changes one member and the group epoch, and its response is built after its records are replayed. A
+//! timer computes the target assignment, and members reconcile towards it with later heartbeats. Upholds invariant I10:
+//! a task is active on at most one member, and no process holds the same task twice. Warm-up tasks and regular
+//! expressions for source topics are not supported, as in Kafka 4.4.
 
 mod assignor;
 mod heartbeat;
@@ -176,7 +176,7 @@ impl StreamsGroup {
         outcome
     }
 
-    /// Completes a decision after the append of its records has succeeded or failed.
+    /// Completes a heartbeat or a timer after the append of its records has succeeded or failed.
     pub(crate) fn finish(
         &mut self,
         shared: &mut Shared,

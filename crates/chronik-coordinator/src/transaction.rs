@@ -6,9 +6,10 @@
 //!                     └──── InitProducerId ──── Complete ◄────────────────────────────────────┘ written
 //! ```
 //!
-//! The prepare record decides the result of a transaction. The markers are sent only after that record is committed,
-//! and every later coordinator sends them again until the log has the complete record (I8). [`TransactionShard`] holds
-//! the state, and [`MarkerQueue`] batches and retries the markers. Out of scope: two-phase commit (KIP-939).
+//! The prepare record decides the result of a transaction. The markers are sent only after that record is committed.
+//! After a failover, the new coordinator sends them again unless the log already has the record that completes the
+//! transaction (I8). [`TransactionShard`] holds the state, and [`MarkerQueue`] batches and retries the markers. Out of
+//! scope: two-phase commit (KIP-939).
 
 mod eviction;
 mod marker_queue;

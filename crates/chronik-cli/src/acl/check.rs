@@ -65,8 +65,8 @@ pub(super) async fn run(args: &ArgMatches, selection: &Selection) -> Outcome {
         {
             notes.push("ACLs for single hosts were not applied; pass --address".to_owned());
         }
-        // ACLs for single hosts are kept but match no address, because they still decide whether their resource has any
-        // ACLs.
+        // Without `--address`, ACLs for specific hosts must not match. Clear their host instead of dropping them,
+        // because `allow.everyone.if.no.acl.found` depends on whether a resource has any ACLs.
         let of_hosts = acls.iter_mut().filter(|acl| acl.host != WILDCARD);
         of_hosts.for_each(|acl| acl.host.clear());
     }

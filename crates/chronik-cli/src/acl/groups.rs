@@ -8,7 +8,7 @@ use chronik_types::{ChronikVersion, NodeId};
 use crate::cluster;
 use crate::output::node_ids;
 
-/// Describes the configuration without which the ACL of a `Group:` principal matches no client.
+/// Returns a message that names the configuration that ACLs of `Group:` principals need in order to match any client.
 pub(crate) fn requirement() -> String {
     format!(
         "groups need {GROUPS_CLAIM} and level {} of {}; only a single sign-on has groups without that setting",
@@ -17,8 +17,8 @@ pub(crate) fn requirement() -> String {
     )
 }
 
-/// Returns the running nodes that do not apply group ACLs, because no client on them has groups or because a listener
-/// ignores the groups in its tokens.
+/// Returns the running nodes on which ACLs of `Group:` principals do not take effect. On such a node, either no client
+/// has groups, or a listener ignores the groups in its clients' tokens.
 pub(crate) async fn nodes_without_groups(client: &Client) -> Result<Vec<NodeId>, ClientError> {
     let level = client.finalised_level(ChronikVersion::NAME).await?;
     let has_level = level >= ChronikVersion::GroupAcls as i16;
@@ -31,7 +31,7 @@ pub(crate) async fn nodes_without_groups(client: &Client) -> Result<Vec<NodeId>,
         } else {
             Vec::new()
         };
-        // The setting's name may have a listener prefix.
+        // Match by suffix, because the setting's name may have a listener prefix.
         let is_set = |name: &str| {
             entries.iter().any(|entry| {
                 entry.name.ends_with(name)

@@ -196,7 +196,8 @@ impl Selection {
         }
     }
 
-    /// Every combination of a resource, an operation, a principal and a host.
+    /// Returns an ACL for every combination of the selected resources, operations, principals and hosts, plus the DENY
+    /// ACLs that the role adds.
     pub(super) fn acls(&self) -> Vec<Acl> {
         let any_host = [WILDCARD.to_owned()];
         let hosts = if self.hosts.is_empty() {
@@ -225,7 +226,7 @@ impl Selection {
         acls.into_iter().collect()
     }
 
-    /// The DENY ACLs that the role adds to one of its ACLs.
+    /// Returns the DENY ACLs that the selected role creates together with `acl`, or none if no role is selected.
     pub(super) fn exceptions(&self, acl: &Acl) -> Vec<Acl> {
         self.role
             .map(|role| role.exceptions(acl))

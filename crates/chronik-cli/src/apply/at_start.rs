@@ -27,12 +27,13 @@ use crate::Failure;
 /// How long a transient failure is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The interval at which the metadata is polled while applying the files waits for an upgrade or a restore.
+/// How often the metadata is polled while waiting for an upgrade or a restore that must finish before the files are
+/// applied.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STORE_WAIT_MAX: Duration = Duration::from_secs(20);
 const RECHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
 
-/// The node that applies the files, with the rights of a super user.
+/// The interface to the local node, through which the files are applied with the rights of a super user.
 pub trait OwnNode: Send + Sync {
     /// Sends a Kafka request to a node. The error explains why there is no response.
     fn send(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
@@ -117,8 +118,8 @@ impl StartupFiles {
         }
     }
 
-    /// Reads the files, if any are configured. Invalid files prevent the start only if `are_required` is set, or if the
-    /// node has no data on its disk and cannot get any from peers or a backup.
+    /// Reads the files, if any are configured. Invalid files prevent the node from starting in two cases only:
+    /// `are_required` is set, or the node has no data on its disk and no peers or backup to get data from.
     pub(crate) fn of(
         config: &NodeConfig,
         is_for_development: bool,
@@ -191,8 +192,8 @@ impl StartupFiles {
         })
     }
 
-    /// Returns once an operator has made the files and the cluster match. The longer a comparison takes, the less often
-    /// it is repeated.
+    /// Compares the files with the cluster repeatedly, and returns once an operator has made them match. The pause
+    /// between comparisons grows with the time that a comparison takes.
     pub fn until_matching(&self, node: Arc<dyn OwnNode>) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
             let mut spent = Duration::ZERO;
@@ -379,8 +380,8 @@ async fn change(
     Ok(changes.len())
 }
 
-/// Returns a message about a backup that should be restored first, because the files have topics, schema ids or
-/// passwords that would conflict with it.
+/// Looks for a backup of another cluster whose topics, schema ids or passwords conflict with the files. If there is
+/// one, returns a message that advises restoring it before the files are applied.
 async fn backup_to_restore(node: &dyn OwnNode, spec: &Spec) -> Result<Option<String>, String> {
     let backups = tokio::time::timeout(STORE_WAIT_MAX, node.other_backups())
         .await

@@ -1,8 +1,9 @@
 //! Determines the bootstrap addresses of a command.
 //!
 //! The order of precedence is `--bootstrap`, `CHRONIK_BOOTSTRAP`, a profile, a node's configuration file, and the
-//! default. An empty address is an error, because it usually comes from an unset shell variable and is not meant as
-//! this machine. Out of scope: ports that the operating system chose, which appear only in the node's log.
+//! default. An empty address is an error instead of meaning localhost, because it usually comes from an unset shell
+//! variable. Out of scope: finding a node that listens on port 0, since the port that the operating system chose
+//! appears only in the node's log.
 
 use std::convert::Infallible;
 

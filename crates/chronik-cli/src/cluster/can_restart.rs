@@ -45,7 +45,7 @@ pub(super) fn command() -> Command {
 /// The result of one check.
 struct Readiness {
     blockers: Vec<String>,
-    /// `None` if the cluster did not respond.
+    /// Whether the node has caught up, or `None` if the cluster did not respond.
     is_caught_up: Option<bool>,
 }
 

@@ -1,4 +1,4 @@
-//! `chronik cluster events`: merges the events that the nodes keep from their logs into one list.
+//! `chronik cluster events`: fetches the notable log events that each node has kept, and merges them into one list.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Validates JoinGroup, SyncGroup, Heartbeat and LeaveGroup, and passes them to their group. A new group is stored
-//! first.
+//! Validates JoinGroup, SyncGroup, Heartbeat and LeaveGroup, and passes them to their group. If a JoinGroup creates a
+//! group, the group's record is appended before the member joins.
 
 use chronik_protocol::generated::{
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
@@ -18,8 +18,8 @@ use crate::group::group_weight;
 use crate::group::reply::Reply;
 use crate::group::request::{Heartbeat, JoinGroup, LeaveGroup, PROTOCOLS_MAX, SyncGroup};
 
-/// An empty group keeps its protocol type, whose length is not charged to the memory budget, so the length needs a
-/// limit (I14).
+/// The maximum length of a protocol type. It needs a limit because an empty group keeps its protocol type, and that
+/// string is not charged to the memory budget (I14).
 const PROTOCOL_TYPE_BYTES_MAX: usize = 255;
 
 impl GroupShard {
@@ -75,7 +75,8 @@ impl GroupShard {
             }
             Some(_) | None => {}
         }
-        // Only a request that can succeed creates a classic group.
+        // This request would create a classic group. Reject it now if the join would fail, so that it does not leave an
+        // empty group behind.
         if join.member.is_some() {
             Err(ErrorCode::UnknownMemberId)
         } else if join.protocol_type.is_empty()

@@ -1,4 +1,5 @@
-//! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete. Old clients commit with an empty group id.
+//! Handles OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete. A commit may have an empty group id, because
+//! old clients send one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -90,7 +91,8 @@ impl GroupShard {
         let requested: usize = commit.topics.iter().map(|t| t.partitions.len()).sum();
         let pending = self.shared.pending_offsets.len();
         if self.offsets + pending + requested > settings.offsets_max {
-            // At the limit, existing offsets may still be committed again. Only new ones count.
+            // Near the limit, count only the partitions that have no offset yet, so that existing offsets can still be
+            // updated.
             let group = self.groups.get(&commit.group);
             let new = |t: &CommitTopic| {
                 let parts = t.partitions.iter();
@@ -106,7 +108,8 @@ impl GroupShard {
         if !self.shared.charge.fits(self.growth(commit)) {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
-        // A transaction that replaces existing offsets must still commit when the budget is full.
+        // Check pending offsets against the higher limit for existing state, so that a transaction that only replaces
+        // offsets can still commit when the budget is full.
         if is_transactional && !self.shared.charge.fits_for_existing(pending_growth(commit)) {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
@@ -133,7 +136,7 @@ impl GroupShard {
         group.map_or_else(|| group_weight(&commit.group), |_| 0) + topics.sum::<usize>()
     }
 
-    /// Adds the record of one offset to the decision.
+    /// Adds the record for one committed offset to the batch that will be appended.
     fn commit_one(
         &mut self,
         now: Now,
@@ -362,8 +365,8 @@ fn fetch_all(
     topics.collect()
 }
 
-/// Subtracts `bytes` from what is `left` of the response's size limit. Kafka has no error code for a response that is
-/// too large. UNKNOWN_SERVER_ERROR is used because clients do not retry it, so the request is not repeated at once.
+/// Subtracts `bytes` from `left`, the remaining size limit of the response, and fails if the limit is exceeded. Kafka
+/// has no error code for a response that is too large. UNKNOWN_SERVER_ERROR is used because clients do not retry it.
 fn take(left: &mut usize, bytes: usize) -> Result<(), ErrorCode> {
     let after = left.checked_sub(bytes);
     *left = after.ok_or(ErrorCode::UnknownServerError)?;

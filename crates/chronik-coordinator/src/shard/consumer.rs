@@ -76,8 +76,8 @@ impl GroupShard {
         }
     }
 
-    /// Before an upgrade to the consumer protocol is replayed, makes the classic members that have a pending request
-    /// rejoin.
+    /// If the outcome converts a classic group to the consumer protocol, fails the group's pending requests with
+    /// REBALANCE_IN_PROGRESS so that their members rejoin. Called before the conversion's records are replayed.
     pub(super) fn prepare_conversion(&mut self, outcome: &Outcome) {
         if outcome.extra.is_conversion
             && let Some(group) = self.groups.get_mut(&outcome.group).and_then(Group::classic)

@@ -30,8 +30,8 @@ mod view;
 
 pub(crate) use expiry::TOMBSTONES_MAX;
 
-/// Limits the delay of the first check for expired offsets, because the coordinator may move more often than the check
-/// interval.
+/// The upper limit of the jitter before a loaded group is first checked for expired offsets. Without it, the check
+/// might never run if the coordinator moved more often than the check interval.
 const FIRST_EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl Group {
         }
     }
 
-    /// Starts the timers of members whose timeouts come from the metadata.
+    /// Starts the member timers of a consumer, share or Streams group. Their timeouts come from the cluster metadata.
     pub(crate) fn start_timers(&self, shared: &mut Shared, now: Now) {
         match &self.kind {
             GroupKind::Classic(_) => {}

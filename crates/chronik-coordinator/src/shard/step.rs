@@ -1,4 +1,4 @@
-//! The work that a group shard defers until the records of a decision are appended.
+//! The work that a group shard defers until the records that it produced for a request or timer have been appended.
 
 use chronik_protocol::Str;
 use chronik_protocol::generated::delete_groups_response::DeletableGroupResult;
@@ -12,7 +12,7 @@ use crate::group::reply::Reply;
 use crate::group::request::JoinGroup;
 use crate::streams;
 
-/// The responses and the next step that wait for the append of a decision's records.
+/// The responses to send and the action to complete once the shard's records have been appended.
 #[derive(Debug)]
 pub struct FollowUp {
     pub(crate) answers: Vec<Answer<Reply>>,

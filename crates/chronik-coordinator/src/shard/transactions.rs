@@ -23,7 +23,8 @@ use crate::group::offsets::Committed;
 use crate::group::pending_offsets::{OffsetKey, PendingOffsets};
 
 impl GroupShard {
-    /// Only offsets are written in transactions; any other record is ignored.
+    /// Adds an offset that was written in a transaction to the producer's pending offsets. Other records are ignored,
+    /// because only offsets are written in transactions.
     pub(super) fn add_pending(
         &mut self,
         producer: ProducerId,
@@ -74,8 +75,9 @@ impl GroupShard {
         }
     }
 
-    /// Adds the partitions that have only a pending offset to a sorted list of all offsets. Otherwise a client would
-    /// conclude that the group has no offset for such a partition, although its commit was acknowledged.
+    /// Extends a sorted OffsetFetch response for all topics: adds UNSTABLE_OFFSET_COMMIT for each partition that has a
+    /// pending offset but no committed one. Otherwise a client would conclude that the group has no offset for the
+    /// partition, although its commit was acknowledged.
     pub(super) fn add_unstable(&self, group: &Str, topics: &mut Vec<OffsetFetchResponseTopics>) {
         for key in self.shared.pending_offsets.keys_of(group) {
             let found = topics.binary_search_by(|topic| topic.name.cmp(&key.topic));

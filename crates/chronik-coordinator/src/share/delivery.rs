@@ -12,8 +12,9 @@
 //! If a back-off is configured, a released record is Waiting before it becomes Available. The Waiting state is not
 //! stored, so a new leader delivers the record at once.
 //!
-//! The window spans from the first unfinished offset to the last offset that was read. It consists of runs, which are
-//! consecutive offsets with the same state. It grows only while it is shorter than the record lock limit.
+//! The window is the range from the first unfinished offset to the last offset that was read. It is divided into runs:
+//! consecutive offsets with the same state. The window grows only while it is shorter than
+//! `share.partition.max.record.locks`.
 
 mod acknowledge;
 mod acquire;
@@ -210,7 +211,7 @@ impl Delivery {
         acquired.map(|(first, run)| run.end - first).sum()
     }
 
-    /// When the first lock or back-off ends.
+    /// Returns the earliest time at which a lock or a back-off ends.
     pub fn next_timeout(&self) -> Option<Instant> {
         let timeouts = self.runs.values().filter_map(|run| match run.state {
             State::Acquired { until, .. } | State::Waiting { until } => Some(until),

@@ -1,9 +1,9 @@
 //! The record that stores a share group's state for one partition.
 //!
-//! Key and value have the format of a snapshot in Kafka's `__share_group_state`. The type number of that snapshot
-//! already has another meaning in `__consumer_offsets`, so this record uses a type that Kafka does not use. From level
-//! 9 of `chronik.version` on, the value has the tagged field 10000: the topic's partition count when the group began to
-//! read it.
+//! The key and value have the format of a snapshot in Kafka's `__share_group_state` topic. The record type differs from
+//! Kafka's, because Kafka's type number already has another meaning in `__consumer_offsets`. From level 9 of
+//! `chronik.version` on, tagged field 10000 of the value holds the topic's partition count at the time when the group
+//! began to read the topic.
 
 use bytes::Bytes;
 use chronik_protocol::generated::share_snapshot_value::StateBatch;

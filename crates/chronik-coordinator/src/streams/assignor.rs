@@ -1,9 +1,10 @@
 //! The sticky task assignor.
 //!
 //! The number of active tasks differs by at most one between members, and so does the number of stateful active tasks.
-//! Within that constraint, a task stays with its member, or else goes to a process that has its state: a process with a
-//! standby replica, or the process that reports the highest offset, as happens after a restart. Standby replicas go to
-//! different processes and, where possible, to different values of the rack tags.
+//! Within that constraint, a task stays with its member. A task that must move goes to a process that has its state:
+//! one with a standby replica, or else the one that reports the highest offset for the task (a restarted process still
+//! has state on disk). Standby replicas go to different processes and, where possible, to members with different rack
+//! tag values.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +36,8 @@ enum Claim {
 #[derive(Clone, Copy)]
 enum Round {
     Owner,
-    /// The members of the process with the strongest claim other than the previous owner's.
+    /// The members of one process: the process that has the strongest claim on the task, not counting the previous
+    /// owner's claim.
     Successor,
     AnyWithState,
 }
@@ -84,8 +86,8 @@ struct Plan<'a> {
     claims: BTreeMap<&'a Task, BTreeSet<(Claim, usize)>>,
     /// For each task, the members that it has been assigned to so far.
     holders: BTreeMap<Task, Vec<usize>>,
-    /// Each member as (number of tasks, rank in its process, index). The first entry has the fewest tasks, and members
-    /// with the same load alternate between processes.
+    /// The members ordered by load, as (number of tasks, rank within its process, member index). The first entry has
+    /// the fewest tasks. Sorting by rank makes members with equal load alternate between processes.
     by_load: BTreeSet<(usize, usize, usize)>,
     ranks: Vec<usize>,
 }
@@ -179,7 +181,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Assigns `tasks` as active. `total` is the number of tasks that all members together have afterwards.
+    /// Assigns `tasks` as active tasks. `total` is the number of tasks in the whole group once these are assigned.
     fn assign_active(&mut self, tasks: &[Task], total: usize) {
         let quota = total / self.members.len();
         let extra = total % self.members.len();
@@ -188,8 +190,9 @@ impl<'a> Plan<'a> {
             .count();
         let mut extra = extra.saturating_sub(above);
         let mut left: Vec<&Task> = tasks.iter().collect();
-        // An owner with too many tasks first gives up the tasks whose state is also on a member with too few tasks, and
-        // then the tasks for which its own reported offset is lowest.
+        // Order the tasks so that those best suited to move come last, because an overloaded owner gives up its last
+        // tasks. Best suited are tasks whose state is also on an underloaded member, and next those for which the owner
+        // reports the lowest offset.
         let mut owned: Vec<usize> = (0..self.members.len())
             .map(|member| self.load(member))
             .collect();
@@ -208,7 +211,8 @@ impl<'a> Plan<'a> {
                 Reverse(offset),
             )
         });
-        // Only `extra` members may exceed the quota, and the previous owners come first.
+        // Only `extra` members may get one task more than the quota. The first round is for the previous owners, so
+        // they get that chance first.
         for round in [Round::Owner, Round::Successor, Round::AnyWithState] {
             for limit in [quota, quota + 1] {
                 left.retain(|task| {
@@ -239,8 +243,8 @@ impl<'a> Plan<'a> {
         let active: usize = self.assigned.iter().map(Tasks::len).sum();
         let quota = (active + replicas * tasks.len()).div_ceil(self.members.len());
         let tags = &config.rack_tags;
-        // The first pass assigns standbys only to members that already have the state, so that new replicas do not use
-        // up the quotas of those members.
+        // The first pass assigns standbys only to members that already have the task's state. Otherwise new replicas
+        // could fill those members' quotas, and their state would go unused.
         for is_sticky in [true, false] {
             for task in tasks {
                 while self.holders[task].len() <= replicas {

@@ -96,8 +96,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Stores a new topology and takes all tasks from the stopped static members, because those tasks may no longer
-    /// exist. Returns the assignment of the joining member.
+    /// Stores a new topology. Clears the assignments of the other members, which are all stopped static members,
+    /// because their tasks may no longer exist. Returns the assignment of the joining member.
     fn replace_topology(&mut self, topology: &Arc<Topology>, joining: &Str) -> Current {
         self.needs_rebalance(|| "the topology changed".to_owned());
         self.write(Change::Extra((), Some(Arc::clone(topology))));
@@ -147,15 +147,15 @@ impl Draft<'_> {
         let stored = self.state.current(old);
         let has_moved = before.is_some_and(|previous| previous.process_id != member.process_id);
         let released = if beat.is_join() && has_moved {
-            // The member has moved to a process whose other members may hold its tasks. So it starts without tasks and
-            // takes only the free ones.
+            // The member has moved to another process, where other members may already hold its tasks. So it starts
+            // with an empty assignment, and reconciliation gives it only the tasks that are free.
             Some(Current::default())
         } else {
             (old != beat.member() || stored.epoch < 0).then(|| stored.released(0))
         };
         let current = released.as_ref().unwrap_or(stored);
-        // A request with the previous epoch may be a delayed duplicate, so the tasks that it reports as owned may be
-        // outdated.
+        // Do not reconcile on a request with the member's previous epoch. It may be a delayed duplicate, whose list of
+        // owned tasks is outdated.
         if !beat.is_join()
             && current.check_epoch(self.protocol, beat.request.member_epoch, || {
                 owns_subset(current, beat)
@@ -172,8 +172,9 @@ impl Draft<'_> {
         Ok(self.state.reconcile(&position).or(released))
     }
 
-    /// Returns the topology of a joining member if it replaces the group's topology. Unlike in Kafka, a replacement is
-    /// allowed while no other member is running, so that a stopped application can be changed.
+    /// Returns the joining member's topology if it should replace the group's topology. Unlike Kafka, this allows a
+    /// replacement while no other member is running, so that an application can change its topology by stopping all
+    /// instances first.
     fn new_topology<'a>(
         &self,
         beat: &'a StreamsHeartbeat,
@@ -217,7 +218,8 @@ fn affects_assignment(old: &Member, new: &Member) -> bool {
 /// Whether the member reports only tasks that are assigned to it.
 fn owns_subset(current: &Current, beat: &StreamsHeartbeat) -> bool {
     let has = |(task, role): (&Task, &Role)| {
-        // The member may have missed a response that promoted its standby task to active.
+        // Accept a task that is reported as standby but assigned as active, because the member may have missed the
+        // response that promoted it.
         let assigned = current.assigned.get(task);
         assigned.is_some_and(|(assigned, _)| role == assigned || *role == Role::Standby)
     };

@@ -148,8 +148,8 @@ impl Layout {
         }
     }
 
-    /// Gives copartitioned topics the same partition count. Only the count of a repartition topic that declares none
-    /// can be changed.
+    /// Gives copartitioned topics the same partition count. It can only adjust repartition topics that do not declare a
+    /// count, and fails if the other topics disagree.
     fn copartition(&mut self, subtopology: &Subtopology) -> Result<(), Problem> {
         fn at<'a, T>(items: &'a [T], indexes: &'a [i16]) -> impl Iterator<Item = &'a T> + Clone {
             indexes

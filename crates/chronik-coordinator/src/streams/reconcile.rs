@@ -1,10 +1,10 @@
 //! Reconciliation: one step of a member towards its target assignment, as in a consumer group.
 //!
 //! Upholds invariant I10: a member gets an active task only when no other member has it as active. It gets a task in
-//! any role only when no other member of its process has that task, because they share a state directory. A task whose
-//! role changes stays with its member, so that the client keeps its stores open. A task that is promoted remains a
-//! standby until the active task is free, and a task that is demoted is assigned as a standby while its active role is
-//! being revoked.
+//! any role only when no other member of its process has that task, because the members of a process share a state
+//! directory. When only the role of a task changes, the member keeps the task, so that the client keeps its stores
+//! open. On promotion, the task remains a standby until its previous active member releases it. On demotion, the task
+//! is assigned as a standby while its active role is being revoked.
 
 use chronik_protocol::Str;
 
@@ -72,8 +72,8 @@ fn role_of(held: &Held, task: &Task) -> Option<Role> {
     held.get(task).map(|(role, _)| *role)
 }
 
-/// Whether the member still owns a task that it must revoke. A task that it holds in the role that `assigned` allows
-/// does not count.
+/// Whether the member still owns any task in `revoking`. A demoted task counts as revoked once the member reports it
+/// with the role that it has in `assigned`.
 fn owns_any(owned: Option<&Tasks>, revoking: &Held, assigned: &Held) -> bool {
     let owns = |task| {
         let role = owned.map(|owned| owned.get(task).copied());

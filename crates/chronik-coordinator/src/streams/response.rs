@@ -29,7 +29,7 @@ const SHUTDOWN_APPLICATION: i8 = 4;
 const ASSIGNMENT_DELAYED: i8 = 5;
 const MISSING_CLIENT_TAGS: i8 = 6;
 
-/// Kafka's defaults. They matter only to an assignor with warm-up tasks.
+/// Kafka's default values for these response fields. They would matter only to an assignor with warm-up tasks.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
@@ -73,8 +73,8 @@ impl StreamsGroup {
         response.task_offset_interval_ms = TASK_OFFSET_INTERVAL_MS;
         response.acceptable_recovery_lag = ACCEPTABLE_RECOVERY_LAG;
         response.status = Some(self.statuses(shared, now, beat, &layout));
-        // If a member reports tasks that differ from its assignment, it may have missed a response that did not change
-        // its epoch.
+        // Resend the assignment if the member reports different tasks. It may have missed a response that changed its
+        // assignment but not its epoch.
         let owns_others = beat.owned.as_ref().is_some_and(|owned| {
             let assigned = current
                 .assigned

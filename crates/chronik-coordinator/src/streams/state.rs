@@ -84,7 +84,7 @@ impl Topology {
     }
 }
 
-/// The inputs other than the members whose change starts a new group epoch.
+/// The inputs of the assignment apart from the members. A change of any of them starts a new group epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Inputs {
     /// A hash of the tasks and of the assignor's configuration.

@@ -20,7 +20,8 @@ impl StreamsGroup {
     pub(super) fn assignment_time(&self, shared: &Shared, now: Now) -> Instant {
         let timing = shared.cluster.timing(GroupProtocol::Streams, &self.id);
         let wait = self.state.target_epoch.map_or(Duration::ZERO, |target| {
-            // The difference is absolute because the wall clock of the previous coordinator may have been ahead.
+            // Use the absolute difference, because the timestamp may come from a previous coordinator whose wall clock
+            // was ahead.
             let elapsed = now.wall.as_millis().abs_diff(target.at.as_millis());
             timing
                 .assignment_interval
@@ -34,7 +35,7 @@ impl Draft<'_> {
     /// Starts a new group epoch if a rebalance is needed or the tasks have changed.
     pub(super) fn advance_epoch(&mut self, layout: &Layout) {
         let config = self.shared.cluster.streams_config(&self.outcome.group);
-        // This hash is stored, so a coordinator that computes it differently causes one rebalance.
+        // This hash is stored in the log. If a new coordinator computes it differently, the group rebalances once.
         let hash = Seeded(0).hash_one((&layout.tasks, config.standby_replicas, &config.rack_tags));
         let topology = self.state.topology().filter(|_| layout.problem.is_none());
         let inputs = Inputs {
@@ -49,7 +50,7 @@ impl Draft<'_> {
         if !self.state.is_target_stale() {
             return Ok(());
         }
-        // Without metadata all topics would seem to be missing.
+        // Do not assign before the metadata has loaded, because all topics would seem to be missing.
         if self.shared.cluster.version() == 0 {
             return Err(ErrorCode::CoordinatorLoadInProgress.into());
         }

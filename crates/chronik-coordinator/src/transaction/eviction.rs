@@ -1,8 +1,9 @@
 //! Chooses transactional ids to evict before they expire, when their memory budget is nearly used up.
 //!
-//! The budget belongs to the node, so each shard reports its [`Holdings`], and one [`EvictionPlan`] covers all shards.
-//! The plan evicts the longest idle ids of the owner that uses the most memory. An owner that uses less than half as
-//! much as the largest owner loses no ids, so one application cannot push out the ids of the others.
+//! The budget is shared by all shards of the node, so each shard reports its [`Holdings`], and one [`EvictionPlan`]
+//! covers all shards. The plan takes the [`Owner`] that uses the most memory and evicts its ids, starting with those
+//! that have been idle longest. An owner that uses less than half as much as the largest owner loses no ids, so one
+//! application cannot push out the ids of other applications.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -25,7 +26,7 @@ impl Owner {
     }
 }
 
-/// The memory that each owner holds, and which of it may be evicted.
+/// The memory that each owner's transactional ids use, and the ids that may be evicted.
 #[derive(Debug, Default)]
 pub struct Holdings(BTreeMap<Owner, Holding>);
 

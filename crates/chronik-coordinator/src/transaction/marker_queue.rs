@@ -1,4 +1,5 @@
-//! The markers that a node's coordinators still have to write, batched by the partitions' leaders.
+//! Queues the transaction markers that this node's coordinators still have to write, and batches them by partition
+//! leader.
 //!
 //! ```text
 //! add ─► unrouted ─► queued for a destination ─► in flight ─► written
@@ -39,7 +40,8 @@ pub struct MarkerKey {
 pub enum Destination {
     /// The partition's leader.
     Leader(NodeId),
-    /// The partition is not in the metadata. The caller must confirm that it was deleted.
+    /// The partition is not in this node's metadata. The caller must confirm that it was deleted before counting the
+    /// marker as written.
     Deleted,
 }
 
@@ -132,7 +134,8 @@ impl MarkerQueue {
         self.remaining.retain(|key, _| key.source != source);
     }
 
-    /// Routes every marker that is not in flight again, without backoff, because leaders may have changed.
+    /// Reroutes all queued and delayed markers at once, because partition leaders may have changed. Markers in flight
+    /// are not affected.
     pub fn metadata_changed(&mut self) {
         for lane in self.lanes.values_mut() {
             self.unrouted.extend(lane.queued.drain(..));
@@ -200,7 +203,8 @@ impl MarkerQueue {
                         self.written.push(write.key);
                     }
                 }
-                // A newer coordinator finishes the transaction.
+                // Stop sending this transaction's markers: a newer coordinator has taken over and will finish the
+                // transaction.
                 Some(ErrorCode::TransactionCoordinatorFenced) => {
                     self.remaining.remove(&write.key);
                 }

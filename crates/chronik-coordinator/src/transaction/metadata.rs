@@ -82,10 +82,10 @@ impl TransactionState {
 /// The value of a transactional id's latest record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TransactionMetadata {
-    /// The current producer; in the prepare states, the id and epoch of the markers.
+    /// The current producer id and epoch. In the prepare states, these are the id and epoch that the markers carry.
     pub producer: Producer,
-    /// The id and epoch before the last bump, kept while their producer may still retry to get the current ones. `None`
-    /// once a transaction has started, or if the bump fenced that producer.
+    /// The producer id and epoch before the last epoch bump. They identify a retry from a producer that missed the
+    /// response with the new epoch. `None` once a new transaction has started, or if the bump fenced that producer.
     pub previous: Option<Producer>,
     /// The id and epoch that replace `producer` once the markers are written. Set only in the prepare states.
     pub next: Option<Producer>,
@@ -124,7 +124,7 @@ impl TransactionMetadata {
 
     /// An estimate of the memory that the entry of `transactional_id` takes.
     pub(super) fn memory_bytes(&self, transactional_id: &str) -> usize {
-        /// The entry, its share of the map's nodes, and its timer.
+        /// The fixed memory cost of an entry: the entry itself, its share of the map's nodes, and its timer.
         const ENTRY_BYTES: usize = 320;
         /// The memory for one partition, in this entry and in the marker queue.
         const PARTITION_BYTES: usize = 96;

@@ -5,11 +5,11 @@
 //! value: i16 version, TransactionLogValue; none is a tombstone
 //! ```
 //!
-//! Versions 0 and 1 are read, and version 1 is written. The format has no field for the previous epoch, so it is
-//! derived: one below the current epoch if the producer id is the same, and otherwise the last epoch of the previous
-//! id. Two tagged fields are Chronik's own. Field 10000, the hash of the owner, is written from level 6 of
-//! `chronik.version` on. Field 10001, the source producer id of an imported transactional id, is written from level 14
-//! on.
+//! Versions 0 and 1 are read, and version 1 is written. The format stores the previous producer id but not its epoch,
+//! so that epoch is derived. It is one below the current epoch if the producer id has not changed, and otherwise the
+//! highest usable epoch. Two tagged fields are Chronik's own. Field 10000, the hash of the owner, is written from level
+//! 6 of `chronik.version` on. Field 10001, the source producer id of an imported transactional id, is written from
+//! level 14 on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

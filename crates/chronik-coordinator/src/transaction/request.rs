@@ -147,7 +147,8 @@ pub struct ListedTransaction {
 /// A transaction whose prepare record is committed, so that its markers may be written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PreparedTransaction {
-    /// Numbers the prepared transactions of a shard, starting at 1 when the shard is loaded.
+    /// The transaction's number among the prepared transactions of its shard. Numbering restarts at 1 whenever the
+    /// shard is loaded.
     pub sequence: u64,
     /// The transactional id.
     pub transactional_id: Str,

@@ -3,9 +3,10 @@
 //! The metadata changes only through records that have been appended (I8). Timers, waiting requests and the progress of
 //! markers are soft state, which a new coordinator derives from the metadata.
 //!
-//! A request for an id whose transaction is in a prepare state waits for the markers instead of failing with
-//! CONCURRENT_TRANSACTIONS. It is decided once the complete record is appended, without waiting for that record's
-//! commit. Out of scope: the rules for each request, which are in `transitions`.
+//! A request for an id whose transaction is in a prepare state waits until the markers are written, instead of failing
+//! with CONCURRENT_TRANSACTIONS. It is handled as soon as the CompleteCommit or CompleteAbort record is appended,
+//! without waiting for that record to be committed. Out of scope: the rules for each request, which are in the
+//! `transitions` module.
 
 mod eviction;
 mod markers;
@@ -45,7 +46,7 @@ pub struct TransactionShard {
     /// The transactions whose markers are not all written, by sequence number.
     prepared: BTreeMap<u64, (Str, EndCause)>,
     last_sequence: u64,
-    /// The pending [`Request::TakeMarkers`], with its `after`.
+    /// The ticket and the `after` field of the pending [`Request::TakeMarkers`].
     marker_request: Option<(Ticket, u64)>,
     /// The last id that the current scan for expired ids has checked.
     expiry_cursor: Option<Str>,
@@ -93,9 +94,9 @@ impl FollowUp {
 }
 
 impl TransactionShard {
-    /// Called during a replay where the log has lost records. Those records may have given a later epoch to any id
-    /// replayed so far. So each of these ids gets a new producer id with its next InitProducerId, and no two producers
-    /// share an epoch.
+    /// Marks all ids replayed so far as outdated. Called when replay reaches a gap where the log has lost records,
+    /// because those records may have given any of these ids a later epoch. An outdated id gets a new producer id with
+    /// its next InitProducerId, so that no two producers share an epoch.
     pub fn note_lost_records(&mut self) {
         self.outdated = self.entries.keys().cloned().collect();
     }
@@ -131,15 +132,15 @@ impl TransactionShard {
         Some(before.state)
     }
 
-    /// Sets up the soft state of an id that has entered its current state.
+    /// Updates the timers and queues after an id has entered its current state.
     fn enter_state(&mut self, now: Now, id: &Str, cause: EndCause) {
         let Some(metadata) = self.entries.get(id) else {
             return;
         };
         match metadata.state {
             TransactionState::Ongoing => {
-                // The remaining time is measured with the monotonic clock, so that changing the wall clock has no
-                // effect.
+                // Convert the remaining time to a deadline on the monotonic clock, so that later changes of the wall
+                // clock have no effect.
                 let started = metadata.started.filter(|_| !now.is_expiry_suspended);
                 let spent = elapsed(started.unwrap_or(now.wall), now.wall);
                 let deadline = now.instant + metadata.timeout.saturating_sub(spent);

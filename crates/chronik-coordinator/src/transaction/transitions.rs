@@ -1,7 +1,8 @@
 //! The state transitions of one transactional id: computes the next metadata from the current metadata and a request.
 //!
-//! No request is decided in a prepare state, because the shard holds it back. The table shows EndTxn in transaction
-//! version 2, where a retry carries the previous epoch:
+//! These rules never see a request in a prepare state, because the shard holds requests back until the transaction is
+//! complete. The table shows the outcome of EndTxn in transaction version 2. A "retry" is an EndTxn that carries the
+//! previous epoch.
 //!
 //! | state | abort, retry | abort | commit, retry | commit |
 //! |---|---|---|---|---|
@@ -50,7 +51,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// Decides a request. The error is the response to a request that changes nothing.
+    /// Computes the transition for a request. If the request is rejected, returns its response as the error.
     pub(super) fn decide(
         &self,
         current: Option<&TransactionMetadata>,
@@ -95,7 +96,8 @@ impl Rules {
         }
     }
 
-    /// Returns `producer`, or a new producer id if its epoch is the last one, which is reserved for markers.
+    /// Returns `producer` if its epoch is usable. If it has reached the last epoch, which is reserved for markers,
+    /// returns a new producer id instead.
     fn usable(&self, producer: Producer) -> Result<Producer, Reply> {
         if producer.is_usable() {
             Ok(producer)
@@ -231,8 +233,8 @@ impl Rules {
         }
     }
 
-    /// Handles an EndTxn with the previous epoch. It is either a retry or ends a transaction that has already timed
-    /// out.
+    /// Handles an EndTxn that carries the previous epoch. Either the request is a retry, or the coordinator has already
+    /// aborted the transaction after a timeout.
     fn end_again(
         &self,
         current: &TransactionMetadata,
@@ -254,10 +256,11 @@ impl Rules {
     }
 }
 
-/// Returns the metadata with which the coordinator itself aborts an ongoing transaction. The producer may continue with
-/// the new epoch only if it is passed as `previous`.
+/// Returns the metadata for an abort that the coordinator starts itself. If `previous` is set, that producer may
+/// continue with the new epoch. Otherwise it is fenced.
 ///
-/// The markers carry a bumped epoch whichever version the producer uses, so they have transaction version 2.
+/// The markers are written with transaction version 2, whichever version the producer uses, because they carry a bumped
+/// epoch.
 pub(super) fn abort(
     current: &TransactionMetadata,
     previous: Option<Producer>,

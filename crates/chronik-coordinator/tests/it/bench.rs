@@ -51,7 +51,7 @@ pub(crate) fn error(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap()
 }
 
-/// `PROPTEST_CASES` overrides the number of cases.
+/// Returns a proptest configuration with this number of cases, unless `PROPTEST_CASES` overrides it.
 pub(crate) fn cases(cases: u32) -> ProptestConfig {
     ProptestConfig {
         cases: std::env::var("PROPTEST_CASES").map_or(cases, |cases| cases.parse().unwrap()),
@@ -64,7 +64,7 @@ pub(crate) fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// A dynamic consumer in group `g` whose client knows KIP-394.
+/// The JoinGroup of a dynamic consumer in group `g`, whose client supports MEMBER_ID_REQUIRED (KIP-394).
 pub(crate) fn consumer(client: &str) -> JoinGroup {
     JoinGroup {
         group: "g".into(),

@@ -78,7 +78,7 @@ fn topic_index(id: Uuid) -> usize {
     usize::from(id.as_bytes()[0]) - 1
 }
 
-/// A shard in a cluster whose topic `orders` has four partitions, and which assigns without delay.
+/// Starts a shard that computes assignments without delay, in a cluster whose topic `orders` has four partitions.
 pub(crate) fn start(settings: Settings) -> Bench {
     let mut bench = Bench::with(settings);
     bench.set_cluster([4, 0, 0], Duration::ZERO);

@@ -1,4 +1,4 @@
-//! JoinGroup: ids, the initial delay, leaders, protocols, limits.
+//! Tests of JoinGroup: member ids, the initial rebalance delay, the choice of leader and protocol, and limits.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn a_member_with_more_than_a_thousand_protocols_is_refused() {
         requires_known_member_id: false,
         ..consumer("c")
     };
-    // In the first round the group does not exist yet; in the second it does.
+    // Run twice to cover both a new group and an existing one. The commit at the end of the loop creates the group.
     for _ in 0..2 {
         let refused = bench.send_join(with(1_001));
         let code = error(bench.join_reply(refused).error_code);

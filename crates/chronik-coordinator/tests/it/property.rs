@@ -1,9 +1,11 @@
-//! Checks random histories of a few clients and two groups against a naive model of the invariants.
+//! A property test that runs random operations of a few clients on two groups, and compares the shard with a simple
+//! model.
 //!
-//! I9: the committed offsets are exactly the accepted commits, also on a shard that only replays the log, and a client
-//! outside the generation cannot commit. I10: all members of a generation receive the same protocol and leader, and
-//! each assignment has one owner and comes from one SyncGroup of the leader. The last committed record of an offset in
-//! the log wins, also after compaction. Every request gets a response.
+//! It checks invariant I9: the committed offsets are exactly the accepted commits, even on a shard that only replays
+//! the log, and a client outside the current generation cannot commit. It checks I10: all members of a generation
+//! receive the same protocol and leader, and each assignment has one owner and comes from one SyncGroup of the leader.
+//! It also checks that an offset's last committed record in the log wins, even after compaction, and that every request
+//! gets a response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,13 +135,13 @@ struct World {
     clients: Vec<Client>,
     /// The accepted offsets, by (group, partition).
     committed: BTreeMap<(usize, i32), i64>,
-    /// The offsets of open transactions, by (producer, group, partition). A later record in the log has a higher
-    /// offset.
+    /// The offsets of open transactions, by (producer, group, partition). The test commits increasing offsets, so a
+    /// higher offset means a later record in the log.
     pending: BTreeMap<(i64, usize, i32), i64>,
     /// The protocol and leader that the members of each generation received. Static members that replaced another are
     /// left out, because they may receive an old leader id.
     received: BTreeMap<Generation, (Option<Str>, Str)>,
-    /// For each generation, the number of the leader's SyncGroup request from which the members' assignments came.
+    /// For each generation, the number of the SyncGroup request in which the leader submitted the members' assignments.
     assigned: BTreeMap<Generation, u64>,
     /// A counter for each group that increases whenever the group is found to be removed.
     incarnations: [usize; GROUPS.len()],
@@ -294,8 +296,8 @@ impl World {
             return;
         };
         let number = self.next();
-        // After a failover the group may be back at its last stored generation, in which case the previous generation
-        // is not stale.
+        // The request is meant to carry a stale generation. After a failover, however, the group may be back at exactly
+        // that generation, and then a normal request is sent.
         let current = self.view(group).map(|v| v.generation);
         let stale = stale && current != Some(generation - 1);
         let members = self.view(group).map(|v| v.members).unwrap_or_default();
@@ -532,7 +534,7 @@ impl World {
         }
     }
 
-    /// `require_stable` returns an offset only if no open transaction can replace it.
+    /// Checks that OffsetFetch with `require_stable` returns an offset only if no open transaction can replace it.
     fn check_stable_offsets(&mut self, group: usize) {
         let expected = (0..3).filter_map(|partition| {
             let committed = self.committed.get(&(group, partition));

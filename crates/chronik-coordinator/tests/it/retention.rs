@@ -8,7 +8,8 @@ use chronik_types::{ErrorCode, TopicId, Uuid};
 
 use crate::bench::{Bench, commit, consumer, seconds};
 
-/// `offsets.retention.minutes` of a week, and `offsets.retention.check.interval.ms`.
+/// The default offset retention (`offsets.retention.minutes`) and, below it, the default
+/// `offsets.retention.check.interval.ms`.
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 const CHECK: Duration = Duration::from_secs(600);
 

@@ -77,7 +77,8 @@ fn load(bench: &mut Bench, topic: usize, leader_epoch: i32) -> Result<ShareSnaps
     .map(Option::unwrap)
 }
 
-/// Returns one range of two records for each stored state, so four records are finished.
+/// Returns four ranges of two records each, one range per stored state. The four acknowledged or archived records count
+/// as finished.
 fn ranges(start: i64) -> Vec<StoredRange> {
     use StoredState::{Acknowledged, Archived, Archiving, Available};
     let states = (0..).zip([Available, Acknowledged, Archiving, Archived]);
@@ -368,7 +369,7 @@ fn a_share_group_and_a_group_of_another_type_exclude_each_other() {
     );
 }
 
-/// Every later release must load the sample.
+/// The sample file pins the stored format, so every later release must be able to load it.
 #[test]
 fn the_records_match_the_sample_and_give_the_same_state_when_compacted() {
     let written = &mut start(Settings::default());
@@ -416,7 +417,7 @@ fn first_offset(bench: &mut Bench, partition: i32) -> i64 {
     results.remove(0).unwrap().unwrap().start.get()
 }
 
-/// Every later release must load the sample.
+/// The sample file pins the stored format, so every later release must be able to load it.
 #[test]
 fn only_a_partition_added_after_the_group_began_to_read_starts_at_offset_0() {
     let (written, _) = &mut loaded(Settings::default());

@@ -377,7 +377,8 @@ fn unreadable_records_are_reported_and_skipped() {
     assert_eq!(error, expected);
     let error = replay(Some(group), Some(b"\0\x03\0")).unwrap_err();
     assert!(matches!(error, ReplayError::Malformed(_)), "{error}");
-    // These are types that Kafka has retired, and the type with which it tracks the state in its share coordinator.
+    // Types 9 and 18, which Kafka has retired, and type 15, which only serves Kafka's share coordinator, are skipped
+    // without an error.
     for other in [9, 15, 18] {
         let key: &'static [u8] = vec![0, other].leak();
         assert_eq!(replay(Some(key), Some(b"\0\0")), Ok(()), "{other}");

@@ -26,7 +26,7 @@ use chronik_types::{GroupProtocol, TopicId};
 use crate::bench::{Bench, error, seconds};
 use crate::consumer::topic_id;
 
-/// The subtopology, the partition, and whether the task is active.
+/// A task as (subtopology id, partition, whether it is active).
 type Task = (Str, i32, bool);
 type Tasks = BTreeSet<Task>;
 

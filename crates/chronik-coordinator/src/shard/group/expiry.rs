@@ -2,10 +2,10 @@
 //!
 //! The offsets of a group without members expire `offsets.retention.minutes` after the group became empty. In a stable
 //! group of consumers, and in a group that only stores offsets, the retention counts from the commit. Offsets of
-//! subscribed topics never expire. As in Kafka, a group with offsets is checked once per
-//! `offsets.retention.check.interval.ms`, because retention uses the wall clock, which can jump. An open transaction
-//! prevents the expiry of its group and of the offsets that it may replace (KAFKA-19163). The state of a share group
-//! expires as a whole, once the group has been empty and unchanged for the retention time.
+//! subscribed topics never expire. Retention uses the wall clock, which can jump, so a group with offsets is checked
+//! once per `offsets.retention.check.interval.ms`, as in Kafka. While a transaction is open, neither its group nor the
+//! offsets that it may replace expire (KAFKA-19163). The state of a share group expires as a whole, once the group has
+//! been empty and unchanged for the retention time.
 
 use std::time::Duration;
 
@@ -98,8 +98,9 @@ impl Group {
         }
     }
 
-    /// Returns a record that keeps the group until the next retention check after its offsets are deleted, as in Kafka.
-    /// Returns `None` if the group remains even without such a record.
+    /// Returns a group record to write when offsets are deleted from a group that consists only of offsets. As in
+    /// Kafka, the group then exists until the next retention check. Returns `None` if the group would remain without
+    /// this record.
     pub(crate) fn keep_alive_record(&self, now: Now) -> Option<Result<Record, EncodeError>> {
         (self.is_idle() && !self.is_stored()).then(|| {
             let (key, value) = ClassicGroup::first_record(&self.id, now);
@@ -107,7 +108,8 @@ impl Group {
         })
     }
 
-    /// When the last offset of a group without members expires.
+    /// Returns the time at which the group's last offset expires. Returns `None` if the group has members or nothing
+    /// that can expire.
     pub(crate) fn expires_at(&self, shared: &Shared) -> Option<Timestamp> {
         let base = self.base();
         let retention = shared.settings.offsets_retention;

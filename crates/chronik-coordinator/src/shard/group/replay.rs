@@ -1,8 +1,8 @@
-//! Applies the records of a group, which also decide its protocol.
+//! Replays the records of a group. The types of those records determine the group's protocol.
 //!
-//! A protocol conversion writes tombstones for all keys of the old protocol before the first value of the new one. So a
-//! value always determines the group's protocol, even in a compacted log, and a tombstone of another protocol is
-//! ignored.
+//! A protocol conversion writes tombstones for all keys of the old protocol before it writes the first record of the
+//! new protocol. So a record with a value always determines the group's protocol, even in a compacted log. A tombstone
+//! that belongs to another protocol is ignored.
 
 use std::mem::take;
 

@@ -19,7 +19,7 @@ pub struct Acknowledgement {
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// Kafka's acknowledge types: one for all offsets, or one for each.
+    /// Kafka's acknowledge type codes: either a single code for the whole range, or one code per offset.
     pub types: Vec<i8>,
 }
 

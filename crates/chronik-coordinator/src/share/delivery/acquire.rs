@@ -1,4 +1,4 @@
-//! Acquiring the records of batches that were read from the log.
+//! Lets a member acquire the available records of batches that were read from the log.
 
 use std::ops::Range;
 
@@ -40,7 +40,8 @@ pub struct Acquired {
 }
 
 impl Acquired {
-    /// Whether the delivery of these records has failed so often that a response must contain no other records.
+    /// Whether these records have failed delivery so often that they must be sent in a response of their own, because
+    /// one of them may crash the consumer.
     pub fn is_suspect(&self, settings: &DeliverySettings) -> bool {
         suspect_length(1, self.count - 1, settings).is_some()
     }
@@ -73,7 +74,8 @@ impl Delivery {
         now: Instant,
         settings: &DeliverySettings,
     ) -> Vec<Acquired> {
-        // If the state was reloaded during the read, its window may end before `from`.
+        // Acquire nothing if `from` is past the end of the window, which can happen if the state was reloaded during
+        // the read.
         if limit.records <= 0 || from.get() > self.end() {
             return Vec::new();
         }
@@ -178,9 +180,9 @@ impl Delivery {
     }
 }
 
-/// Returns how many of `length` records to deliver in isolation, or `None` if they have not failed often enough for
-/// that. Records that fail often may include one that crashes the consumer. So they are delivered apart from other
-/// records, half as many with each attempt, and one by one on the last attempt.
+/// Returns how many of `length` records to deliver in isolation, or `None` if they have not failed often enough to be
+/// isolated. Repeated failures may be caused by one record that crashes the consumer. To single it out, each attempt
+/// delivers half as many records, and the last attempt delivers them one by one.
 fn suspect_length(length: i64, failed: i16, settings: &DeliverySettings) -> Option<i64> {
     let threshold = ((settings.count_limit + 1) / 2).max(2);
     if failed < threshold {

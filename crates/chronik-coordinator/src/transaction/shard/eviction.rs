@@ -14,8 +14,8 @@ use crate::transaction::eviction::{EvictionPlan, Holdings};
 use crate::transaction::metadata::{TransactionMetadata, elapsed};
 use crate::transaction::request::Reply;
 
-/// The minimum idle time before an id may be evicted; `transaction.max.timeout.ms` applies if it is longer. Idle ids
-/// must be kept because Flink commits the transactions of its last checkpoint again after a restart.
+/// The minimum idle time before an id may be evicted. If `transaction.max.timeout.ms` is longer, it applies instead.
+/// Recently used ids must be kept because a restarted Flink job commits the transactions of its last checkpoint again.
 const IDLE_MIN: Duration = Duration::from_secs(3600);
 
 impl TransactionShard {

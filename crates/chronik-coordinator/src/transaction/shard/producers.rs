@@ -19,11 +19,11 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const WAITERS_MAX: usize = 1024;
 /// The longest string that a record's key can hold.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
-/// The record size above which no partitions are added to a transaction, so that the slightly larger prepare record
-/// still fits the default `message.max.bytes`.
+/// The size limit of a transaction's record when partitions are added. It leaves a margin, so that the slightly larger
+/// prepare record still fits the default `message.max.bytes`.
 const RECORD_BYTES_MAX: usize = 960 << 10;
 
-/// A request that is not decided yet.
+/// A producer request that has not been handled yet, with the time until which it may wait for markers.
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub(super) ticket: Ticket,
@@ -131,8 +131,8 @@ impl TransactionShard {
                 return refuse(ticket, Reply::MemoryFull);
             }
             Ok(Transition::Write(metadata, reply)) => (Some((id, Some(metadata))), reply),
-            // A coordinator that has been replaced must not report a transaction's result from its stale state. So
-            // EndTxn always writes a record before the response, because such a coordinator cannot commit one.
+            // For EndTxn, rewrite the unchanged record before responding. A coordinator that has been replaced cannot
+            // commit that record, so it cannot report a transaction's result from its stale state.
             Ok(Transition::Keep(reply)) | Err(reply) => {
                 (is_end.then(|| (id, current.cloned())), reply)
             }

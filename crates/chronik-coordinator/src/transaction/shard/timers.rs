@@ -13,8 +13,8 @@ use crate::transaction::metadata::elapsed;
 use crate::transaction::request::EndCause;
 use crate::transaction::transitions;
 
-/// Limits the delay of the first check for expired ids, because the coordinator may move more often than the check
-/// interval.
+/// The longest delay before the first check for expired ids after loading. Without this limit, the check might never
+/// run if the coordinator moved more often than the check interval.
 const FIRST_EXPIRY_CHECK: Duration = Duration::from_secs(60);
 /// The maximum number of ids that one step of the expiry check reads.
 pub(super) const EXPIRY_IDS_MAX: usize = 1024;

@@ -54,8 +54,9 @@ impl Rules {
         Transition::Write(metadata, Reply::Imported(true))
     }
 
-    /// Returns the first producer of an imported id in this cluster. The new producer id may equal the one in the
-    /// source cluster, so the epoch is bumped to tell them apart.
+    /// Returns the first producer id and epoch that an imported transactional id gets in this cluster. The new producer
+    /// id may happen to equal the one from the source cluster, so the epoch is set above the imported epoch to
+    /// distinguish the two producers.
     pub(super) fn first_local_producer(&self, imported: Producer) -> Result<Producer, Reply> {
         let unused = self.unused.ok_or(Reply::NeedsProducerId)?;
         let epoch = imported.bumped().epoch;

@@ -11,7 +11,7 @@ use chronik_types::ErrorCode;
 use super::*;
 use crate::bench::{commit, consumer, seconds};
 
-/// The JoinGroup of a classic consumer that keeps `owned` while it joins.
+/// Builds the JoinGroup of a cooperative classic consumer, which keeps its `owned` partitions while it rejoins.
 pub(super) fn classic_join(member: Option<&str>, topics: &[&str], owned: &Partitions) -> JoinGroup {
     let owned =
         owned.iter().map(
@@ -75,8 +75,8 @@ pub(super) fn decode(assignment: &Bytes) -> Partitions {
     partitions.collect()
 }
 
-/// Sends JoinGroup and SyncGroup as a classic member, which assigns itself `as_leader` if it is the leader. Returns the
-/// member id, the generation and the assignment.
+/// Sends JoinGroup and SyncGroup as a classic member. If the member is the leader, it assigns itself the partitions in
+/// `as_leader`. Returns the member id, the generation and the assignment.
 fn rejoin(
     bench: &mut Bench,
     member: Option<&str>,
@@ -126,7 +126,7 @@ fn a_live_group_moves_to_the_consumer_protocol_and_back() {
             .transcript()
             .contains("converted to the consumer protocol")
     );
-    // The partitions of the member that left are assigned even if the coordinator fails now.
+    // Even after a failover at this point, the group must rebalance to reassign the partitions of the member that left.
     bench.restart();
     assert_eq!(
         (bench.group().group_type, bench.state()),

@@ -13,7 +13,8 @@ fn with_pattern(beat: Beat, pattern: &str) -> Beat {
     }
 }
 
-/// Sends a heartbeat. If the shard requests a match, the result is `topics`.
+/// Sends a heartbeat. If the shard requests a pattern match, repeats the heartbeat with `topics` as the matching
+/// topics.
 fn beat_matching(bench: &mut Bench, beat: Beat, topics: Option<&[&str]>) -> String {
     let mut beat = from_wire(beat).unwrap();
     let mut reply = bench.call(Request::ConsumerHeartbeat(beat.clone()));

@@ -35,8 +35,8 @@ enum Action {
     Restart(usize, bool, bool),
     Partitions(usize, usize),
     Wait(u64),
-    /// A failover to a partly compacted log. The fields are the compacted part in eighths, and whether compaction drops
-    /// tombstones.
+    /// A failover to a partly compacted log. The first field says how many eighths of the log are compacted, and the
+    /// second whether compaction drops tombstones.
     Failover(usize, bool),
 }
 
@@ -180,8 +180,8 @@ impl World {
         let response = self.bench.send_beat(request.clone());
         if fault == Fault::Repeated {
             let again = self.bench.send_beat(request.clone());
-            // A repeated request may carry the previous epoch, which is accepted only if the request lists its owned
-            // partitions.
+            // The duplicate must succeed too if it lists its owned partitions. Without that list it may be fenced,
+            // because it may carry the previous epoch.
             assert!(
                 response.error_code != 0
                     || request.topic_partitions.is_none()
@@ -210,7 +210,7 @@ impl World {
         }
     }
 
-    /// An eager consumer, which revokes all partitions before it joins.
+    /// Runs one step of a classic consumer. It rebalances eagerly, so it revokes all partitions before it joins.
     fn step_classic(&mut self, at: usize) {
         let client = &mut self.clients[at];
         let code = match client.waiting {
@@ -270,7 +270,7 @@ impl World {
         }
     }
 
-    /// Round robin over the members that are still running.
+    /// Assigns the partitions round robin to the members that are still running, as a classic group leader would.
     fn assign_as_leader(&self, ids: &[Str]) -> Vec<(Str, Partitions)> {
         let mut assigned: BTreeMap<Str, Partitions> = BTreeMap::new();
         for (n, partition) in self.all_partitions(7).into_iter().enumerate() {
@@ -323,8 +323,8 @@ impl World {
             // A removed client does not count as an owner, because its offset commits are fenced.
             if !members.iter().any(|member| member.id == client.id) {
                 client.lose_partitions();
-                // The client must rejoin, because a failover makes a classic group forget an unfinished rebalance,
-                // including this removal.
+                // Make the client rejoin. It might not notice its removal otherwise, because after a failover a classic
+                // group forgets an unfinished rebalance, including the members that were removed in it.
                 client.is_full = true;
             }
             for partition in &client.owned {

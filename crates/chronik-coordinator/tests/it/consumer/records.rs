@@ -10,8 +10,8 @@ fn sample() -> ExpectFile {
     expect_file!["records-level-1.txt"]
 }
 
-/// Builds a group with a classic member, and a static member that subscribes by regular expression and is revoking
-/// partitions.
+/// Builds a group with two members: a classic member, and a static member that subscribes by regular expression and is
+/// revoking partitions.
 fn write_sample() -> Bench {
     let mut bench = start(Settings::default());
     let mut first = from_wire(Beat {

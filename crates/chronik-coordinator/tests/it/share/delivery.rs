@@ -415,7 +415,7 @@ impl World {
                 records += 1;
             }
             assert!(*count <= self.settings.count_limit);
-            // A batch has five records at most.
+            // The window may exceed the record lock limit by the rest of a batch, and a batch has at most five records.
             assert!(offsets.end < self.delivery.start().get() + self.settings.locks_max + 5);
         }
         assert!(records <= limit.records + if limit.is_exact { 0 } else { 4 });

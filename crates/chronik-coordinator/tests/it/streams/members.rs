@@ -262,7 +262,7 @@ fn a_group_expires_after_its_last_member_has_timed_out() {
     assert_eq!((bench.state(), bench.shard.next_deadline()), ("Dead", None));
 }
 
-/// Every later release must load the sample.
+/// The sample file pins the stored format, so every later release must be able to load it.
 #[test]
 fn the_records_match_the_sample() {
     let a = Beat {

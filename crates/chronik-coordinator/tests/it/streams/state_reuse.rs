@@ -1,4 +1,5 @@
-//! Tasks are assigned to the processes that have their state, and change their role without being closed.
+//! Tests that tasks are assigned to the processes that have their state, and that a task switches between active and
+//! standby without being closed.
 
 use chronik_protocol::generated::streams_group_heartbeat_request::TaskOffset;
 
@@ -116,7 +117,7 @@ fn a_task_changes_between_standby_and_active_without_leaving_its_member() {
 
     send(bench, beat("a", -1));
     bench.pass(seconds(1));
-    // The first response is lost.
+    // Send the heartbeat twice, as if the first response had been lost.
     for _ in 0..2 {
         assert_eq!(
             exchange(bench, owning("b", 3, &tasks([false, true]))),

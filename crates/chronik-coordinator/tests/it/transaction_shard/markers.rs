@@ -35,7 +35,7 @@ fn leader(node: i32) -> Destination {
     Destination::Leader(NodeId::new(node))
 }
 
-/// Even partitions are led by node 0, odd ones by node 1.
+/// Takes the batches to send, with node 0 as the leader of even partitions and node 1 as the leader of odd ones.
 fn take(queue: &mut MarkerQueue, now: Instant) -> Vec<MarkerBatch> {
     queue.take_batches(now, |p| Some(leader(p.partition.get() % 2)))
 }

@@ -39,7 +39,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-/// A coordinator, and what its producers and partitions have seen.
+/// A coordinator, with a record of the epochs that it gave to producers and the markers that it wrote.
 struct World {
     coordinator: Coordinator,
     given: Vec<Producer>,

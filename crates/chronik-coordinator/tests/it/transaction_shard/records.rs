@@ -7,7 +7,8 @@ use chronik_types::{Principal, TransactionResult, TransactionVersion};
 use super::*;
 
 const KEY: &str = "00000003617070";
-/// Empty, Ongoing, PrepareCommit with a new producer id, and CompleteCommit, in version 1.
+/// Record values in version 1, for the states Empty, Ongoing, PrepareCommit (with a new producer id) and
+/// CompleteCommit.
 const VALUES: [&str; 4] = [
     "000100000000000000017ffe00002710000000000000000003e8ffffffffffffffff00",
     "000100000000000000017ffe00002710010202740300000000000000010000000000000003e800000000000003e800",
