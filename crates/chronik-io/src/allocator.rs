@@ -3,11 +3,12 @@
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[allow(unsafe_code)]
 mod platform {
-    /// The memory that justifies one more arena. Arenas are limited, because one arena cannot use the free memory of
-    /// another.
+    /// One allocator arena is allowed per this many bytes of the node's memory. The number of arenas is limited because
+    /// one arena cannot use the free memory of another.
     const MEMORY_PER_ARENA: u64 = 256 << 20;
-    /// Blocks above this size are returned to the system when they are freed. An arena keeps twice this much free
-    /// memory at its end, so that the requests of the journal's next group commit cause no page faults.
+    /// Allocations above this size are returned to the system when they are freed. An arena keeps up to twice this much
+    /// free memory at its end, so that the buffers for the journal's next group commit can be allocated without page
+    /// faults.
     const BLOCK_BYTES_MAX: i32 = 4 << 20;
 
     pub(super) fn configure(memory: u64) {
@@ -47,8 +48,8 @@ mod platform {
     }
 }
 
-/// Limits the number of arenas according to `memory` bytes; by default glibc allows eight for each of the host's cores.
-/// Must be called before any thread is started.
+/// Configures the allocator for a node with `memory` bytes. This limits the number of arenas, which glibc would
+/// otherwise let grow to eight per core of the host. Must be called before any thread is started.
 pub fn configure(memory: u64) {
     platform::configure(memory);
 }

@@ -62,8 +62,8 @@ pub struct Clock {
     reference: Arc<Mutex<WallReference>>,
 }
 
-/// The reference that a wall clock is checked against. Bounds are [offsets](Clock::offset_ms) from the monotonic clock,
-/// so a step of the wall clock is detected at once.
+/// The reference that a wall clock is checked against to detect skew. The bounds are stored as
+/// [offsets](Clock::offset_ms) from the monotonic clock, so a sudden jump of the wall clock is detected at once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum WallReference {
     /// There is no reference, so the clock is assumed to be correct.
@@ -132,7 +132,7 @@ impl Clock {
         })
     }
 
-    /// By how much a wall-clock time that was read just now exceeds the monotonic clock, in milliseconds.
+    /// Returns `wall` minus the current monotonic time, in milliseconds. `wall` must have been read just now.
     #[must_use]
     pub fn offset_ms(&self, wall: Timestamp) -> i64 {
         let monotonic = i64::try_from(self.start.elapsed().as_millis()).unwrap_or(i64::MAX);
@@ -159,8 +159,8 @@ impl Clock {
         skew.filter(|skew| skew.saturating_abs() > SKEW_MS_MAX)
     }
 
-    /// Returns the wall-clock time, or the reference time if the clock is far behind. Data that is stamped with this
-    /// time does not look old once the clock has been corrected.
+    /// Returns the wall-clock time, or the reference time if the clock is far behind. Use it to stamp data, so that the
+    /// data does not look old once a slow clock has been corrected.
     #[must_use]
     pub fn latest_wall(&self) -> Timestamp {
         let wall = self.wall();

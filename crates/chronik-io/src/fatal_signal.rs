@@ -56,7 +56,8 @@ fn install(signal: c_int) -> Option<Handler> {
 }
 
 extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, context: *mut c_void) {
-    // SAFETY: `signal` is async-signal-safe. The report of a stack overflow ends with SIGABRT.
+    // SAFETY: `signal` is async-signal-safe. SIGABRT is reset as well, because the standard library's handler aborts
+    // after it has reported a stack overflow.
     unsafe {
         libc::signal(signal, libc::SIG_DFL);
         libc::signal(libc::SIGABRT, libc::SIG_DFL);

@@ -87,8 +87,8 @@ pub struct Space {
 /// Held while this process owns a directory; released when dropped or when the process dies.
 pub trait DirLock: Debug + Send + Sync {}
 
-/// A filesystem. Names become durable by [`Disk::sync_dir`] of their directory, contents by
-/// [`File::sync`]; a crash may keep or lose anything else.
+/// A filesystem. File names become durable through [`Disk::sync_dir`] on their directory, and file contents through
+/// [`File::sync`]. A crash may keep or lose any change that was not synced.
 pub trait Disk: Debug + Send + Sync + 'static {
     /// Opens a file. The errors are those of the operating system.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
@@ -216,9 +216,9 @@ pub trait File: Debug + Send + Sync + 'static {
     fn identity(&self) -> Option<u64> {
         None
     }
-    /// Shrinks a file like [`File::set_len`], when [`crate::net::send_file`] has sent bytes beyond `len`. Sockets that
-    /// still refer to those bytes keep them unchanged, whereas a plain truncation would zero the rest of the page cache
-    /// folio that contains `len`. Waits for the device.
+    /// Shrinks a file like [`File::set_len`], for use when [`crate::net::send_file`] has sent bytes beyond `len`. A
+    /// socket may still refer to those bytes in the page cache, and this method leaves them unchanged. A plain
+    /// truncation would zero the rest of the page cache folio that contains `len`. Waits for the device.
     fn truncate_preserving_sent(&self, len: u64) -> io::Result<()> {
         self.set_len(len)
     }

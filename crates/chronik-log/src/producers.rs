@@ -38,7 +38,7 @@ pub use verification::{TransactionalWrite, VerificationGuard};
 /// Batches remembered per producer: Kafka's clients have at most five in flight.
 const BATCHES_MAX: usize = 5;
 
-/// The number of producers that one step of an expiry check reads.
+/// The number of producers that one call of `Producers::expire` examines.
 const EXPIRY_STEP: usize = 8192;
 
 /// One remembered batch.
@@ -62,7 +62,8 @@ pub(crate) struct Producer {
     pub(crate) seen: i64,
     pub(crate) coordinator_epoch: i32,
     pub(crate) txn_first_offset: Option<Offset>,
-    /// The number of the producer's last marker; see [`Producers::markers`].
+    /// The number of the producer's last transaction marker. The markers of a log are numbered in the order in which
+    /// they are appended; see [`Producers::markers`].
     last_marker: u64,
     /// The producer's verification guards are invalid if they were taken before the marker with this number.
     guards_from: u64,
@@ -102,13 +103,13 @@ pub(crate) struct Producers {
     by_id: OrdMap<ProducerId, Arc<Producer>>,
     /// Invariant: the open transactions here are exactly the open transactions in `by_id`.
     unstable: UnstableTransactions,
-    /// Counts the markers, so that each has a number that verification guards compare with. The count is kept only in
-    /// memory.
+    /// The number of transaction markers appended so far. A verification guard records this count, so that a marker
+    /// appended after the guard was taken can be detected. The count is kept only in memory.
     markers: u64,
     /// The highest marker number among the producers whose state was removed.
     last_forgotten_marker: u64,
-    /// A lower bound of `seen` over all producers, which lets most expiry checks skip the scan. During a check, the
-    /// bound holds only for the producers below `expiry_cursor`.
+    /// A lower bound of `Producer::seen` over all producers, which lets most expiry checks skip the scan. While a check
+    /// is in progress, the bound covers only the producers already scanned: those with an id below `expiry_cursor`.
     seen_min: i64,
     /// The producer id at which an unfinished expiry check continues.
     expiry_cursor: Option<ProducerId>,
@@ -141,7 +142,7 @@ impl Producers {
             return Ok(Relation::Duplicate(*mark));
         }
         self.check_transaction(header, batch, guard)?;
-        // The first batch of an epoch starts at 0, also if a marker has opened the epoch.
+        // The first batch of an epoch must start at sequence 0, even if a marker with that epoch was written before it.
         let previous = batches.next_back();
         let expected = previous.map_or_else(|| Sequence::new(0), |mark| mark.last_sequence.plus(1));
         if first != expected {
@@ -242,8 +243,8 @@ impl Producers {
                 timestamp: header.max_timestamp,
             });
         }
-        // A batch that compaction has emptied opens no transaction, because another replica may already have removed
-        // its marker.
+        // A batch that compaction has emptied does not open a transaction. Another replica may already have removed the
+        // transaction's marker, and the transaction would then never end.
         if header.is_transactional() && header.count > 0 && known.txn_first_offset.is_none() {
             known.txn_first_offset = Some(header.base_offset);
             self.unstable.begin(batch.id, header.base_offset);
@@ -313,7 +314,8 @@ impl Producers {
         }
     }
 
-    /// Replaces the state with the state of a different history of the log. This invalidates every verification guard.
+    /// Replaces the whole producer state with `other`, which was built from different log contents. This invalidates
+    /// every verification guard.
     pub(crate) fn replace(&mut self, other: Self) {
         let markers = self.markers.max(other.markers) + 1;
         *self = Self {
@@ -323,8 +325,9 @@ impl Producers {
         };
     }
 
-    /// Takes the open transactions from a replay of the whole log. The other state is kept where it may be newer than
-    /// the replay, because retention and compaction have removed batches.
+    /// Replaces the open transactions with those found by a replay of the whole log. A producer keeps the rest of its
+    /// state unless the replay found a newer epoch, because the replay cannot see batches that retention or compaction
+    /// has removed.
     pub(crate) fn adopt_transactions(&mut self, replayed: Self) {
         let is_open = |known: &Producer| known.txn_first_offset.is_some();
         self.update(is_open, |known| known.txn_first_offset = None);
@@ -374,7 +377,7 @@ impl Producers {
         LastBatches::of(self)
     }
 
-    /// The offset that [`Self::last_batches`] has for one producer.
+    /// Returns the offset of one producer's last batch, as [`Self::last_batches`] defines it.
     pub(crate) fn last_offset(&self, id: ProducerId) -> Option<Offset> {
         self.by_id.get(&id)?.last_offset().copied()
     }

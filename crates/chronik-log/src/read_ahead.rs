@@ -1,7 +1,8 @@
 //! Read-ahead for a file that is read from front to back.
 //!
-//! Files are opened without the kernel's read-ahead, so that no consumer delays a sync. A file that has
-//! left the page cache would otherwise cost one wait for the disk per read.
+//! Files are opened with the kernel's read-ahead disabled, so that consumers' reads do not delay syncs. A sequential
+//! scan therefore requests read-ahead explicitly. Otherwise, each read of a file that is not in the page cache would
+//! wait for the disk.
 
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! The state that the logs of one data directory share with each other and with the manager's tasks.
 //!
-//! Each task owns one part, through which the logs pass it work: `journal`, `housekeeper`, `bursts`, `cleaner`
-//! and `remover`. The parts hold logs without knowing their type `L`, so that imports point from
-//! the log to this module only.
+//! The fields `journal`, `housekeeper`, `bursts`, `cleaner` and `remover` each belong to one background task, and the
+//! logs pass work to the task through that field. The log type is a generic parameter `L`, so that the `log` module
+//! imports this module and not the reverse.
 //!
 //! - `descriptors`: the limit of open files.
 //! - `integrity`: corrupt logs and scrub requests.

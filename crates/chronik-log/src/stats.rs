@@ -20,7 +20,8 @@ pub(crate) struct Counters {
     sync_micros: AtomicU64,
     /// When the journal commit in progress began, in nanoseconds; 0 if there is none.
     commit_began: AtomicU64,
-    /// When the segment sync that large appends wait for began, in nanoseconds; 0 if there is none.
+    /// When the current sync for large appends began, in nanoseconds; 0 if there is none. Large appends bypass the
+    /// journal and are synced in their segments.
     bypass_began: AtomicU64,
     sync_buckets: [AtomicU64; SYNC_MICROS_BOUNDS.len() + 1],
     pub(crate) bypassed_bytes: AtomicU64,

@@ -81,8 +81,8 @@ impl<'a> Chunk<'a> {
     }
 }
 
-/// Encodes the response to a chunk. A vote in it means that the snapshot is installed, or that the receiver does not
-/// accept it from this leader.
+/// Encodes the response to a chunk. With a vote, the response ends the transfer: either the snapshot is installed, or
+/// the receiver does not accept this leader. Without a vote, it requests the next chunk.
 pub(crate) fn encode_chunk_response(vote: Option<&Vote>) -> Bytes {
     let mut w = Writer::default();
     w.u8(rpc::VERSION);
@@ -145,7 +145,7 @@ impl Assembly {
         }
     }
 
-    /// Discards the received chunks, when the rest of the snapshot will not be sent.
+    /// Discards the received chunks. Used when the rest of the snapshot will not be sent.
     pub(crate) fn clear(&mut self) {
         self.0 = None;
     }

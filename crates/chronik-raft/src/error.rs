@@ -76,7 +76,8 @@ impl std::error::Error for RaftStartError {}
 /// Why a proposal failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProposeError {
-    /// The entry was applied as a no-op, because another decision was committed first (I15).
+    /// The entry was committed but applied as a no-op, because another metadata change was committed after the image
+    /// that the entry was based on (I15).
     Conflict,
     /// This node is no longer the leader of the proposal's term. The outcome is unknown.
     NotLeader {
@@ -90,7 +91,7 @@ pub enum ProposeError {
     TooLarge(EntryTooLarge),
     /// A step of the proposal timed out. The outcome is unknown.
     Stalled {
-        /// `persist`, `commit`, `apply` or `answer`.
+        /// The step that timed out: `persist`, `commit`, `apply` or `answer`.
         step: &'static str,
     },
     /// The node is stopping.

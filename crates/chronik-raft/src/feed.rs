@@ -1,4 +1,4 @@
-//! Images for readers and deltas for publishers.
+//! Publishes metadata changes: readers get the latest image, and subscribers get deltas.
 //!
 //! A subscriber gets every change, in order and at its own pace. Changes that it has not taken yet are merged, so a
 //! slow subscriber costs the memory of one delta and misses nothing (I4).

@@ -1,10 +1,10 @@
 //! The metadata log: openraft behind one small interface.
 //!
 //! [`RaftNode`] stores the log on disk, runs elections, replicates entries, and applies committed entries to the
-//! [`chronik_controller::MetadataImage`] that the rest of the node reads. Maintains I4 (each image is a prefix of one
-//! history, and contains nothing uncommitted) and supports I15 (the fence is checked when an entry is applied). The
-//! interface exposes no type of openraft. Out of scope: the controller's decisions, sockets (the caller provides a
-//! [`Transport`]), and the rules for which nodes may join.
+//! [`chronik_controller::MetadataImage`] that the rest of the node reads. Maintains I4: each image is a prefix of one
+//! history, and contains nothing uncommitted. Supports I15: when an entry is applied, its fence is checked, so that a
+//! decision based on an outdated image has no effect. The interface exposes no type of openraft. Out of scope: the
+//! controller's decisions, sockets (the caller provides a [`Transport`]), and the rules for which nodes may join.
 
 mod chunks;
 mod error;

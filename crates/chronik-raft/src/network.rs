@@ -1,11 +1,12 @@
 //! openraft's network interface: sends requests and receives responses over a [`Transport`].
 //!
-//! Pre-vote, leadership transfer and pipelined appends are implemented; openraft's defaults would grant every pre-vote.
-//! Votes and appends with entries get a long timeout, because they wait for a sync. With openraft's timeout, a member
-//! with a slow disk would be sent the same megabytes again, and would get a new term before it has stored its vote for
-//! the previous one. If a member's response shows that it lacks entries that it has acknowledged, it runs on a stale
-//! copy of its data directory. This node treats it as unreachable, and sends it a `LostEntries` request. Responses on
-//! different connections can be reordered, so only acknowledgements from before the request count.
+//! Implements pre-vote (openraft's default would grant every pre-vote), leadership transfer and pipelined appends.
+//! Votes, and appends with entries, get a longer timeout than openraft's, because the receiver syncs before it
+//! responds. With openraft's timeout, a member with a slow disk would be sent the same entries again, and would see a
+//! new term before it has stored its vote for the previous one. This module also detects a member that runs on a stale
+//! copy of its data directory: such a member reports that it lacks entries that it has acknowledged. It is sent a
+//! `LostEntries` request and treated as unreachable. A response is compared only with the acknowledgements received
+//! before its request was sent, because responses on different connections can be reordered.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -66,8 +67,8 @@ pub(crate) struct Network {
 pub(crate) struct Acknowledged {
     /// The last acknowledged entry that is committed, which no leader can truncate.
     committed: Option<LogId>,
-    /// The last entry that was acknowledged to the leader with this vote. That leader never truncates the entry, even
-    /// if it is not committed yet.
+    /// A leader's vote, and the last entry that the member acknowledged to that leader. The same leader never truncates
+    /// this entry, even if it is not committed yet.
     by_leader: Option<(Vote, LogId)>,
 }
 
@@ -104,7 +105,8 @@ impl Network {
         requested.await.is_ok()
     }
 
-    /// Requests a member's history, and whether that member leads a majority.
+    /// Requests a member's `History`, the summary of its committed log that is compared to detect forks. Also returns
+    /// whether the member is a leader in contact with a majority.
     pub(crate) async fn history_of(
         &self,
         to: Member,
@@ -162,7 +164,8 @@ impl Peer {
             from: self.network.me,
             to: self.to,
         };
-        // A heartbeat carries no history, because it changes no log and should stay small.
+        // Requests carry this node's `History` so that the receiver can detect forked logs. Heartbeats omit it, because
+        // they change no log and should stay small.
         let is_heartbeat = (class, kind) == (RpcClass::Heartbeat, RpcKind::Append);
         let history = self
             .network
@@ -258,8 +261,8 @@ impl Peer {
         acknowledged.get(&self.to)?.last(leader)
     }
 
-    /// Checks a response in which the member reports that it lacks an entry. `before` is the last entry that it had
-    /// acknowledged when the request was sent.
+    /// Handles a response in which the member reports that it lacks the entry `lacks`. Fails if the member has
+    /// acknowledged that entry. `before` is the last entry that the member had acknowledged when the request was sent.
     async fn check_lacking(
         &self,
         leader: Vote,
@@ -292,15 +295,16 @@ impl Peer {
             Some(had) if before.as_ref().is_some_and(&contradicts) => {
                 Err(self.report_lost_entries(had).await)
             }
-            // The response is only outdated. It is still hidden from openraft, which would conclude that the member's
-            // log has lost entries.
+            // The member has lost nothing: it acknowledged the entry after this request was sent. Return an error
+            // anyway, because openraft would conclude from the outdated response that the member has lost entries.
             Some(_) => Err(RPCError::Network(NetworkError::from_string(
                 "a later acknowledgement has overtaken the response",
             ))),
         }
     }
 
-    /// Sends a member the last entry that it had acknowledged, and treats the member as unreachable.
+    /// Notifies the member that it has lost the acknowledged entry `had`. Returns an error that makes openraft treat
+    /// the member as unreachable.
     async fn report_lost_entries(&self, had: LogId) -> RPCError<TypeConfig> {
         let to = self.to;
         tracing::error!(
@@ -427,8 +431,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // openraft's election timer keeps running while it stores a vote. On a slow disk the timer has expired by the
-        // time the vote is stored, and this node would depose the candidate that it has just voted for.
+        // Skip the pre-vote if this node has just stored a vote. openraft's election timer keeps running while a vote
+        // is stored, so on a slow disk it expires right away. This node would then depose the candidate that it has
+        // just voted for.
         let stored_at = *self.network.log.vote_stored_at.lock();
         if stored_at.is_some_and(|at| at.elapsed() < self.network.timing.election_min / 2) {
             return Err(RPCError::Network(NetworkError::from_string(

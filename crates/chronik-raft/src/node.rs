@@ -276,7 +276,8 @@ impl RaftNode {
             .await
             .unwrap_or_default();
         if votes_alone {
-            // The watcher task handles a stopped core.
+            // An error means that openraft's core has stopped. It is ignored here, because the watcher task handles
+            // that.
             let _ = self.seeded(self.inner.raft.trigger().elect(false)).await;
         }
         // A single node needs no heartbeats, so it stops their timer and uses no CPU when idle. Adding a member starts
@@ -316,7 +317,7 @@ impl RaftNode {
         self.inner.leadership.clone()
     }
 
-    /// The last other leader that sent this node a message, and when.
+    /// Returns the most recent other node that sent this node a message as the leader, and the time of that message.
     #[must_use]
     pub fn last_other_leader(&self) -> Option<(Member, Instant)> {
         self.contact().other_leader()
@@ -387,8 +388,8 @@ impl RaftNode {
         })?;
         let index = LogIndex::new(response.log_id.index);
         tracing::trace!(target: "chronik::metadata", index = index.get(), step = "answer");
-        // Sends the commit to the followers now, without waiting for the next heartbeat. The watcher task handles a
-        // stopped core.
+        // Send the commit index to the followers now, without waiting for the next heartbeat. An error is ignored: it
+        // means that openraft's core has stopped, which the watcher task handles.
         let _ = self.inner.raft.trigger().heartbeat().await;
         if response.data.conflict {
             return Err(ProposeError::Conflict);
@@ -524,7 +525,8 @@ impl RaftNode {
         self.inner.assembly.lock()
     }
 
-    /// Stops this member if its log has lost an acknowledged entry, because it may have lost a vote too.
+    /// Exits the process if this node's log ends before `had`, an entry that it once acknowledged. A node that has lost
+    /// an entry may have lost a vote too, and could vote twice in one term.
     async fn exit_if_entries_lost(&self, had: Option<LogIndex>) {
         let last = self.metrics().last_log;
         let Some(had) = had.filter(|had| last < Some(*had)) else {
@@ -552,7 +554,8 @@ impl RaftNode {
     pub fn metrics(&self) -> QuorumState {
         let me = self.inner.member;
         let now = self.inner.env.clock.now();
-        // openraft reports a commit slightly after its effect can be seen in the image.
+        // The image's index is a lower bound of the committed index. It is needed because openraft's metrics report a
+        // commit slightly after the image shows it.
         let folded = self.inner.image.borrow().applied();
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -561,7 +564,7 @@ impl RaftNode {
         let leadership = *self.inner.leadership.borrow();
         let index = |id: &crate::types::LogId| LogIndex::new(id.index);
         let last_log = metrics.last_log_index.map(LogIndex::new);
-        // The leader gets no responses from itself.
+        // The leader gets no responses from itself, so its own progress is filled in separately below.
         let leads = |member: &Member| *member == me && leadership.is_local;
         let is_alone = membership.voter_ids().eq([me]) && leadership.is_local;
         let matched = |member: &Member| {
@@ -620,7 +623,8 @@ impl RaftNode {
     /// Triggers a snapshot. The log is purged once the snapshot is durable.
     pub fn snapshot(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // The watcher task handles a stopped core.
+            // An error means that openraft's core has stopped. It is ignored here, because the watcher task handles
+            // that.
             let _ = self.seeded(self.inner.raft.trigger().snapshot()).await;
         })
     }

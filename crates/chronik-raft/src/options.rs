@@ -62,7 +62,7 @@ pub struct SnapshotLimits {
 }
 
 impl Default for SnapshotLimits {
-    /// 20 MiB or an hour, 1,000 entries, and 1 MiB.
+    /// Takes a snapshot after 20 MiB or an hour, keeps 1,000 entries, and sends chunks of 1 MiB.
     fn default() -> Self {
         Self {
             log_bytes: 20 * 1024 * 1024,
@@ -73,8 +73,8 @@ impl Default for SnapshotLimits {
     }
 }
 
-/// The Raft timeouts. A failover takes one lease, which equals the longest election timeout. If no closed connection
-/// shows that the leader is gone, it also takes a random part of the election timeout.
+/// The Raft timeouts. A failover takes at least one leader lease, which equals `election_max`. If the followers do not
+/// see the leader's connection close, the failover takes an additional random part of the election timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RaftTiming {
     /// The interval between a leader's heartbeats.
@@ -99,8 +99,8 @@ impl Default for RaftTiming {
 }
 
 impl RaftTiming {
-    /// Returns half a lease. Only one heartbeat is in flight at a time, so a slower response would let the lease
-    /// expire.
+    /// Returns the timeout of a heartbeat, which is half of the leader's lease. Only one heartbeat is in flight at a
+    /// time, so a slower response would let the lease expire.
     pub(crate) fn heartbeat_timeout(&self) -> Duration {
         self.election_max / 2
     }

@@ -18,8 +18,9 @@ pub(crate) enum Response {
 pub(crate) struct Reachability(pub(crate) BTreeMap<Member, Response>);
 
 impl Reachability {
-    /// Whether the leader pauses its messages to a member. It does not pause if a majority responds promptly to probes:
-    /// the heartbeats are then only delayed by a disk, which would delay an election too.
+    /// Whether the leader pauses its messages to `member`. Voters that are down are never paused. No member is paused
+    /// if a majority responds promptly to probes: the heartbeats are then only delayed by a slow disk, which would
+    /// delay an election just as much.
     pub(crate) fn pauses(&self, member: Member) -> bool {
         let prompt = self
             .0

@@ -24,7 +24,8 @@ use crate::types::{LogId, Member, TypeConfig, Vote};
 use crate::wire;
 
 pub(crate) const VERSION: u8 = 0;
-/// The version of a request that carries the sender's history. Used from level 21 of `chronik.version`.
+/// The version of a request that carries the sender's [`History`], which is used to detect forked logs. Used from level
+/// 21 of `chronik.version`.
 const WITH_HISTORY: u8 = 1;
 
 /// The type of a request, which the transport carries separately from the bytes.
@@ -43,7 +44,8 @@ pub enum RpcKind {
     LostEntries,
     /// A part of a snapshot.
     SnapshotChunk,
-    /// Requests a member's history, and whether it leads a majority. Used from level 21.
+    /// Requests a member's [`History`], and whether it is a leader in contact with a majority. Used from level 21 of
+    /// `chronik.version`.
     History,
 }
 
@@ -160,7 +162,7 @@ pub(crate) type AppendRequest = AppendEntriesRequest<TypeConfig>;
 pub(crate) enum AppendResponse {
     /// All entries are durable.
     Success,
-    /// The log lacks the entry before the first one.
+    /// The receiver's log lacks the entry that precedes the request's first entry.
     Conflict,
     HigherVote(Vote),
 }
@@ -235,9 +237,9 @@ pub(crate) fn encode_vote(request: &VoteRequest<TypeConfig>) -> Vec<u8> {
     w.bytes
 }
 
-/// Decodes a vote request, which only has a flag for whether a leader is transferring its leadership to the candidate.
-/// That leader is the one of the term before the candidate's, and a term has only one leader. So `own_vote` authorizes
-/// the transfer if it is from that previous term.
+/// Decodes a vote request. For a leadership transfer, openraft needs the vote of the leader that hands over, but the
+/// wire format has only a flag. If the flag is set, the receiver's `own_vote` is used instead, provided that it is from
+/// the term before the candidate's. That vote names the right leader, because a term has only one.
 pub(crate) fn decode_vote(
     body: &[u8],
     own_vote: Option<Vote>,

@@ -150,7 +150,8 @@ impl SnapshotStore {
             if !is_transient(&error) {
                 return Err(error);
             }
-            // An error is ignored: the file may not exist, and otherwise the next attempt or start deals with it.
+            // Remove the partial file. An error is ignored: either the file does not exist, or the next attempt
+            // overwrites it, or the next start removes it.
             let _ = disk.remove_file(&unfinished);
             tracing::warn!(
                 event = "metadata_snapshot_deferred",
@@ -162,7 +163,7 @@ impl SnapshotStore {
         }
         disk.sync_dir(&self.dir).await?;
         let entries = match disk.list(&self.dir) {
-            // The next snapshot removes the older ones.
+            // If the directory cannot be listed right now, skip the cleanup. The next snapshot removes the older ones.
             Err(error) if is_transient(&error) => Vec::new(),
             listed => listed?,
         };

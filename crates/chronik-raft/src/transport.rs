@@ -49,9 +49,10 @@ impl std::error::Error for TransportError {}
 
 /// Carries messages to members.
 ///
-/// The receiver passes the requests of one channel to [`crate::RaftNode::handle_rpc`] in the order of the calls, and
-/// polls each before the next. It responds as each request finishes, so appends are pipelined. The transport needs no
-/// timeout, because the caller drops the future.
+/// The receiving side must pass the requests of one channel to [`crate::RaftNode::handle_rpc`] in the order in which
+/// they were sent, and poll each returned future before it starts the next request. It sends each response as soon as
+/// it is ready, so that appends are pipelined. The transport needs no timeout of its own, because the caller drops the
+/// future when it times out.
 pub trait Transport: fmt::Debug + Send + Sync + 'static {
     /// Sends a request; the future resolves to the response.
     fn call(

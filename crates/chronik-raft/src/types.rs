@@ -1,9 +1,9 @@
 //! The types openraft works with.
 //!
 //! A member is a node *and* its data directory: a node with a wiped disk is a different member, which can neither vote
-//! in place of the old member nor be counted as it. `LeaderId` is openraft's standard type (one leader per term). The
-//! runtime is tokio with random numbers that are seeded per node. The type is the same in production (seeded from
-//! entropy) and in simulation (seeded from the run's seed).
+//! in place of the old member nor be counted as it. `LeaderId` is openraft's standard type (one leader per term).
+//! `Runtime` is tokio with a random number generator that is seeded per node. Production and simulation use the same
+//! runtime type, and differ only in the seed, which comes from entropy or from the simulation run.
 
 use std::fmt;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 
-/// openraft's test suites name members by numbers.
+/// Builds a member from a number, because openraft's test suites identify members by numbers.
 #[cfg(test)]
 impl From<u64> for Member {
     fn from(id: u64) -> Self {

@@ -66,7 +66,7 @@ pub(crate) fn term_of(id: &LogId) -> u64 {
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     type LeaderId = openraft::type_config::alias::LeaderIdOf<crate::types::TypeConfig>;
-    // A committed leader id is its term alone; the member is not part of it.
+    // Any member will do here, because a committed leader id keeps only the term.
     let any = Member {
         node_id: chronik_types::NodeId::new(0),
         directory_id: DirectoryId::new(chronik_types::Uuid::ZERO),

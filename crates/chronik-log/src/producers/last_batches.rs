@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::{Producer, Producers};
 
-/// Shares its memory with the producer state that it was taken from.
+/// A view of the last batch of each producer. It shares its memory with the producer state that it was taken from.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastBatches(OrdMap<ProducerId, Arc<Producer>>);
 
@@ -16,8 +16,8 @@ impl LastBatches {
         Self(producers.by_id.clone())
     }
 
-    /// Returns a producer's epoch, and the last offset of its data or else of its last marker. If neither offset is
-    /// known, every marker of that epoch counts as the last batch.
+    /// Returns a producer's epoch and last offset. The offset is that of its last data batch or, if it has none, of its
+    /// last marker. If the offset is `None`, compaction treats every marker of that epoch as the last batch.
     pub(crate) fn get(&self, id: &ProducerId) -> Option<(&ProducerEpoch, Option<&Offset>)> {
         let known = self.0.get(id)?;
         Some((&known.epoch, known.last_offset()))

@@ -9,11 +9,13 @@
 //! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the last batch. A reader
 //! that expects Kafka's layout keeps each producer's last entry, so it reads this file correctly.
 //!
-//! A producer expires by the time at which this node last saw it write. If its last timestamp differs from that time by
-//! more than [`SEEN_TOLERANCE_MS`], an extra entry precedes its other entries, with that time as the timestamp and -1
-//! in every other field but the id. Readers that do not expect the extra entry replace it with the next one. In a file
-//! without any extra entry, as release 0.1.0 writes it, the file's own time applies to all producers. To prevent that,
-//! the first producer always gets an extra entry, unless all producers have just written.
+//! Producer expiry uses the time at which this node last saw the producer write, and Kafka's layout has no field for
+//! that time. If it differs from the producer's last timestamp by more than [`SEEN_TOLERANCE_MS`], it is stored in an
+//! extra entry before the producer's other entries. The extra entry has the producer id, the write time as its
+//! timestamp, and -1 in every other field. A reader that expects Kafka's layout overwrites it with the next entry.
+//! Release 0.1.0 writes no extra entries, so in a file without any, every producer counts as last seen when the file
+//! was written. A new file therefore always has an extra entry for its first producer, unless all producers have just
+//! written.
 //!
 //! A log with aborted or unreplicated transactions appends this section, which the checksum covers:
 //!
@@ -171,7 +173,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
         }
         let seen = match seen_entry {
             Some((of, seen)) if of == id => seen,
-            // This estimate is never earlier than the real time, and the next snapshot does not change it.
+            // Without an extra entry, the last write time was within the tolerance of the timestamp. Assume the latest
+            // such time, so that the producer never expires early. The next snapshot preserves this estimate.
             _ => last_timestamp.saturating_add(SEEN_TOLERANCE_MS),
         };
         let is_repeated = previous_id.replace(id) == Some(id);
@@ -246,7 +249,7 @@ fn decode_transactions(mut input: &[u8], snapshot: &mut Snapshot) -> Result<(), 
     input.is_empty().then_some(()).ok_or(InvalidSnapshot)
 }
 
-/// Reads the length of an array, and checks that its items follow.
+/// Reads the length of an array, and checks that the input is long enough for that many items.
 fn read_count(input: &mut &[u8], item_bytes: usize) -> Result<usize, InvalidSnapshot> {
     let count = input
         .try_get_i32()

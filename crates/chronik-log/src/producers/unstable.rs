@@ -20,8 +20,9 @@ pub(super) struct Ended {
 pub(super) struct UnstableTransactions {
     /// The open transactions, ordered by first offset.
     open: BTreeSet<(Offset, ProducerId)>,
-    /// The ended transactions whose markers are not replicated yet, ascending in both offsets. A transaction that lies
-    /// within a later one is omitted.
+    /// The ended transactions whose markers are not replicated yet, sorted by both first offset and marker offset. A
+    /// transaction whose offset range lies within that of a later one is omitted, because the later one already holds
+    /// back the last stable offset.
     unreplicated: VecDeque<Ended>,
 }
 

@@ -1,10 +1,11 @@
 //! The checks that a leader makes before it appends a transactional batch or a marker (KIP-890).
 //!
-//! The first batch of a transaction needs the coordinator's confirmation that the partition is in the transaction. A
-//! marker may overtake that confirmation, and the batch would then open a transaction that no marker ends. The guard
-//! prevents this: the leader takes it before the request to the coordinator, and a later marker of the same producer
-//! invalidates it. The guard holds the number of markers so far, so the log keeps no state for it, and a rejected
-//! producer costs no memory. Maintains I8.
+//! Before the first batch of a transaction is appended, the coordinator must confirm that the partition belongs to the
+//! transaction. The transaction's marker may arrive before that confirmation, and the batch would then open a
+//! transaction that no marker ends. A [`VerificationGuard`] prevents this: the leader takes a guard before it sends the
+//! request to the coordinator, and any later marker of the same producer invalidates the guard. A guard only records
+//! how many markers the log had when it was taken, so the log keeps no state for it, and a rejected producer costs no
+//! memory. Maintains I8.
 
 use chronik_types::{ProducerEpoch, ProducerId, Sequence, TransactionMarker, TransactionVersion};
 use chronik_variants::BrokenVariant;
@@ -24,7 +25,8 @@ pub struct TransactionalWrite {
     pub version: TransactionVersion,
 }
 
-/// Lets a producer open a transaction on one log, until that log gets a marker of the producer.
+/// Permits a producer to open a transaction on one log. It becomes invalid when a marker of that producer is appended
+/// to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VerificationGuard {
     write: TransactionalWrite,
@@ -83,13 +85,15 @@ impl Producers {
         }
     }
 
-    /// See [`Producer::guards_from`].
+    /// Returns the marker number before which the producer's guards are invalid, or 0 for an unknown producer. See
+    /// [`Producer::guards_from`].
     pub(crate) fn guards_from(&self, id: ProducerId) -> u64 {
         self.by_id.get(&id).map_or(0, |known| known.guards_from)
     }
 
-    /// Keeps the guards valid that were valid before a marker of transaction version 2. The marker's epoch fences the
-    /// transaction that it ends, and the producer's next transaction may already hold a guard.
+    /// Restores the producer's `guards_from` after a marker of transaction version 2, so that the marker invalidates no
+    /// guard. The producer's next transaction may already hold a guard. This is safe because the marker's new epoch
+    /// fences the transaction that it ends.
     pub(crate) fn keep_guards(&mut self, id: ProducerId, guards_from: u64) {
         if let Some(known) = self.get_mut(id) {
             known.guards_from = guards_from;
@@ -102,7 +106,8 @@ impl Producers {
         let Some(known) = self.check_epoch(producer_id, marker.producer_epoch)? else {
             return Ok(());
         };
-        // In transaction version 2, a marker has the epoch of the producer's next transaction.
+        // In transaction version 2, a marker has the epoch of the producer's next transaction. If a transaction is
+        // already open in that epoch, the marker is stale and must not end it.
         if marker.version == TransactionVersion::V2 && known.is_open_in(marker.producer_epoch) {
             return Err(AppendError::InvalidProducerEpoch {
                 producer_id,
@@ -110,7 +115,8 @@ impl Producers {
                 got: marker.producer_epoch,
             });
         }
-        // An operator's abort may have no coordinator epoch.
+        // A negative coordinator epoch is not fenced, because an abort issued by an operator may have no coordinator
+        // epoch.
         if (0..known.coordinator_epoch).contains(&marker.coordinator_epoch) {
             return Err(AppendError::CoordinatorFenced {
                 producer_id,

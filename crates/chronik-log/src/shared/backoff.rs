@@ -1,6 +1,7 @@
 //! Throttles background writes while they slow down journal commits.
 //!
-//! While commits are slow, the background work pauses for as long as it has run, so it always keeps half of its speed.
+//! While commits are slow, background work pauses after each step for as long as the step took, so it still runs at no
+//! less than half speed.
 
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ impl Backoff {
     /// Returns the time at which the next step may begin, given that a step has ended at `now`.
     pub(crate) fn next_step<L>(&mut self, shared: &SharedState<L>, now: Instant) -> Instant {
         let before = std::mem::replace(&mut self.commits, shared.stats.commits());
-        // A slow commit spans several steps, so the last result is kept while a commit is still pending.
+        // Keep the previous value of `has_slow_commits` if a commit is pending and none has finished since the last
+        // step, because one slow commit can span several steps.
         if before != self.commits || shared.journal.queue.pending_bytes() == 0 {
             self.has_slow_commits = are_commits_slow(before, self.commits);
         }

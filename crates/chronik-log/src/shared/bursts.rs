@@ -13,7 +13,7 @@ pub(crate) struct BurstState {
     wake_at: AtomicU64,
     reached: Notify,
     is_deferring: AtomicBool,
-    /// How often deferring has begun.
+    /// The number of bursts for which work was deferred.
     count: AtomicU64,
 }
 

@@ -15,7 +15,8 @@ use crate::journal::record::LogId;
 pub(crate) struct CleanerState<L> {
     is_enabled: bool,
     work: Notify,
-    /// The references are weak, because the logs point to this state. No other lock is taken while this one is held.
+    /// The logs that may need compaction. The references are weak to avoid a cycle, because the logs point to this
+    /// state. No other lock is taken while this one is held.
     candidates: Mutex<BTreeMap<LogId, Weak<L>>>,
     /// Held during a compaction, so that only one runs at a time and only one key map is in memory.
     pub(crate) exclusive: tokio::sync::Mutex<()>,
@@ -38,7 +39,7 @@ impl<L> CleanerState<L> {
         self.work.notify_one();
     }
 
-    /// Returns once the cleaner was woken since the last call.
+    /// Waits until the cleaner is woken. Returns at once if it was woken since the last call.
     pub(crate) async fn woken(&self) {
         self.work.notified().await;
     }

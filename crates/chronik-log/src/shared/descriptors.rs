@@ -13,7 +13,8 @@ use chronik_io::{Env, Wait, WaitCause};
 pub(crate) struct Descriptors {
     open: AtomicUsize,
     max: usize,
-    /// The recorded wait, which lasts from a rejected append until files have been closed.
+    /// Tracks the current wait for file descriptors, if any. The wait starts when an append is rejected, and ends when
+    /// enough files have been closed.
     refusing: Mutex<Option<Wait>>,
 }
 

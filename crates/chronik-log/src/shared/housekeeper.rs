@@ -14,11 +14,11 @@ use crate::journal::record::LogId;
 #[derive(Debug)]
 pub(crate) struct HousekeeperState<L> {
     work: Notify,
-    /// The references are weak, because the manager and the journal writer own the logs, and the logs point to this
-    /// state.
+    /// The logs that need a checkpoint. The references are weak to avoid a cycle: the logs point to this state, and are
+    /// owned by the manager and the journal writer.
     dirty: Mutex<BTreeMap<LogId, Weak<L>>>,
-    /// Held from when a checkpoint takes a log's files until the journal records that they are synced, and while
-    /// journal files are freed.
+    /// A checkpoint holds this lock from taking a log's unsynced files until the journal has recorded that they are
+    /// synced. It is also held while journal files are freed.
     pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Logs that wait in `PartitionLog::flush_to_disk`.
     pub(crate) flush_requests: Mutex<Vec<Arc<L>>>,
@@ -49,7 +49,7 @@ impl<L> HousekeeperState<L> {
         self.work.notify_one();
     }
 
-    /// Returns once the housekeeper was woken since the last call.
+    /// Waits until the housekeeper is woken. Returns at once if it was woken since the last call.
     pub(crate) async fn woken(&self) {
         self.work.notified().await;
     }
@@ -69,8 +69,8 @@ impl<L> HousekeeperState<L> {
 
     pub(crate) fn dirty(&self) -> Vec<Arc<L>> {
         let mut dirty = self.dirty.lock();
-        // A deleted log gets no checkpoint that would remove its entry, and the weak reference would keep its memory
-        // allocated.
+        // Drop the entries of deleted logs here, because no checkpoint will remove them, and a weak reference keeps the
+        // log's allocation alive.
         dirty.retain(|_, log| log.strong_count() > 0);
         dirty.values().filter_map(Weak::upgrade).collect()
     }

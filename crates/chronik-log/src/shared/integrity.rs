@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::journal::record::LogId;
 
-/// Shared by all logs of a data directory.
+/// The state of corruption tracking and scrubbing, shared by all logs of a data directory.
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
     pub(crate) damaged: Mutex<BTreeSet<LogId>>,

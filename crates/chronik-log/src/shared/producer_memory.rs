@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// An estimate for one producer of one log: about 210 bytes with one batch, and 340 with five.
+/// The estimated memory for one producer of one log. A producer takes about 210 bytes with one batch, and 340 with
+/// five.
 const PRODUCER_BYTES: usize = 256;
 
 /// The memory of the producer state of all logs on a node.

@@ -1,9 +1,11 @@
 //! The remover's part of the shared state: renames deleted files and directories, and queues them for removal.
 //!
-//! A new log may have the same name as a deleted log. It then waits until the old directory is renamed.
+//! A new log may have the same name as a deleted log. The new log then waits until the deleted log's directory has been
+//! renamed.
 //!
-//! overlayfs refuses to rename a directory that comes from a container image. Such a directory is deleted in place, or
-//! else moved file by file. Out of scope: a crash during that move leaves the files in two directories.
+//! overlayfs refuses to rename a directory that comes from a container image. Such a directory is removed in place if
+//! it is being deleted, and is moved file by file if it must be kept. Out of scope: a crash during that move leaves the
+//! files in two directories.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -28,7 +30,7 @@ pub(crate) struct RemoverState<L> {
     deletions: Mutex<Vec<Deletion>>,
     /// The renames in progress, by directory name.
     renaming: Mutex<BTreeMap<String, Renaming<L>>>,
-    /// Deleted directories that the journal need not remember any more.
+    /// The names of directories whose deletion is durable, so that the journal no longer needs to record it.
     gone: Mutex<Vec<String>>,
     /// The zero-copy reads that the remover waits for.
     pub(crate) regions: FileRegions,
@@ -56,7 +58,7 @@ impl<L> RemoverState<L> {
 }
 
 impl<L: WaitsForDirectory> RemoverState<L> {
-    /// Returns once a deletion was added since the last call.
+    /// Waits until a deletion is queued. Returns at once if one was queued since the last call.
     pub(crate) async fn woken(&self) {
         self.work.notified().await;
     }
@@ -115,7 +117,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
                 if error.is_out_of_space() || error.source.kind() == ErrorKind::CrossesDevices =>
             {
                 match self.remove_directory(dir_name) {
-                    // The next start, or a new log with this name, removes the remaining files.
+                    // Running out of file descriptors is tolerated here, because the remaining files are removed at the
+                    // next start, or when a new log with this name is created.
                     Err(error) if error.lacks_descriptor() => {}
                     removed => tolerate_failed_deletion(removed)?,
                 }
@@ -132,7 +135,8 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         let failed = |e| FileError::new("remove", &dir, e);
         for entry in disk.list(&dir).map_err(failed)? {
             match disk.remove_file(&dir.join(entry.name)) {
-                // The remover has removed a deleted segment in the meantime.
+                // A missing file is not an error: the remover may have removed a deleted segment's file since the
+                // listing.
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
                 removed => removed.map_err(failed)?,
             }
@@ -210,7 +214,7 @@ pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Res
     disk.create_dir_all(to)?;
     for entry in disk.list(from)? {
         match disk.rename(&from.join(&entry.name), &to.join(&entry.name)) {
-            // The remover has removed a deleted segment in the meantime.
+            // A missing file is not an error: the remover may have removed a deleted segment's file since the listing.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             moved => moved?,
         }
@@ -218,7 +222,8 @@ pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Res
     disk.remove_dir(from)
 }
 
-/// How many deletions are about to rename a directory, and the log that waits for its name.
+/// The number of pending deletions that will rename a directory, and the new log, if any, that waits to reuse the
+/// directory's name.
 type Renaming<L> = (u32, Option<Arc<L>>);
 
 /// A renamed file or directory that is to be removed in the background.

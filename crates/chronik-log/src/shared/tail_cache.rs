@@ -15,7 +15,7 @@ pub(crate) struct TailCache {
 #[derive(Default)]
 struct Ring {
     bytes: Vec<u8>,
-    /// Counts all bytes ever stored or skipped.
+    /// The write position. It counts all bytes ever stored or skipped, and does not wrap.
     end: u64,
 }
 

@@ -5,9 +5,9 @@
 //! version i16 = 0 | producer id i64 | first offset i64 | last offset i64 | last stable offset i64
 //! ```
 //!
-//! The format has no checksum, and a missing entry would show aborted records to consumers. So
-//! memory holds a checksum of each block of entries, which every read verifies, and the producer
-//! snapshot holds an [`IndexDigest`] of the file. The entries after the last block are in memory.
+//! The format has no checksum, and a missing entry would expose aborted records to consumers. Two checks detect such
+//! damage: a checksum of each block of entries is kept in memory and verified on every read, and the producer snapshot
+//! stores an [`IndexDigest`] of the file. The entries after the last full block are kept in memory.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ impl AbortedTransaction {
     }
 }
 
-/// Identifies the entries of an index.
+/// A digest of an index's entries, used to detect a changed or incomplete file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct IndexDigest {
     pub(crate) entries: u32,
@@ -116,8 +116,9 @@ impl TransactionIndex {
         }
     }
 
-    /// Reads the leading entries whose markers ascend within `offsets`. The caller must compare the
-    /// digest with a trusted one, and call [`Self::truncate_file`] before it adds entries.
+    /// Loads entries from the start of the file for as long as their marker offsets ascend and lie within `offsets`.
+    /// The caller must compare the resulting digest with a trusted digest, and call [`Self::truncate_file`] before it
+    /// adds entries.
     pub(crate) fn load(
         disk: &dyn Disk,
         path: PathBuf,
@@ -266,8 +267,8 @@ impl TransactionIndex {
     }
 }
 
-/// A search for the aborted transactions that overlap a range. It begins under the log's lock and
-/// reads files without it.
+/// A search for the aborted transactions that overlap a range of offsets. The in-memory part runs under the log's lock,
+/// and the index files are read after the lock is released.
 #[derive(Debug)]
 pub(crate) struct AbortedSearch {
     offsets: Range<Offset>,

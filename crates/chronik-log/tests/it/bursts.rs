@@ -38,7 +38,7 @@ async fn fresh(world: &SimWorld, config: LogConfig) -> (LogManager, Arc<Partitio
     (manager, log.unwrap())
 }
 
-/// Returns a node whose journal has grown during a burst, followed by a pause.
+/// Returns a node and its log at the start of a second burst. The first burst has already made the journal grow.
 async fn grown(world: &SimWorld, config: LogConfig) -> (LogManager, Arc<PartitionLog>) {
     let (manager, log) = fresh(world, config).await;
     load(&log, 50, 10).await;

@@ -132,8 +132,8 @@ async fn a_saturated_disk_tries_the_bypass_and_a_power_cut_at_any_switch_loses_n
             manager.flush().await;
         }
         let share = manager.stats().bypassed_bytes * 100 / (rounds * 24_000);
-        // On this disk two syncs per commit are slower than one, so only a small share of the bytes bypasses the
-        // journal.
+        // On this disk the bypass is slower than the journal, because it takes two syncs per commit instead of one.
+        // Only a small share of the bytes should therefore bypass the journal.
         assert!(
             rounds < 40 || (1..40).contains(&share),
             "{share} % of {rounds} rounds"

@@ -463,7 +463,8 @@ async fn a_damaged_segment_stops_the_compaction_of_its_partition_alone() {
     assert_eq!(*world.ended.lock().unwrap(), []);
 }
 
-/// The batch was stored without being decompressed, and its checksum matches, so this is not disk corruption.
+/// A batch can be stored without being decompressed. If it has a valid checksum but cannot be decompressed, compaction
+/// must not treat it as disk corruption.
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_cannot_be_decompressed_is_kept_and_the_rest_is_compacted() {
     let world = SimWorld::new();
@@ -669,8 +670,8 @@ enum Change {
     Delete,
 }
 
-/// Each sync of the log's files takes a second, so that a pass is slow. The test tries the change at every half second
-/// of the pass.
+/// Each sync of the log's files takes a second, so that a compaction is slow. The test is repeated with the change made
+/// at each half second of the compaction.
 #[tokio::test(start_paused = true)]
 async fn a_change_of_the_log_during_a_compaction_survives_a_crash() {
     for change in [
@@ -744,8 +745,8 @@ async fn change_during_compaction(change: Change, after: Duration) {
     );
     let before = (change != Change::Delete).then(|| {
         let found = readable(&log);
-        // The truncated records may have superseded records that compaction dropped, so I11 is not checked after a
-        // truncation.
+        // I11 is not checked after a truncation. Compaction may have dropped a key's older record in favour of a newer
+        // one that the truncation then removed.
         if change != Change::Truncate {
             assert!(
                 is_compaction_of(&found, &written),
@@ -821,7 +822,7 @@ async fn a_shutdown_cancels_a_slow_compaction_and_leaves_no_temporary_files() {
     let of = log.key().clone();
     let cleaner = manager.clone();
     let cleaning = tokio::spawn(async move { cleaner.clean(of.topic_id, of.partition).await });
-    // The map is built and the first segments are being rewritten.
+    // Wait until the compaction has built its key map and is rewriting the first segments.
     let seconds = log.size_bytes() / 1000 + 3;
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let began = tokio::time::Instant::now();

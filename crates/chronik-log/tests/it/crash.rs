@@ -1,6 +1,7 @@
-//! Runs random operations, a power cut at a random moment, and a recovery (which may be interrupted too), in several
-//! rounds. After each recovery, every log must be exactly in its state after one of its operations, no earlier than the
-//! last acknowledged one. One log is compacted: it must be a compaction of such a state (I11).
+//! Power-cut tests. Each round runs random operations, cuts the power at a random moment, and recovers. A second power
+//! cut may interrupt the recovery. Afterwards, every log must be in exactly the state that it had after one of its
+//! operations, and no acknowledged operation may be lost. The one compacted log must be a compaction of such a state
+//! (I11).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -347,7 +348,8 @@ impl Node {
         };
         let key = log.key().clone();
         let run = self.manager.clean(key.topic_id, key.partition).await;
-        // Another task may have triggered the power cut.
+        // Skip the comparison if the disk has stopped, because another task may have triggered the power cut in the
+        // meantime.
         if matches!(run, Ok(Some(_))) && !self.disk.is_stopped() {
             let before = model.now(COMPACTED);
             let after = observed(&log);
@@ -427,8 +429,8 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let rng = Rng::seeded(seed);
     // In two runs of three, all appends or the larger ones bypass the journal.
     let bypass_bytes = [None, Some(1), Some(3000)][(seed % 3) as usize];
-    // In every other run, any load counts as a burst, and even a few appends to redo are too many for recovery to copy
-    // to a new journal file.
+    // Half of the runs use options with which any load counts as a burst. Their small `checkpoint_bytes` also keeps
+    // recovery from copying the replayed appends to a new journal file.
     let options = || match seed / 3 % 2 {
         0 => LogManagerOptions {
             bypass_bytes,

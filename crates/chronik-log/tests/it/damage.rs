@@ -79,7 +79,7 @@ impl Replica {
         assert!(self.world.disk.damage(&segment_path(segment), change));
     }
 
-    /// Repairs all findings, in pieces of one batch.
+    /// Repairs all corrupt ranges with data from `other`, one batch at a time.
     async fn repair_from(&self, other: &Self) {
         while let Some(finding) = self.log.findings().pop() {
             self.repair_piece(finding.from, other).await;
@@ -130,7 +130,7 @@ pub(crate) fn scrub(log: &Arc<PartitionLog>) {
     }
 }
 
-/// Each batch as a verified read returns it.
+/// Reads each batch with a verified read. A batch that cannot be read yields `None`.
 fn each_batch(log: &PartitionLog) -> Vec<Option<Bytes>> {
     let end = log.offsets().log_end;
     let read = |from| log.read_verified(Offset::new(from), 1, end).ok();
@@ -230,7 +230,8 @@ async fn replicas_that_were_compacted_differently_repair_each_other() {
             records.extend(records_of(&read.batches));
             from = read.next_offset;
         }
-        // The later records, which superseded records of the repaired range, would arrive by replication.
+        // Add the records beyond this replica's log end, as replication would. They may supersede records that are
+        // missing from the repaired range.
         records.extend(
             written
                 .range(end.get()..)
@@ -303,7 +304,8 @@ async fn an_out_of_order_epoch_in_a_batch_does_not_invalidate_the_epoch_checkpoi
         let damaged = Replica::plain().await.restart().await;
         damaged.damage(segment, |bytes| bytes[batch * batch_bytes() + byte] ^= mask);
         let damaged = damaged.restart().await;
-        // A repair uses these epochs to specify which log history it accepts.
+        // The epochs must be intact, because a repair uses them to check that the other replica's batches belong to the
+        // same log history.
         assert_eq!(damaged.log.epochs(), intact.log.epochs());
         scrub(&damaged.log);
         assert_eq!(damaged.log.findings().len(), 1);
@@ -387,8 +389,8 @@ async fn a_value_that_a_repair_restores_is_compacted_away_again() {
 
 #[tokio::test(start_paused = true)]
 async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_their_compaction() {
-    // The recovery point is in the first or a later segment of a group that compaction merges. With `quorum-memory`, it
-    // is at the start of the segment.
+    // The cases place the recovery point in the first or in a later one of the segments that compaction merges. With
+    // `quorum-memory`, the recovery point is at the start of a segment.
     for (durability, batches) in [
         (Durability::QuorumMemory, 30),
         (Durability::QuorumFsync, 30),

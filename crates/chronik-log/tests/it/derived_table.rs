@@ -72,7 +72,8 @@ fn path(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
 }
 
-/// A stopped node's directory, and an older producer snapshot.
+/// Returns the data directory of a cleanly stopped node, and the bytes of an older producer snapshot for use as a stale
+/// file.
 async fn stopped() -> (SimWorld, Vec<u8>) {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;

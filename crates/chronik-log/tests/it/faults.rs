@@ -240,7 +240,8 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
     let (manager, report) = world.open_with(options).await;
     let read = world.disk.counters("*").bytes_read - before;
     assert!(report.appends_redone >= 32);
-    // Recovery reads at most the journal file in use once, and the part of it that no checkpoint covers twice more.
+    // The limit allows recovery to read the journal file in use once in full, and the part after the last checkpoint
+    // two more times.
     assert!(read < 20 << 20, "read {read} of {size} bytes");
     let key = key("t", 0);
     let log = manager.get(key.topic_id, key.partition).unwrap();

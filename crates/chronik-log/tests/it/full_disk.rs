@@ -223,7 +223,7 @@ async fn an_append_that_is_refused_a_descriptor_causes_files_to_be_closed() {
                     write(log, 1, b"x");
                 }
             }
-            // Readers leave files open, too.
+            // Read every log before the next round of appends, because reads also leave files open.
             manager.checkpoint().await.unwrap();
             for log in &logs {
                 read_all(log);

@@ -1,5 +1,5 @@
-//! Costs that must not grow with a log's number of segments or producers, and the safety of the work that is postponed
-//! to achieve this.
+//! Checks that the cost of an operation does not grow with a log's number of segments or producers. Some work is
+//! postponed to achieve this, so the tests also check that postponing it is safe.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -393,7 +393,7 @@ async fn logs_that_are_recovered_in_parallel_keep_their_records_through_the_next
     for partition in 0..40 {
         let log = manager.create(key("t", partition), DURABILITIES[0], segments_of(1024));
         let log = log.unwrap();
-        // The first log has enough segments for several threads.
+        // The first log gets enough segments to be recovered by several threads.
         for n in 0..if partition == 0 { 60 } else { 3 } {
             write(&log, 1, &[n + u8::try_from(partition).unwrap(); 300]);
         }

@@ -105,7 +105,8 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
                 .unwrap()
         })
         .collect();
-    // Three group commits: of all logs, of log 0 (corrupted below), and of logs 0 and 1. Log 2 has no later record.
+    // Write three group commits: the first to all logs, the second to log 0, and the third to logs 0 and 1. The second
+    // is corrupted below, and log 2 has no record after it.
     for group_commit in [vec![0, 1, 2], vec![0], vec![0, 1]] {
         for n in group_commit {
             write(&logs[n], 1, b"value");
@@ -122,7 +123,8 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
     let frames: Vec<_> = (1..bytes.len() / 4096)
         .filter(|n| bytes[n * 4096..n * 4096 + 4] == *b"CHJF")
         .collect();
-    // The last frame is the empty one that marks the others as durable; the three group commits precede it.
+    // Corrupt the second group commit. It is the third frame from the end, because an empty frame follows the three
+    // group commits and marks them as durable.
     let damaged = frames[frames.len() - 3];
     assert!(world.disk.flip_bit(&path, damaged as u64 * 4096 + 60, 3));
     world.disk.evict("*");

@@ -176,8 +176,8 @@ mod in_a_socket {
         LogManager::open(&env, dir, options()).await.unwrap().0
     }
 
-    /// The directory is in the build directory, because `/tmp` may be a memory filesystem, which gets no zero-copy
-    /// reads.
+    /// Returns a log with one record. It is created in the build directory, because `/tmp` may be a memory filesystem,
+    /// where zero-copy reads are not used.
     async fn one_record() -> (tempfile::TempDir, LogManager, Arc<PartitionLog>) {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let manager = open(dir.path()).await;

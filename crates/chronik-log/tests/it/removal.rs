@@ -1,4 +1,5 @@
-//! Logs with other replicas: which tombstones and markers compaction keeps, and the old log of a rebuild.
+//! Compaction of replicated logs: which tombstones and markers are kept until all replicas have compacted. Also tests
+//! rebuilding a replica from the leader, during which its old log is kept as a fallback.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -182,7 +183,8 @@ async fn a_marker_stays_until_every_replica_has_compacted_its_data_away() {
     commit(&log, "superseded");
     commit(&log, "kept");
     roll_and_clean(&manager, &log).await;
-    // The other replicas have compacted past the marker, but not past the record that supersedes its data.
+    // The other replicas have compacted past the marker, but not past the record that supersedes the transaction's
+    // data. The marker must therefore stay.
     log.raise_removal_offset(log.offsets().log_end);
     put(&log, "superseded", Some("later"));
     for _ in 0..5 {
@@ -237,7 +239,7 @@ async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_
     assert_eq!(markers(&log), 1);
 }
 
-/// A world whose log was compacted once, and the records of that log.
+/// Returns a simulated node directory with a log that was compacted once, and the records of that log.
 async fn stale_log(durability: Durability) -> (SimWorld, Records) {
     let world = SimWorld::new();
     let (manager, _) = world.open_with(manual_cleaner()).await;

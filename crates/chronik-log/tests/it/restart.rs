@@ -348,7 +348,8 @@ async fn a_quorum_memory_log_is_durable_at_once_and_scanned_after_a_stop() {
     manager.close().await.unwrap();
 }
 
-/// Recovery does not read what a checkpoint has covered, even if the checkpoint ended in the middle of a journal file.
+/// Recovery skips the part of the journal that a checkpoint covers, even if that part ends in the middle of a journal
+/// file.
 #[tokio::test(start_paused = true)]
 async fn recovery_reads_what_no_checkpoint_covers_and_not_the_journal_before_it() {
     let world = SimWorld::new();
@@ -413,7 +414,8 @@ async fn a_memory_log_keeps_every_segment_its_process_wrote() {
                 manager.checkpoint().await.unwrap();
             }
             if checkpoint_after.unwrap_or(0) == n {
-                // Closed segments are normally synced in the background. From here on, those syncs hang.
+                // Make the background syncs of closed segments hang from here on, so that the later segments stay
+                // unsynced.
                 world.disk.inject("*/clicks-0*", Fault::HungSync);
             }
             write(&log, 2, &[n as u8; 300]);
@@ -422,7 +424,8 @@ async fn a_memory_log_keeps_every_segment_its_process_wrote() {
         let before = read_all(&log);
         assert!(log.segments().len() > 5, "it has rolled");
         drop((log, manager));
-        // A torn batch ends the log, and all later batches are dropped.
+        // The first restart must recover every batch. A batch is then corrupted, and the second restart must drop it
+        // and all later batches.
         for damaged in [false, true] {
             world.disk.heal_all();
             world.disk.kill();

@@ -9,7 +9,7 @@ use crate::support::{SimWorld, append, batch, key};
 
 const FSYNC: Durability = Durability::QuorumFsync;
 
-/// Returns the greatest age, in milliseconds, at which a record is still appended to the first record's segment.
+/// Returns the greatest age, in milliseconds, that the log's first segment reaches without being rolled.
 fn greatest_age(log: &Arc<PartitionLog>) -> i64 {
     let joins = |age: &i64| {
         append(log, batch(1, b"some value", 1000 + *age, None)).unwrap();

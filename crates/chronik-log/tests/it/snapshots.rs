@@ -179,7 +179,8 @@ async fn no_acknowledgement_waits_for_the_sync_of_a_large_snapshot() {
     }
     world.disk.inject("*.snapshot*", Fault::HungSync);
     for sequence in 1..=8 {
-        // Paused time advances once the housekeeper has prepared the journal files that a bypass needs.
+        // Wait for the housekeeper to prepare the journal files that the bypass needs. With tokio's clock paused, the
+        // sleep ends only once the housekeeper is idle.
         tokio::time::sleep(Duration::from_secs(1)).await;
         send(&log, 0, sequence, 8000);
         let durable = tokio::time::timeout(Duration::from_secs(60), manager.flush());
@@ -198,7 +199,7 @@ async fn snapshots_that_are_larger_than_segments_take_no_more_space_than_the_log
         send(&log, id, 0, 1);
     }
     fill(&manager, &log, 300).await;
-    // The newest snapshots are kept until a later one is synced.
+    // Allow for the newest snapshots in addition, because they are kept until a later snapshot is synced.
     let newest = 7 * 205 * 46;
     assert!(snapshot_bytes(&world) <= log.size_bytes() + newest);
 }

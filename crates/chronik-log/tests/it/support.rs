@@ -43,7 +43,8 @@ pub(crate) fn env(disk: Arc<dyn Disk>) -> Env {
 
 pub(crate) struct RealWorld {
     dir: tempfile::TempDir,
-    /// The manager that was opened last, whose tasks keep running after a test has dropped it.
+    /// The manager that was opened last. Its tasks keep running after a test has dropped it, so it is kept here to be
+    /// aborted before the next open.
     previous: Mutex<Option<LogManager>>,
 }
 
@@ -266,7 +267,8 @@ impl SimWorld {
         opened
     }
 
-    /// Removes the sync mark, so that a journal that has lost its end only looks torn.
+    /// Removes the file that records how far the journal was synced. Recovery then treats a journal that has lost its
+    /// end as torn rather than corrupt.
     pub(crate) fn remove_sync_mark(&self) {
         self.disk
             .remove_file(&Path::new(DIR).join("journal-synced"))

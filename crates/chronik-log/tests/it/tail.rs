@@ -69,7 +69,7 @@ async fn cached_reads_equal_the_file_through_rolls_truncations_and_overwrites() 
             continue;
         };
         hits += 1;
-        // This read comes first, because it starts at the file position that the cached read has remembered.
+        // Do this read before the others, so that it starts at the file position that `read_cached` has just stored.
         let rest = read_from(log, cached.next_offset);
         assert_eq!([&cached.batches[..], &rest].concat(), read_from(log, from));
         assert_eq!(cached, log.read(from, bytes_max, upto, false).unwrap());

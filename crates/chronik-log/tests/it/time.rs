@@ -88,7 +88,8 @@ async fn only_what_is_readable_is_found_whatever_the_order_of_timestamps() {
     manager.close().await.unwrap();
 }
 
-/// With `LogAppendTime`, all records of a batch have the same timestamp. Kafka also returns the first record.
+/// With `LogAppendTime`, all records of a batch have the same timestamp. The lookup returns the first of them, as in
+/// Kafka.
 #[tokio::test]
 async fn with_log_append_time_the_max_timestamp_is_at_the_first_record_of_its_batch() {
     let config = LogConfig {
@@ -186,7 +187,8 @@ async fn a_search_whose_segment_is_removed_finds_what_is_left() {
     assert_eq!(soon(found).await.unwrap(), Some(first));
 }
 
-/// After three restarts, the search holds the log's lock until it finishes, so it cannot be overtaken again.
+/// A search restarts when the log start offset moves. After three restarts it holds the log's lock until it finishes,
+/// so that it cannot be interrupted again.
 #[tokio::test]
 async fn a_search_finishes_even_if_the_log_start_keeps_moving() {
     let (_world, disk, _manager, log) = pausable_log().await;

@@ -184,8 +184,8 @@ pub(crate) fn read_batch(bytes: &[u8]) -> Option<Batch<'_>> {
     (batch_crc(&header[4..16], body) == crc).then_some(Batch { number, body })
 }
 
-/// The bytes up to the last one that is not zero. Most of a preallocated segment is zeros, so they are
-/// compared in blocks.
+/// Returns `bytes` without its trailing zeros. The zeros are stripped in blocks for speed, because they make up most of
+/// a preallocated segment.
 pub(crate) fn without_trailing_zeros(mut bytes: &[u8]) -> &[u8] {
     while let Some(shorter) = bytes.strip_suffix(&[0; 1024]) {
         bytes = shorter;

@@ -91,8 +91,8 @@ impl Memory {
         self.check_invariants();
     }
 
-    /// The invariants hold for any order of calls, because the callers of [`Self::push`] reject an entry that is out of
-    /// order.
+    /// Asserts that the entries are consecutive and that none is purged. No input can violate this, because the callers
+    /// of [`Self::push`] reject an entry that is out of order.
     fn check_invariants(&self) {
         let Some(((first, _), (last, _))) = self.entries.front().zip(self.entries.back()) else {
             return;

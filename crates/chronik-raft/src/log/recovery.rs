@@ -1,8 +1,8 @@
 //! Reads the segments at startup.
 //!
-//! Maintains I13: the log ends at the first incomplete batch, provided that this batch is in the last segment and no
-//! later batch follows it. The rest of the segment is then zeroed and synced before the log is used. A log that ends
-//! before its sync mark is rejected and left unchanged.
+//! Maintains I13: an incomplete batch is treated as the end of the log only if it is in the last segment and no later
+//! batch follows it. The rest of the segment is then zeroed and synced before the log is used. The sync mark records
+//! how many batches were synced. A log with fewer batches has lost data, so it is rejected and left unchanged.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use super::memory::Memory;
 use crate::error::RaftStartError;
 
 const SUFFIX: &str = ".raftlog";
-/// The file of the log's [`SyncMark`]. The mark is one more than the number of a synced batch that contains an entry or
-/// a vote.
+/// The name of the file that holds the log's [`SyncMark`], which records how far the log is known to be durable. Its
+/// value is the number of a synced batch plus one, and only batches with an entry or a vote advance it.
 pub(crate) const MARK_FILE: &str = "synced";
 
 /// A segment that contains items.
@@ -67,8 +67,9 @@ pub(crate) async fn recover(disk: &dyn Disk, dir: &Path) -> Result<Recovered, Ra
     }
 }
 
-/// Returns `None` after removing a last segment whose creation was never completed, and the caller reads again. The
-/// previous segment is then the tail, which must be writable because a full disk has no space for a new segment.
+/// Reads all segments. If the creation of the last segment was never completed, removes that segment and returns
+/// `None`, and the caller must call again. The second pass prepares the previous segment for appends, because a full
+/// disk would have no space for a new one.
 async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>, RaftStartError> {
     let paths = segments(disk, dir)?;
     let [synced] = SyncMark::read(disk, &dir.join(MARK_FILE)).unwrap_or([0]);
@@ -114,8 +115,8 @@ async fn read_segments(disk: &dyn Disk, dir: &Path) -> Result<Option<Recovered>,
         };
         items.extend(read.items);
         if last {
-            // After a failed sync, the page cache may hold pages that are marked clean but never reached the disk, so
-            // another sync would write nothing. The kept bytes are therefore rewritten before anything is appended.
+            // Rewrite the valid bytes before anything is appended. After a failed sync, the page cache may hold pages
+            // that are marked clean but never reached the disk, so a sync alone would not write them.
             let kept = usize::try_from(read.end)
                 .unwrap_or(usize::MAX)
                 .min(bytes.len());
@@ -228,8 +229,8 @@ fn index_of(item: &Item) -> Option<u64> {
     }
 }
 
-/// Replays the items. Segments whose entries were all purged may already be deleted, so the entries that the last purge
-/// covers are skipped from the beginning.
+/// Builds the in-memory log from the items. Purges are applied first, and purged entries are skipped, because the
+/// segments that held some of those entries may already be deleted.
 fn replay(dir: &Path, items: Vec<Item>) -> Result<Memory, RaftStartError> {
     let mut memory = Memory::default();
     for item in &items {
@@ -260,8 +261,8 @@ fn replay(dir: &Path, items: Vec<Item>) -> Result<Memory, RaftStartError> {
             }
         }
     }
-    // Purged entries were committed, so the committed index is at least the purged one. It is also limited to the last
-    // entry, because it may have become durable in a batch whose entries did not.
+    // Clamp the committed index. It cannot exceed the last entry, although the stored value may have become durable
+    // before the entries that it covers. It cannot be below the purged index, because purged entries were committed.
     memory.committed = memory.committed.min(memory.last()).max(memory.purged);
     Ok(memory)
 }

@@ -99,10 +99,10 @@ impl LogStore {
         })
     }
 
-    /// Makes the log continue after the latest snapshot. If the log lacks the snapshot's last entry, or has a different
-    /// entry at that index, its entries are discarded: the power was cut before they were purged, and the committed
-    /// ones are in the snapshot. Votes are not in the snapshot, but a vote is durable before any snapshot of its term.
-    /// So a log whose vote is older than the snapshot has lost data, and is rejected.
+    /// Reconciles the log with the latest snapshot at startup. If the log lacks the snapshot's last entry, or has a
+    /// different entry at that index, the power was cut before the log was purged. Its entries are then discarded,
+    /// which is safe because the snapshot contains the committed ones. Fails if the log's vote is from an earlier term
+    /// than the snapshot. A vote is made durable before any snapshot of its term, so such a log has lost data.
     pub(crate) async fn continue_after_snapshot(
         &mut self,
         dir: &Path,
@@ -130,7 +130,8 @@ impl LogStore {
             });
         }
         if is_old {
-            // A purge alone would keep the old entries that follow the snapshot's last entry.
+            // Truncate before purging, because a purge alone would keep the stale entries that follow the snapshot's
+            // last entry.
             let emptied = self.truncate_after(purged).await;
             emptied.map_err(io_error("write to", dir))?;
             let moved = self.purge(snapshot).await;

@@ -265,7 +265,8 @@ async fn what_a_failed_sync_left_in_the_page_cache_is_written_again_before_anyth
     assert_eq!(all(&log).await.len() as u64, kept + 1);
 }
 
-/// If the committed index survived without its batch, the old entries that the batch replaces would count as committed.
+/// A committed index must not survive a power cut without the rest of its batch. Otherwise, the old entries that the
+/// batch was replacing would count as committed.
 #[tokio::test(start_paused = true)]
 async fn a_torn_batch_leaves_no_committed_index_in_the_segment_it_began() {
     let mut left = std::collections::BTreeSet::new();

@@ -2,8 +2,8 @@
 //!
 //! The task takes all queued commands, writes them as one batch, syncs once, and only then notifies the waiting
 //! callers. A failed write or sync ends the process, because the state on disk is unknown afterwards. Segments are
-//! preallocated, and the last quarter of each is used only when the disk is too full for a new segment, so that
-//! elections and deletions still work then.
+//! preallocated, and are normally rolled when three quarters full. The last quarter is a reserve for when the disk is
+//! too full for a new segment, so that elections and deletions still work on a full disk.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -63,9 +63,9 @@ pub(crate) struct LogWriter {
     next_sequence: u64,
     state: State,
     committed_is_new: bool,
-    /// Truncations that are held back until an append or purge replaces the truncated entries. To install a snapshot,
-    /// Raft also truncates entries that this node has acknowledged and does not know to be committed. The log must keep
-    /// those entries until the snapshot is durable, which the purge signals.
+    /// Encoded truncations that are not written yet. They are written with the next append or purge. Before installing
+    /// a snapshot, Raft may truncate entries that this node has acknowledged but does not know to be committed. Those
+    /// entries must stay on disk until the snapshot is durable, and the purge comes only after that.
     truncations: Writer,
     mark: Arc<SyncMark<1>>,
 }
@@ -168,7 +168,8 @@ impl LogWriter {
                 last,
                 flushed,
             } => {
-                // Recovery skips entries in the purged range, so such an entry would be acknowledged and then lost.
+                // No entry may be appended in the purged range. Recovery skips that range, so the entry would be
+                // acknowledged and then lost.
                 assert!(
                     self.state
                         .purged
@@ -252,9 +253,10 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Begins a new segment with the durable state. The segment's first bytes are written with the next batch, and may
-    /// survive a power cut without that batch, so they must not reflect anything in it. Returns false if disk space or
-    /// a file descriptor is lacking; the batch then goes into the current segment.
+    /// Creates a new segment, and adds its header and a copy of the `durable` state to `bufs`. These bytes are written
+    /// together with the next batch, but may survive a power cut without it, so they must not include any of that
+    /// batch's changes. Returns false if there is no disk space or file descriptor for a new segment; the batch then
+    /// goes into the current segment.
     async fn roll(
         &mut self,
         len: u64,
@@ -283,7 +285,8 @@ impl LogWriter {
         let capacity = (first + len + self.segment_bytes / 4).max(self.segment_bytes);
         match file.allocate(capacity) {
             Err(error) if can_continue(&error) => {
-                // The file is removed durably, because recovery accepts a torn batch only in the last segment.
+                // Remove the new file durably before writing to the current segment continues. Recovery accepts a torn
+                // batch only in the last segment, so the current segment must remain the last.
                 drop(file);
                 self.env.disk.remove_file(&path)?;
                 self.env.disk.sync_dir(&self.dir).await?;
@@ -348,7 +351,8 @@ impl LogWriter {
                 return;
             };
             if let Err(error) = self.env.disk.remove_file(&segment.path) {
-                // The segment only takes disk space, and the next start tries again.
+                // A warning is enough, because the leftover segment only wastes disk space, and its removal is retried
+                // later.
                 tracing::warn!(
                     event = "metadata_segment_kept",
                     segment = segment.sequence,

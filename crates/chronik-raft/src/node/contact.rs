@@ -1,8 +1,8 @@
 //! The time of the last contact with the leader, and when each member was last caught up.
 //!
-//! openraft reports a member's matched index and its last response. For each member, the watcher also remembers the
-//! leader's log end at one earlier time. A member that reaches that log end counts as caught up at that time. So a
-//! member that keeps up under load always counts as recently caught up, unlike a member that has stopped. Out of scope:
+//! Under load, a member may never reach the leader's current log end. So for each member, the watcher task remembers
+//! the log end at one earlier time. Once the member reaches that log end, it counts as caught up at that time. A member
+//! that keeps up under load thus always counts as recently caught up, unlike a member that has stopped. Out of scope:
 //! timers; callers pass the time.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
-//! Isolates nodes from each other whose metadata logs have forked, for example after a voter was restored from an older
-//! copy of its disk.
+//! Detects nodes whose metadata logs have forked, and isolates them from each other. Logs can fork after a voter was
+//! restored from an older copy of its disk, for example.
 //!
-//! Such nodes accept no entry, snapshot or vote from each other, so neither deletes entries that only it has. A node
-//! whose history differs from that of a leader with a majority exits. Upholds invariant I4 (decision 0016).
+//! Nodes detect a fork by comparing their histories, which summarize their committed logs. Forked nodes accept no
+//! entry, snapshot or vote from each other, so neither loses the entries that only it has. A node exits if its history
+//! differs from that of a leader with a majority. Upholds invariant I4 (decision 0016).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -24,7 +25,8 @@ use crate::types::{LogId, Member};
 const CAUSE: &str = "a voter was put back to an older copy of its data directory, and an election without the newest \
                      entries followed";
 
-/// For how many election timeouts the last report of an unresponsive node can still make this node withhold votes.
+/// How long another node's reported history remains a reason to withhold votes, in election timeouts. After that the
+/// report expires, so that a node that is down cannot block elections.
 const REPORT_LEASES: u32 = 10;
 
 /// The histories that the other nodes have last reported.
@@ -43,9 +45,9 @@ struct Withheld {
 }
 
 impl Histories {
-    /// Records a withheld vote, and returns whether to log it. It is logged once, after the refusals have lasted for
-    /// `timeout`, because a node that resumes after a pause also refuses the queued requests of an election that is
-    /// already over.
+    /// Records that a vote was withheld, and returns whether to log a warning. Returns true only once, when votes have
+    /// been withheld for `timeout`. A short run of refusals is normal: a node that resumes after a pause refuses the
+    /// queued requests of an election that is already over.
     fn withhold(&mut self, entry: LogIndex, now: Instant, timeout: Duration) -> bool {
         self.withheld.take_if(|withheld| withheld.entry != entry);
         let withheld = self.withheld.get_or_insert(Withheld {
@@ -112,8 +114,9 @@ impl RaftNode {
         }
     }
 
-    /// Rejects a second leader in the same term, and a leader that would replace committed entries. Neither check needs
-    /// the leader's mark in the history, which a new leader has not committed yet.
+    /// Rejects an append from a second leader in the same term, or from a leader that would replace committed entries.
+    /// These checks detect a fork even while a new leader's history does not show it yet, because that leader has not
+    /// committed an entry of its own.
     pub(super) fn check_append(
         &self,
         from: Member,
@@ -148,7 +151,7 @@ impl RaftNode {
     /// Rejects a candidate that lacks entries that a third node has committed. This prevents a fork as long as that
     /// node is running.
     pub(super) fn check_candidate(&self, last: Option<LogId>) -> Result<(), RpcError> {
-        // Raft itself refuses a log that is behind this node's.
+        // No check is needed if the candidate's log is behind this node's, because Raft itself then refuses the vote.
         let Some(own) = self.history().filter(|_| last >= self.inner.log.last()) else {
             return Ok(());
         };
@@ -174,7 +177,8 @@ impl RaftNode {
         Err(RpcError::DivergedHistory)
     }
 
-    /// Requests the voters' histories while this node has no leader. A single node runs no timer for this.
+    /// Whenever this node has no leader, requests the other voters' histories, and exits if its own has forked from
+    /// that of a leader with a majority. In a single-node cluster it only waits for a second member, without a timer.
     pub(super) async fn compare_histories(self, network: Network) {
         let lease = self.inner.timing.election_max;
         let mut metrics = self.inner.raft.metrics();

@@ -13,7 +13,7 @@ use openraft::ChangeMembers;
 use super::RaftNode;
 use crate::types::{Address, Member};
 
-/// Added to the leader's lease, so that it has expired on every node.
+/// Extra time to wait after the leader's lease, so that the lease has expired on every node.
 const LEASE_MARGIN: Duration = Duration::from_millis(10);
 
 /// A membership change has failed, possibly after some of its steps.
@@ -45,7 +45,8 @@ impl RaftNode {
             if self.metrics().members.iter().any(|m| m.member == member) {
                 return Ok(());
             }
-            // A sole voter runs without ticks, because it sends no heartbeats.
+            // Enable openraft's timer, so that the new learner gets heartbeats. The timer is off while this node is the
+            // only member.
             self.inner.raft.runtime_config().tick(true);
             let added = self.inner.raft.add_learner(member, address, false);
             refused(self.seeded(added).await)
@@ -98,7 +99,8 @@ impl RaftNode {
                 .sleep_until(clock.now() + lease + stagger * rank)
                 .await;
             if *self.inner.leadership.borrow() == before {
-                // The watcher reports a stopped core.
+                // An error means that openraft's core has stopped. It is ignored here, because the watcher task handles
+                // that.
                 let _ = self.seeded(self.inner.raft.trigger().elect(true)).await;
             }
         })

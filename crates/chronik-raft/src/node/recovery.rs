@@ -18,10 +18,11 @@ use super::membership::MembershipError;
 use crate::types::{Address, Member, SnapshotMeta, StoredMembership, Vote};
 use crate::wire::{log_id, term_of};
 
-/// The number of terms to skip: more than the lost voters can have used without this node.
+/// The number of terms that a forced recovery skips. It is large enough to exceed any term that the lost voters may
+/// have reached without this node.
 const TERM_GAP: u64 = 1_000_000;
-/// The number of indexes to skip: more than the lost voters can have used. A broker epoch is the index of an entry, so
-/// the gap ensures that no broker epoch is assigned twice.
+/// The number of indexes that a forced recovery skips. It is large enough to exceed any index that the lost voters may
+/// have used. A broker epoch is the index of an entry, so the gap ensures that no broker epoch is assigned twice.
 const INDEX_GAP: u64 = 1_000_000_000;
 
 /// The last entry of a log. Of two logs, the one with the greater position is more complete.
@@ -33,7 +34,7 @@ pub struct LogPosition {
     pub index: LogIndex,
 }
 
-/// The quorum that continues a survivor's log.
+/// The state and the members with which [`RaftNode::force_quorum`] restarts the quorum from a surviving node's log.
 #[derive(Clone, Debug)]
 pub struct ForcedQuorum {
     /// The result of [`RaftNode::image_of_whole_log`].
@@ -84,7 +85,8 @@ impl RaftNode {
         image
     }
 
-    /// Replaces this node's log and voters. Returns the new index once it is durable; the election follows.
+    /// Replaces this node's log and voters with `quorum`. Returns the log's new last index once the change is durable.
+    /// Does not wait for a leader to be elected.
     pub fn force_quorum(
         &self,
         quorum: ForcedQuorum,
@@ -107,8 +109,8 @@ impl RaftNode {
                 },
                 snapshot: image.encode(),
             };
-            // openraft accepts snapshots only from another member, so the sender gets a directory id that no real
-            // directory has.
+            // The snapshot needs a made-up sender, because openraft accepts snapshots only from another member. Use
+            // this node's id with a directory id that no real directory has.
             let sender = Member {
                 directory_id: DirectoryId::new(Uuid::from_bytes([0xff; 16])),
                 ..self.member()

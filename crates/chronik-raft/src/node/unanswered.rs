@@ -1,10 +1,11 @@
 //! A Raft leader without timely responses from a majority stops its heartbeats.
 //!
-//! Such a leader cannot commit. Its heartbeats would prevent an election, for ever if it is too far from the other
-//! voters. They would also make the members that are cut off with it assume that they have a controller. So the leader
-//! probes the voters instead, until a majority responds promptly again. Voters that are down still get heartbeats,
-//! because they could return with old copies of their disks, and elect a leader unnoticed. That rules out openraft's
-//! `quorum_loss_probe_interval`. Maintains I12.
+//! Such a leader cannot commit, and its heartbeats do harm. They would prevent an election, for ever if the round trip
+//! to the other voters is too long. They would also make the members that are cut off with the leader assume that they
+//! have a controller. So the leader sends probes instead, until a majority responds promptly again. Voters that are
+//! down still get heartbeats: they could return with old copies of their disks, and would otherwise elect a second
+//! leader unnoticed. openraft's `quorum_loss_probe_interval` is not used, because it has no such exception. Maintains
+//! I12.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -32,7 +32,8 @@ pub(super) fn spawn(
     let (sender, receiver) = watch::channel(Leadership::default());
     let exit = options.env.exit.clone();
     let watched = watch_core(options.clone(), raft.clone(), sender, contact, stopping);
-    // Both watchers share one task, because every tick wakes both, and two tasks would also wake a second thread.
+    // Run both watchers in one task. Every openraft tick wakes both, and with two tasks it would wake a second thread
+    // as well.
     task::spawn_owner(&exit, "raft watcher", async {
         futures_util::future::join(watched, other_watcher).await;
     });
@@ -121,8 +122,9 @@ fn before(now: Instant, elapsed: Duration) -> Instant {
     Instant::from_nanos(now.as_nanos().saturating_sub(elapsed))
 }
 
-/// Triggers snapshots by bytes and time. openraft's own trigger counts entries, but metadata entries differ in size by
-/// five orders of magnitude. Runs until the log is closed.
+/// Triggers a snapshot once enough bytes were appended or enough time has passed. openraft's own trigger is not used,
+/// because it counts entries, and metadata entries differ in size by five orders of magnitude. Runs until the log is
+/// closed.
 async fn trigger_snapshots(options: RaftOptions, raft: Raft, mut written: watch::Receiver<u64>) {
     let clock = options.env.clock.clone();
     let limits = options.snapshots;

@@ -62,7 +62,8 @@ async fn a_log_without_aborts_has_no_transaction_index() {
     assert!(!view.may_have_aborted(Offset::ZERO));
 }
 
-/// Two segments; the first has a full block of index entries. One transaction stays open.
+/// Returns a node whose log has two segments and one open transaction. The first segment's transaction index has a full
+/// block of entries.
 async fn with_aborts() -> Node {
     let node = Node::new(small_segments()).await;
     node.write(1, "long", Abort);
@@ -168,7 +169,8 @@ async fn no_outcome_is_guessed_from_a_corrupt_marker_and_a_repair_restores_it() 
             let view = node.log.stable_view(node.log.offsets().log_end);
             let found = node.log.read_aborted(Offset::ZERO..Offset::new(2), view);
             assert!(matches!(found, Err(ReadError::UnknownOutcomes { .. })));
-            // The next snapshot records that its transactions are unverified.
+            // Append and restart, so that the second iteration starts from a new snapshot. That snapshot must record
+            // that its transactions are unverified.
             node.plain("more");
             node = node.restart().await;
         }

@@ -1,6 +1,5 @@
-//! Random transactions, truncations, deletions, compactions and power cuts. After each, the last
-//! stable offset and `read_committed` reads must agree with the batches that the log holds (I8), and
-//! so must the producers' sequences (I7).
+//! Runs random transactions, truncations, deletions, compactions and power cuts. After each, the batches in the log
+//! must agree with the last stable offset and `read_committed` reads (I8), and with the producers' sequences (I7).
 
 use std::collections::BTreeMap;
 
@@ -120,14 +119,15 @@ impl Coordinator {
     }
 }
 
-/// Syncs a `quorum-memory` log, because a power cut could otherwise bring back records whose removal was not synced. In
-/// a cluster, replication would remove them again, but the test's coordinator would not know their transactions.
+/// Syncs the log if it is `quorum-memory`, so that a power cut cannot bring back truncated records. In a cluster,
+/// replication would truncate such records again. Here they would remain, and the test's coordinator has forgotten
+/// their transactions.
 async fn sync_removals(node: &Node) -> bool {
     node.log.durability() == Durability::QuorumFsync || node.log.flush_to_disk().await.is_ok()
 }
 
-/// Runs `read` with the power cut postponed, because a background thread could otherwise trigger it meanwhile. Returns
-/// `None` if the power is already cut.
+/// Runs `read` while the scheduled power cut is suspended, so that a background thread cannot trigger the cut during
+/// the read. Returns `None` if the power is already cut.
 fn with_power<T>(node: &Node, read: impl FnOnce(&Node) -> T) -> Option<T> {
     let disk = &node.world.disk;
     let ops_left = disk.cancel_crash()?;

@@ -24,7 +24,8 @@ use crate::transport::NoTransport;
 use crate::types::{Address, Entry, Member, SnapshotMeta, StoredMembership};
 use crate::wire::log_id;
 
-/// Segments are so small that the log has several, and that the purge after an installation starts a new one.
+/// A segment size so small that the log has several segments, and that the purge after a snapshot installation starts a
+/// new one.
 const SEGMENT_BYTES: u64 = 280;
 
 /// Member 2 is the leader, and member 1 is a learner.
@@ -34,8 +35,8 @@ fn membership() -> Membership<Member, Address> {
     Membership::new(vec![voters], BTreeMap::from(nodes)).expect("valid")
 }
 
-/// The entries that the learner has acknowledged. The cluster has committed the first five, followed by different
-/// entries.
+/// Returns the ten entries that the learner has acknowledged. Only the first five were committed; the cluster has since
+/// replaced the rest.
 fn acknowledged() -> Vec<Entry> {
     let entry = |index| Entry {
         log_id: log_id(1, index),
