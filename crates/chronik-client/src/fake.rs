@@ -54,11 +54,12 @@ pub(crate) struct State {
     pub(crate) logs: BTreeMap<String, Vec<Vec<Bytes>>>,
     /// The partitions that have no leader.
     pub(crate) leaderless: BTreeSet<(String, usize)>,
-    /// A partition index that metadata assigns to a second broker, and that broker's closed port.
+    /// Simulates a stopped leader. Metadata reports that a second broker leads the partition with this index, and that
+    /// the broker listens on this port, which is closed.
     pub(crate) stopped_leader: Option<(usize, u16)>,
     pub(crate) connections: usize,
     pub(crate) requests: Vec<ApiKey>,
-    /// Whether a producer without state may start at a sequence other than 0.
+    /// Whether a producer that the partition has not seen before may start at a sequence number other than 0.
     pub(crate) accepts_any_first_sequence: bool,
     pub(crate) transactions: transactions::Transactions,
     next_producer_id: i64,

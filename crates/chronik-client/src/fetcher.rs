@@ -48,12 +48,13 @@ pub struct FetcherOptions {
     /// The maximum number of headers per record. A batch that exceeds it fails with [`BatchError::OverBudget`]. With a
     /// limit, each batch is decompressed twice.
     pub headers_max: Option<u32>,
-    /// With `read_committed`, a partition ends at its last stable offset, also for [`Start`] and [`Stop`].
+    /// The isolation level. With `read_committed`, the end of a partition is its last stable offset, including when
+    /// [`Start`] and [`Stop`] are resolved.
     pub isolation: IsolationLevel,
     /// Whether markers and aborted records are returned too. [`Fetcher::transaction`] tells them apart.
     pub shows_transactions: bool,
-    /// Whether a response fails with [`ClientError::AbortedList`] if Java's consumer and librdkafka would disagree on
-    /// which of its records are aborted.
+    /// Whether to check each response's list of aborted transactions. The fetch fails with [`ClientError::AbortedList`]
+    /// if Java's consumer and librdkafka would disagree on which records are aborted.
     pub checks_aborted_list: bool,
 }
 
@@ -100,7 +101,7 @@ pub enum Stop {
     Time(Timestamp),
 }
 
-/// A partition to read, with the start and the stop.
+/// A partition to read, and the positions at which reading starts and stops.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionRange {
     /// The topic.
@@ -146,7 +147,8 @@ impl FetchedRecord {
     }
 }
 
-/// The batch of a record that a transactional producer or its coordinator wrote.
+/// The transaction details of a record's batch. Only batches written by a transactional producer or by its coordinator
+/// have them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionalBatch {
     /// The producer's id.
@@ -229,8 +231,8 @@ impl Fetcher {
                         Stop::Offset(offset) => Some(offset),
                         _ => Some(stops[&range.partition]),
                     };
-                    // A start beyond the end is an error, because the partition would otherwise appear to be fully
-                    // read.
+                    // Fail if the start offset is beyond the end of the partition. Otherwise the partition would appear
+                    // to be fully read.
                     if range.stop == Stop::HighWatermark
                         && stop.is_some_and(|end| position > end)
                         && is_past_high_watermark(&client, range, position, isolation).await?
@@ -259,8 +261,8 @@ impl Fetcher {
         })
     }
 
-    /// Waits for the next record of any partition. Returns `None` once all partitions have reached their stop. It can
-    /// be called again after an error, which may then recur.
+    /// Waits for the next record of any partition. Returns `None` once all partitions have reached their stop offset.
+    /// The method may be called again after an error, although the same error may recur.
     pub async fn next(&mut self) -> Result<Option<FetchedRecord>, ClientError> {
         loop {
             if let Some(record) = self.take()? {
@@ -283,8 +285,8 @@ impl Fetcher {
                     for (topic, _) in self.cursors.keys() {
                         self.client.forget(topic);
                     }
-                    // Called once, not per partition: with three partitions on three nodes, three calls would rotate
-                    // back to the same node.
+                    // Switch to another node once per failure, not once per partition. Each call rotates to the next
+                    // node, so with three partitions on three nodes, three calls would end at the same node again.
                     self.client.prefer_another_node();
                     self.retry.again(error).await?;
                 }
@@ -373,7 +375,8 @@ impl Fetcher {
                     self.open = None;
                     return Err(error);
                 }
-                // The end of a batch may have been compacted away.
+                // The batch is exhausted. Advance to its end offset, because compaction may have removed its last
+                // records.
                 None => {
                     cursor.skip_to(Offset::new(records.header().next_offset()));
                     self.open = None;

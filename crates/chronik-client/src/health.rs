@@ -1,8 +1,9 @@
-//! What is wrong with a cluster, and why, computed from an [`Overview`]. The command line and the
-//! console share it.
+//! Diagnoses a cluster's problems and their causes from an [`Overview`]. Both the command line and the console use this
+//! module.
 //!
-//! The rules in this module use the responses that any Kafka cluster gives. The findings that the nodes have collected
-//! over time are added to their results. `chronik_findings::code` defines the severity of each finding.
+//! The rules in this module rely on responses that any Kafka cluster returns. Chronik nodes also collect findings of
+//! their own over time, and those are merged into the result. `chronik_findings::code` defines the severity of each
+//! finding.
 
 mod backup;
 mod backup_status;
@@ -48,7 +49,7 @@ const LAGGING_AFTER: Duration = Duration::from_secs(10);
 /// The problems and warnings of a cluster.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// The most severe first.
+    /// The findings, with the most severe first.
     pub findings: Vec<Finding>,
     /// The unhealthy partitions, the worst first.
     pub partitions: Vec<PartitionProblem>,
@@ -59,7 +60,8 @@ pub struct Health {
 pub enum State {
     /// There is no leader, or the leader cannot use its log, so both writes and reads fail.
     Offline,
-    /// The disk of the leader, or of a follower that `min.insync.replicas` needs, is full: writes are refused.
+    /// Writes are refused because a disk is full. The disk belongs either to the leader or to a follower that is needed
+    /// to meet `min.insync.replicas`.
     ReadOnly,
     /// Writes that wait for all in-sync replicas are refused.
     UnderMinIsr,
@@ -247,8 +249,8 @@ fn partition_counts(partitions: &[PartitionProblem]) -> impl Iterator<Item = Fin
     })
 }
 
-/// Names the nodes that did not report their findings. Nodes that are too old for that are left out, because the note
-/// about an unfinished upgrade already names them.
+/// Returns a finding for each node that did not report its own findings. Nodes whose version is too old to report them
+/// are skipped, because the note about an unfinished upgrade already names those nodes.
 fn missing_reports(overview: &Overview) -> impl Iterator<Item = Finding> {
     let reasons = overview.reported.unavailable.reasons();
     reasons
@@ -270,13 +272,15 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     }
     match &node.registered {
         Some(registered) if registered.fenced => problems.push("is fenced".to_owned()),
-        // After a restart the metadata still describes the node's previous process.
+        // Report the node's own reasons for not being ready even though it is unfenced. After a restart, the metadata
+        // still describes the node's previous process.
         Some(_) => problems.extend(
             node.not_ready
                 .iter()
                 .map(|why| format!("is not ready ({why})")),
         ),
-        // If no node reports a metadata image, the cluster is Apache Kafka, whose controllers need not be brokers.
+        // A missing registration is a problem only in a Chronik cluster, because Apache Kafka's controllers need not be
+        // brokers. The cluster is Apache Kafka if no node reports a metadata image.
         None if overview.is_chronik() => problems.push("has not registered".to_owned()),
         None => {}
     }
@@ -309,7 +313,8 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     };
     match replica.heard_ago {
         _ if id == quorum.leader => {}
-        // A newly elected controller has not heard from every node yet.
+        // The node reports recent contact with a leader, so this is not a problem: a newly elected controller may not
+        // have heard from every node yet.
         None if overview.has_heard_a_leader(id) => {}
         None => {
             let leader = quorum.leader;
@@ -397,7 +402,8 @@ fn missing(
     let stalled = overview
         .stalled_on_followers(topic, id, partition)
         .filter(|_| partition.min_isr <= Some(partition.isr.len()));
-    // If the leader is waiting for all of several followers, the leader itself is the likelier cause.
+    // Do not blame the followers if there are several in the ISR and the leader is waiting for all of them. In that
+    // case the leader itself is the likelier cause.
     let blamed_followers =
         stalled.filter(|nodes| nodes.len() == 1 || nodes.len() + 1 < partition.isr.len());
     let is_leader_stuck =
@@ -433,8 +439,8 @@ fn missing(
             {
                 "has stepped aside"
             }
-            // The last ISR member stays in the ISR while its node is down, and becomes leader again when the node
-            // returns.
+            // An ISR member is healthy only if the partition has a leader. Without a leader, it may be the last ISR
+            // member, which stays in the ISR while its node is down and becomes leader again when the node returns.
             None if in_sync && is_led => return None,
             None if partition.adding.contains(replica) => "is being added",
             None if is_led => "lags behind",
@@ -456,8 +462,8 @@ fn leader_candidates(partition: &ReplicatedPartition) -> Vec<NodeId> {
     }
 }
 
-/// The command for an unclean election, if the partition needs one; only an operator may request it. The command
-/// bootstraps from an unfenced replica.
+/// Returns the command line for an unclean election, if the partition needs one. Only an operator may request such an
+/// election. The command uses the address of an unfenced replica for `--bootstrap`.
 fn command(
     topic: &str,
     id: PartitionId,
@@ -496,7 +502,7 @@ impl Node {
         matches!(&self.image, Some(Ok(image)) if image.end.get() == 0)
     }
 
-    /// Whether the node failed to respond to this command.
+    /// Whether the node failed to respond when the overview was collected.
     pub const fn is_silent(&self) -> bool {
         matches!(self.image, Some(Err(_)))
     }
@@ -509,8 +515,8 @@ impl Node {
 }
 
 impl Overview {
-    /// A failure of this node that the metadata does not show: without a controller, no broker is fenced and no new
-    /// leader is elected.
+    /// Describes a failure of this node that the metadata does not show. This only happens while there is no
+    /// controller, because then no broker is fenced and no new leader is elected.
     fn undetected_failure(&self, node: &Node) -> Option<&'static str> {
         match &self.quorum {
             Ok(_) => None,
@@ -562,7 +568,8 @@ impl Overview {
         ago.is_some_and(|ago| ago <= UNRESPONSIVE_AFTER)
     }
 
-    /// The node whose clock the others are compared with, and how far that clock is ahead of this machine's.
+    /// Returns the node whose clock is the reference for the other nodes, and the number of milliseconds by which that
+    /// clock is ahead of this machine's.
     fn reference_clock(&self) -> Option<(NodeId, i64)> {
         let leader = self.quorum.as_ref().ok().map(|quorum| quorum.leader);
         let ids = leader.into_iter().chain(self.nodes.keys().copied());

@@ -70,13 +70,15 @@ impl Progress<'_> {
             return self.reported_lag;
         }
         let end = self.end()?;
-        // The start is requested separately, so it may be ahead of the end.
+        // Clamp the start to the end. The two offsets come from separate requests, so the start may be ahead of the
+        // end.
         let start = self.bounds?.start.map(|start| start.min(end));
         let next = self.committed.max(start)?;
         Some(end.get().saturating_sub(next.get()))
     }
 
-    /// A share group gets its start offset with the first fetch, and has no lag before.
+    /// Whether this is a share group that has not fetched from the partition yet. A share group gets its start offset
+    /// on its first fetch, and has no lag until then.
     fn is_unstarted(&self) -> bool {
         self.is_shared && self.committed.is_none()
     }

@@ -3,8 +3,9 @@
 //! [`Connection`] talks to one node, and [`Client`] to a cluster; [`Producer`], [`TransactionalProducer`] and
 //! [`Fetcher`] write and read on top of it. Sockets come from `chronik-io` and time from tokio, so the same code runs
 //! under simulation. Nothing here depends on hash order, and only TLS, SCRAM and the member id of a [`ShareConsumer`]
-//! use random numbers. The client maintains I14 for the server's responses: frames, arrays and uncompressed batches are
-//! bounded. [`Membership`] has the requests of a group member. Out of scope: a consumer that rebalances by itself.
+//! use random numbers. The client bounds the size of frames, arrays and uncompressed batches in the server's responses
+//! (invariant I14). [`Membership`] sends the requests of a consumer group member. Out of scope: a consumer that
+//! rebalances by itself.
 
 mod backoff;
 mod client;

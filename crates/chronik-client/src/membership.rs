@@ -76,7 +76,7 @@ impl Generation {
 }
 
 impl Membership {
-    /// The versions that a member sends. Every Kafka since 3.0 supports them.
+    /// The API versions that a member uses in its requests. Every Kafka release since 3.0 supports them.
     pub const API_VERSIONS: [(ApiKey, i16); 7] = [
         (ApiKey::FindCoordinator, FIND_COORDINATOR),
         (ApiKey::JoinGroup, JOIN_GROUP),
@@ -292,7 +292,7 @@ impl Membership {
         })
     }
 
-    /// Commits the offsets of the next records to read.
+    /// Commits offsets for the group. Each offset is that of the next record to read in its partition.
     pub fn commit<'a>(
         &'a self,
         coordinator: &'a Connection,

@@ -26,7 +26,8 @@ impl Pool {
         }
     }
 
-    /// Returns a connection to the node that advertises `addr`. It was open when last checked.
+    /// Returns a connection to the node that advertises `addr`. The connection was open when it was last checked, but
+    /// may have closed since.
     pub(crate) async fn get(&self, addr: &str) -> Result<Connection, ClientError> {
         self.connect(addr, true).await
     }

@@ -3,11 +3,12 @@
 //! ```text
 //! send ─► budget of bytes ─► the partition's lane ─► batch ─► window of 1..=5 in flight ─► Delivery
 //! ```
+//! A lane is the task that sends the records of one partition.
 //! Guarantees, per partition: records are written in the order of the calls to `send`, and with
 //! idempotence no retry writes a record twice. A failure reports whether the record may have been
 //! written anyway. Without idempotence and with more than one batch in flight, retries may reorder
 //! or duplicate batches, as in Kafka.
-//! Absent, unless `splits_batches` is set: splitting a batch that the server rejects as too large.
+//! A batch that the server rejects as too large is split only if `splits_batches` is set.
 
 mod lane;
 mod partitioner;
@@ -68,8 +69,9 @@ pub struct ProducerOptions {
     pub codec: Codec,
     /// The uncompressed size at which a batch is full.
     pub batch_bytes: usize,
-    /// Whether a batch that is too large for its topic is split. If so, a batch that is larger than any that the
-    /// partition has accepted must be acknowledged before the next is sent.
+    /// Whether to split and resend a batch that the broker rejects as too large. If set, the producer waits for the
+    /// acknowledgement of any batch that is larger than the largest one the partition has accepted, and only then sends
+    /// the next batch. This keeps the records in order.
     pub splits_batches: bool,
     /// How long a batch waits for more records.
     pub linger: Duration,
@@ -279,7 +281,8 @@ impl Producer {
         }
     }
 
-    /// Continues with a new id or epoch, from sequence 0, on the same connections. The caller flushes first.
+    /// Switches to a new producer id or epoch. Sequence numbers restart at 0, and the connections are kept. The caller
+    /// must flush the producer first.
     pub(crate) fn renew(&mut self, identity: ProducerIdentity) {
         self.lanes.lock().clear();
         self.core = Arc::new(Core {
@@ -344,7 +347,8 @@ impl Producer {
     fn open_lane(&self, topic: &str, partition: PartitionId) -> mpsc::UnboundedSender<Queued> {
         let (sender, records) = mpsc::unbounded_channel();
         let lane = Lane::new(Arc::clone(&self.core), topic, partition, records);
-        // A panic in the lane drops the senders of all its results, so each `Delivery` fails.
+        // If the lane task panics, record the failure. The panic also drops the result channels of the lane's records,
+        // so each of their `Delivery` futures fails.
         let core = Arc::clone(&self.core);
         let on_panic = move || core.record_failure(&ClientError::Stopped);
         drop(task::spawn_isolated(lane.run(), on_panic));

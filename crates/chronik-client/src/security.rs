@@ -1,7 +1,8 @@
 //! How a connection is encrypted and authenticated.
 //!
 //! Passwords and tokens are [`Secret`]s, which have no `Display`, and whose `Debug` hides the text. Out of scope:
-//! Kerberos; and reading files or environment variables and fetching OAuth tokens, which the caller does.
+//! Kerberos, reading files or environment variables, and fetching OAuth tokens. The caller reads the credentials and
+//! fetches the tokens.
 
 mod error;
 pub(crate) mod scram;
@@ -19,7 +20,7 @@ pub use scram::ScramMechanism;
 /// The security settings of a connection. The default is plaintext without a login.
 #[derive(Clone, Default)]
 pub struct Security {
-    /// The trusted certificates, and the client's own for mutual TLS.
+    /// The TLS configuration: the trusted certificates and, for mutual TLS, the client's own certificate.
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// The SASL login.
     pub sasl: Option<Sasl>,
@@ -81,7 +82,7 @@ pub enum Sasl {
 
 /// Signs a login for one broker.
 pub trait HostSigner: fmt::Debug + Send + Sync {
-    /// The message for a login that begins now.
+    /// Returns the signed message for a login, beginning now, to the broker at `host`.
     fn sign<'a>(&'a self, host: &'a str) -> BoxFuture<'a, Result<Secret, TokenError>>;
 }
 

@@ -4,7 +4,8 @@
 //! heartbeat task ─► assignment ─ by leader ─► ShareFetch (one per session) ─► poll ─► accept
 //!                                                 ▲──────── acknowledgements ──────────┘
 //! ```
-//! Guarantees: only [`ShareConsumer::accept`] accepts records; the rest of a poll's are released.
+//! Guarantees: records are accepted only through [`ShareConsumer::accept`]. All other records that a
+//! poll returned are released.
 //! Each session has its own connection, so the broker releases the records of a dropped session.
 //! Out of scope: rejecting records, renewing locks, retrying acknowledgements.
 
@@ -45,8 +46,9 @@ struct Identity {
 pub enum Acquire {
     /// About this many records from each leader, in whole batches. All leaders are read concurrently.
     About(u32),
-    /// At most this many records, from one leader at a time. This suits a caller that stops early, because every
-    /// released record counts towards its delivery limit. ShareFetch v1 still acquires whole batches.
+    /// At most this many records, from one leader at a time. Use this if the caller may stop early: surplus records
+    /// would be released, and each release counts towards a record's delivery limit. With ShareFetch v1, whole batches
+    /// are still acquired.
     AtMost(u32),
 }
 
@@ -146,14 +148,16 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the acknowledgements of the last poll now. Fails if accepted records may be delivered again.
+    /// Sends the acknowledgements of the last poll now. An error means that the accepted records may be delivered
+    /// again.
     pub fn commit(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let polled = self.polled.take();
             let Some(session) = polled.and_then(|leader| self.idle.remove(&leader)) else {
                 return Ok(());
             };
-            // `receive` takes the next response from any leader, so the other in-flight requests are removed meanwhile.
+            // Take the other in-flight requests out of the queue temporarily. `receive` returns the first response to
+            // any request, and here it must wait for this acknowledgement.
             let others = std::mem::take(&mut self.flights);
             self.flights.push_back(session.acknowledge(&self.identity));
             let received = self.receive().await;
@@ -163,14 +167,15 @@ impl ShareConsumer {
         })
     }
 
-    /// Takes the error of an acknowledgement that failed since the last call. Its accepted records may be delivered
-    /// again.
+    /// Takes the error of an acknowledgement that failed since the last call. The records that the acknowledgement
+    /// accepted may be delivered again.
     pub fn take_acknowledgement_error(&mut self) -> Option<ClientError> {
         self.acknowledgement_error.take()
     }
 
-    /// Sends the last acknowledgements, releases all other records and leaves the group, each within
-    /// `timeout`. Fails if accepted records may be delivered again.
+    /// Closes the sessions and then leaves the group, allowing `timeout` for each of the two steps. Closing sends the
+    /// last acknowledgements and releases all other records. An error means that accepted records may be delivered
+    /// again.
     pub fn close(mut self, timeout: Duration) -> BoxFuture<'static, Result<(), ClientError>> {
         Box::pin(async move {
             let closing = async {
@@ -178,7 +183,8 @@ impl ShareConsumer {
                     while let Some((_, session)) = self.idle.pop_first() {
                         self.flights.push_back(session.close(&self.identity));
                     }
-                    // Only failed acknowledgements matter now, and `receive` stores their error.
+                    // Ignore the result: only failed acknowledgements matter when closing, and `receive` stores their
+                    // error in `acknowledgement_error`.
                     let _ = self.receive().await;
                 }
             };
@@ -209,7 +215,8 @@ impl ShareConsumer {
         self.client.prefer_another_node();
     }
 
-    /// Sends the next request of every idle session. A failure does not delay the other leaders.
+    /// Sends the next request of every idle session. If one leader fails, the requests to the other leaders are still
+    /// sent before the error is returned.
     async fn send_requests(&mut self, acquire: Acquire) -> Result<(), ClientError> {
         let mut outcome = Ok(());
         let mut wanted = BTreeMap::<String, BTreeSet<Key>>::new();
@@ -224,8 +231,8 @@ impl ShareConsumer {
         for (leader, session) in std::mem::take(&mut self.idle) {
             match wanted.get(&leader) {
                 None => self.flights.push_back(session.close(&self.identity)),
-                // A ShareFetch also fetches every partition that it acknowledges, so all of these must still be wanted
-                // from this leader.
+                // Attach the acknowledgements to a ShareFetch only if all their partitions are still to be read from
+                // this leader, because a ShareFetch also fetches every partition that it acknowledges.
                 Some(keys) if session.acquired.is_within(keys) && is_parallel => {
                     let flight = session.fetch(&self.identity, keys, acquire);
                     self.flights.push_back(flight);

@@ -5,9 +5,10 @@
 //!                                 └─ a failure ─► Abortable ─ abort ─┘
 //! any state ─ a coordinator rejects the epoch ─► Fenced
 //! ```
-//! A transaction commits only if all its records and offsets were acknowledged. Transaction protocol
-//! V1 bumps the epoch (KIP-360) in two cases: after a failure, because sequence numbers may have a
-//! gap, and after an EndTxn without a response, which could arrive late and end the next transaction.
+//! A transaction commits only if all its records and offsets were acknowledged. In transaction
+//! protocol V1, the producer bumps its epoch (KIP-360) after a failure, because the sequence numbers
+//! may have a gap. It also bumps the epoch after an EndTxn that got no response, because that request
+//! could arrive late and end the next transaction.
 //! Out of scope: choosing partitions, and two-phase commit (KIP-939).
 
 mod error;
@@ -161,8 +162,8 @@ impl TransactionalProducer {
         self.session.protocol
     }
 
-    /// Adds partitions to the transaction in one request, whereas [`Self::send`] would send one request per partition.
-    /// Protocol V2 needs no request.
+    /// Adds several partitions to the transaction with a single request. Without this call, [`Self::send`] adds them
+    /// with one request per partition. Does nothing in protocol V2, which adds partitions implicitly.
     pub fn add_partitions<'a>(
         &'a mut self,
         partitions: &'a [(String, PartitionId)],
@@ -183,7 +184,8 @@ impl TransactionalProducer {
         })
     }
 
-    /// Queues a record. If its [`Delivery`] fails, the commit fails too, so the caller may drop the `Delivery`.
+    /// Queues a record in the current transaction. The caller may drop the returned [`Delivery`], because the commit
+    /// fails if any record has failed.
     pub async fn send(
         &mut self,
         topic: &str,
@@ -261,8 +263,9 @@ impl TransactionalProducer {
                 Ok(())
             }
             State::Open => match self.producer.failure() {
-                // A leader rejects the epoch both of a fenced producer and after a transaction timeout. The abort
-                // reveals which of the two happened.
+                // Require an abort even if the partition leader rejected the producer epoch. The leader returns that
+                // error both to a fenced producer and after a transaction timeout, and only the result of the abort
+                // shows which of the two happened.
                 Some(cause) => Err(self.require_abort(cause)),
                 None => Ok(()),
             },
@@ -303,7 +306,8 @@ impl TransactionalProducer {
             (Ok(None), _) => {
                 self.needs_epoch_bump |= is_in_doubt || self.producer.failure().is_some()
             }
-            // No AddPartitionsToTxn took effect, so there was nothing to abort.
+            // Treat the abort as successful: no AddPartitionsToTxn took effect, so the coordinator had no transaction
+            // to abort.
             (Err(cause), TransactionResult::Abort) if is_empty && has_invalid_state(&cause) => {
                 self.needs_epoch_bump = true;
             }

@@ -1,4 +1,5 @@
-//! The header of a record batch (format v2) as the log needs it: positions, producer, timestamps.
+//! Parses and rewrites the header of a record batch (format v2). Only the fields that the log needs are read, such as
+//! the offsets, the producer and the timestamps.
 //!
 //! ```text
 //!  0 base offset i64   8 length i32   12 leader epoch i32   16 magic i8   17 crc u32

@@ -1,9 +1,9 @@
 //! The node's memory and threads for decompression and compression (decision 0015).
 //!
-//! Maintains I14. The size of a batch's records is known only once they are decompressed. So the pool has three lanes
-//! with increasing limits: a job starts in the first lane that it may fit in, and restarts in the next if it exceeds
-//! that lane's limits. Each lane has its own memory and queue. A decompression bomb therefore ends up in the last lane,
-//! and delays the jobs of another lane only until it reaches that lane's limit.
+//! Maintains invariant I14. The size of a batch's records is known only once they are decompressed, so the pool has
+//! three lanes with increasing limits. Each lane has its own memory and its own queue. A job starts in the smallest
+//! lane that it might fit in, and restarts in the next lane if it exceeds the limits. A decompression bomb therefore
+//! ends up in the last lane. It occupies a smaller lane only until it reaches that lane's limit.
 //!
 //! Memory is held only while a job runs, and jobs run to completion without an await. In simulation they run on the
 //! caller's thread, so no job ever waits.
@@ -21,10 +21,11 @@ const INLINE_BYTES: usize = 256 << 10;
 /// The most bytes that a job may decompress in the first lane, and in the second lane.
 const SMALL_BYTES: usize = 4 << 20;
 const LARGE_BYTES: usize = 64 << 20;
-/// The most requests that may wait for the last lane. Each one holds request memory that other requests need.
+/// The maximum number of requests that may wait for the last lane. The queue is bounded because each waiting request
+/// holds request memory that other requests need.
 const LAST_LANE_QUEUE_MAX: usize = 16;
-/// A job in the last lane runs alone and may use this multiple of the pool's size. With the default budget, that covers
-/// the largest zstd window of 128 MiB.
+/// The memory limit of a job in the last lane, as a multiple of the pool's size. That lane runs only one job at a time.
+/// With the default pool size, the limit is enough for the largest zstd window, which is 128 MiB.
 const OVERDRAFT: usize = 5;
 /// The lower bound of the memory limit in the last lane. It is enough for compression at any level.
 const OVERDRAFT_BYTES_MIN: usize = 16 << 20;
@@ -42,7 +43,8 @@ struct Lane {
     /// One permit per byte.
     memory: Arc<Semaphore>,
     total: usize,
-    /// Every job reserves at least this, which limits the lane's threads.
+    /// The minimum number of bytes that a job reserves. It limits how many jobs, and so how many threads, run in the
+    /// lane at once.
     reservation_min: usize,
     /// The limits of one job.
     limits: CodecLimits,
@@ -55,7 +57,7 @@ struct Lane {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CodecPoolBusy;
 
-/// Counts a request in a lane's queue until it is dropped.
+/// A guard for a request that waits in a lane's queue. Dropping it decrements the queue length.
 struct Queued<'a>(&'a AtomicUsize);
 
 impl Drop for Queued<'_> {
@@ -105,7 +107,8 @@ impl CodecPool {
         demand: CodecDemand,
         job: impl FnOnce(CodecLimits) -> Result<T, BatchError>,
     ) -> Option<Result<T, BatchError>> {
-        // At a compression ratio of four to one, a larger input would exceed the limit and be decompressed twice.
+        // Do not try large inputs inline. At a compression ratio of four to one they would exceed the inline limit, and
+        // would have to be decompressed again on another thread.
         if demand.work_bytes > INLINE_BYTES / 4 {
             return None;
         }
@@ -118,8 +121,8 @@ impl CodecPool {
         Some(job(limits)).filter(|result| !is_over_budget(result))
     }
 
-    /// Runs a job on a blocking thread, once for each lane that it tries. It fails with
-    /// [`BatchError::OverBudget`] only if it exceeds the last lane's memory.
+    /// Runs a job on a blocking thread. If the job exceeds a lane's limits, it is run again in the next lane. Fails
+    /// with [`BatchError::OverBudget`] only if the job exceeds the last lane's memory.
     pub async fn run<T: Send + 'static>(
         &self,
         demand: CodecDemand,
@@ -128,8 +131,8 @@ impl CodecPool {
     ) -> Result<Result<T, BatchError>, CodecPoolBusy> {
         let pool = self.clone();
         let job = Arc::new(job);
-        // A connection does not poll its request while it writes to a slow client. The job therefore runs in its own
-        // task, or memory granted during that time would be withheld from other jobs.
+        // Run the job in its own task, because a connection does not poll its request while it writes to a slow client.
+        // Otherwise, memory granted to the job during such a write would stay unused and unavailable to other jobs.
         task::detached(async move {
             for lane in pool.lanes_for(demand) {
                 let (permits, limits) = lane.grant(demand);

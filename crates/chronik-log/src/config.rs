@@ -79,31 +79,34 @@ pub struct LogManagerOptions {
     pub journal_files_max: usize,
     /// The most payload bytes of one journal frame (a record larger than this has its own frame).
     pub journal_frame_bytes_max: usize,
-    /// If one log has at least this many bytes in a group commit, they bypass the journal; `None` journals everything.
-    /// On a saturated device, the threshold can drop to a sixteenth of this.
+    /// The threshold for bypassing the journal. If one log has at least this many bytes in a group commit, those bytes
+    /// are not written to the journal. With `None`, everything is journaled. On a saturated device, the threshold can
+    /// drop to a sixteenth of this value.
     pub bypass_bytes: Option<u64>,
     /// The size to which the journal may grow to absorb bursts; `None` disables burst absorption.
     pub burst_bytes: Option<u64>,
     /// The write rate from which the journal treats the load as a burst.
     pub burst_bytes_per_second: u64,
-    /// Journaled bytes after which a checkpoint begins, except in a burst.
+    /// The number of bytes written to the journal after which a checkpoint begins. It does not apply while the journal
+    /// absorbs a burst.
     pub checkpoint_bytes: u64,
     /// [`crate::LogManager::wait_for_journal_space`] waits while more than this many bytes are queued for the journal.
     pub pending_bytes_max: u64,
-    /// After this much idle time, the writer adds a frame that records the last group commit as durable.
+    /// After the journal has been idle for this long, its writer adds a frame that records the last group commit as
+    /// durable.
     pub idle_cover: Duration,
     /// The maximum number of open log files, apart from those that must stay open.
     pub open_files_max: usize,
-    /// An append counts as recent, and so as still in the page cache, until this many more bytes are appended on the
-    /// whole node. The tail cache gets a sixteenth of this size.
+    /// How long appended data counts as recent, measured in bytes appended on the whole node since then. Recent data is
+    /// assumed to be still in the page cache. The tail cache's size is a sixteenth of this value.
     pub recent_bytes: u64,
-    /// Whether recovery rebuilds a log from its own files if the journal cannot prove that the log is complete. Records
-    /// may then be missing.
+    /// Whether recovery salvages a log that the journal cannot prove to be complete. Salvaging rebuilds the log from
+    /// its own files, so records may be missing afterwards.
     pub salvages: bool,
     /// After this many bytes are appended to a log, a checkpoint also writes its indexes and a producer snapshot.
     pub index_sync_bytes: u64,
-    /// The step size in which a file is truncated before it is unlinked. On a real disk this is a multiple of the page
-    /// cache's largest folio, which is 2 MiB with 4 KiB pages.
+    /// A file is deleted by truncating it in steps of this many bytes and then unlinking it. On a real disk, the value
+    /// is a multiple of the page cache's largest folio, which is 2 MiB with 4 KiB pages.
     pub delete_step_bytes: u64,
     /// Bytes of the [`crate::CodecPool`].
     pub codec_memory_bytes: usize,
@@ -113,7 +116,8 @@ pub struct LogManagerOptions {
     pub recovery_threads: usize,
     /// Whether the cleaner runs automatically. Otherwise it runs only when [`crate::LogManager::clean`] is called.
     pub cleaner_enable: bool,
-    /// `producer.id.expiration.check.interval.ms`: no producer of a recovered log expires for this long.
+    /// `producer.id.expiration.check.interval.ms`: the grace period after a log is recovered, during which none of its
+    /// producers expires.
     pub producer_grace: Duration,
     /// The disk space that a compaction, or the journal file written by a recovery, must leave free.
     pub cleaner_free_bytes_min: u64,

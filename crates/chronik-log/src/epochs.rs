@@ -22,9 +22,9 @@ pub(crate) struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// Records that `epoch` starts at `start`, unless it has started earlier. Entries that never got a record are
-    /// replaced, even those of later epochs, because their leader wrote nothing and another leader did. Returns whether
-    /// the entries changed.
+    /// Records that `epoch` starts at `start`, unless the epoch has started earlier. Existing entries that start at or
+    /// after `start` are removed, even if their epoch is higher: the leader of such an epoch wrote no record, and
+    /// another leader has now written at that offset. Returns whether the entries changed.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if self.entries.last() == Some(&(epoch, start)) {
             return false;
@@ -95,7 +95,8 @@ impl LeaderEpochs {
         true
     }
 
-    /// Makes the entries agree with a repaired batch, because they may have been rebuilt while that batch was corrupt.
+    /// Corrects the entries to agree with the epoch of a repaired batch. They can be wrong if they were rebuilt from
+    /// the log while that batch was corrupt. Returns whether they changed.
     pub(crate) fn correct(&mut self, batch: &Header) -> bool {
         let epoch = batch.leader_epoch;
         let base = batch.base_offset;

@@ -360,7 +360,8 @@ pub enum ReadError {
         /// The log end offset (exclusive).
         log_end: Offset,
     },
-    /// Corrupt batches may have held the markers of transactions in the range.
+    /// The outcome of some transactions in the range is unknown, because their commit or abort markers may have been in
+    /// corrupt batches.
     UnknownOutcomes {
         /// The partition's directory.
         path: PathBuf,

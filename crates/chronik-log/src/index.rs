@@ -65,7 +65,7 @@ impl Entry for OffsetEntry {
 /// The greatest timestamp up to an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TimeEntry {
-    /// Milliseconds.
+    /// The timestamp, in milliseconds.
     pub(crate) timestamp: i64,
     /// The last offset of the batch with this timestamp, relative to the segment's base.
     pub(crate) relative: u32,
@@ -199,7 +199,7 @@ impl<E: Entry> Index<E> {
         self.dirty || self.cut || !self.tail.is_empty()
     }
 
-    /// Opens the file, and creates it if the index has no entries.
+    /// Opens the index file. The file is created if it does not exist, which is the case for an index without entries.
     pub(crate) fn whole_file(&self, disk: &dyn Disk) -> Result<Arc<dyn File>, FileError> {
         disk.open(&self.path, OpenMode::CreateOrOpen)
             .map_err(|e| FileError::new("open", &self.path, e))
@@ -213,7 +213,8 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// Marks the index as synced. The caller must sync the file, and ends the process if that fails.
+    /// Marks the index as synced, without syncing it. The caller must sync the file, and must end the process if that
+    /// sync fails.
     pub(crate) fn set_clean(&mut self) {
         self.dirty = false;
         self.cut = false;
@@ -257,7 +258,7 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// All entries that the file still has, and the tail.
+    /// Returns all entries: those that can be read from the file, followed by those in the in-memory tail.
     pub(crate) fn entries(&self, disk: &dyn Disk) -> Result<Vec<E>, FileError> {
         let len = usize::try_from(self.written * E::BYTES as u64).unwrap_or(0);
         let file = open_if_exists(disk, &self.path, OpenMode::Read)?;
@@ -305,8 +306,8 @@ impl<E: Entry> Index<E> {
         disk: &dyn Disk,
         predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
-        // Startup searches for the end of every segment. Checking the cached last entry first avoids reading each index
-        // file.
+        // Check the cached last entry first. At startup the last entry of every segment is looked up, and the cache
+        // avoids reading each index file for that.
         let last = self.last.filter(&predicate);
         match last.or_else(|| self.last_in_tail(&predicate)) {
             Some(entry) => Ok(Some(entry)),

@@ -56,10 +56,11 @@ pub struct Inspection {
     pub files: usize,
     /// The first corruption in each corrupt file.
     pub damage: Vec<Damage>,
-    /// The files that a crash has left incomplete, and whose missing part is not needed at startup.
+    /// The files that a crash has left incomplete. They do not count as corrupt, because startup does not need the
+    /// missing part.
     pub incomplete: Vec<PathBuf>,
-    /// The compacted logs that have gaps between their segments, but no valid list of the gaps that compaction has
-    /// left.
+    /// The compacted logs whose offset gaps between segments could not be verified. These logs have no valid list of
+    /// the gaps that compaction created.
     pub unverified: BTreeSet<PathBuf>,
 }
 
@@ -129,7 +130,7 @@ fn inspect_file(
         return Ok(());
     }
     let dir = path.parent().unwrap_or(path);
-    // The metadata log's snapshots have a different format.
+    // Skip the metadata log's snapshots, because their format differs from that of producer snapshots.
     if suffix == "snapshot" && dir.ends_with("metadata") {
         return Ok(());
     }

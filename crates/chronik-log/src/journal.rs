@@ -1,5 +1,5 @@
-//! The node's journal: one sequential stream of every partition's operations, so that one sync makes a whole group
-//! commit of appends durable, whatever the number of partitions.
+//! The node's journal: one sequential stream that holds the operations of all partitions. A single sync therefore makes
+//! a whole group commit of appends durable, however many partitions it covers.
 //!
 //! - [`record`]: one operation of one partition, with its bytes.
 //! - [`frame`]: the on-disk unit of a group commit: sequence, length, checksum, "durable up to".
@@ -9,9 +9,10 @@
 //! - [`queue`]: collects operations while the previous group commit is being synced.
 //! - [`scan`]: reads the journal after a crash.
 //!
-//! Maintains I1 (an acknowledgement follows the sync) and I13 (a hole below "durable up to" is corruption, as is an end
-//! before the sync mark; anything else is a torn tail). `docs/format.md` has the byte layout. Out of scope: the task
-//! that writes the journal, which is in `manager/journal_writer.rs`.
+//! Maintains invariants I1 and I13. I1: a write is acknowledged only after its sync. I13: corruption is distinguished
+//! from a torn tail. The journal is corrupt if a frame is missing that a later frame's "durable up to" field covers, or
+//! if the journal ends before the sync mark. Any other unreadable end is a torn tail. `docs/format.md` has the byte
+//! layout. Out of scope: the task that writes the journal, which is in `manager/journal_writer.rs`.
 
 pub(crate) mod file;
 pub(crate) mod files;

@@ -197,8 +197,8 @@ impl PartitionLog {
         }
     }
 
-    /// Waits until everything below `upto` (exclusive) is durable, or the log is deleted. The
-    /// server uses the listener; this is for tools and tests.
+    /// Waits until everything below `upto` (exclusive) is durable, or the log is deleted. This method is for tools and
+    /// tests. The server is notified through the log manager's listener instead.
     pub async fn durable(&self, upto: Offset) {
         loop {
             let offsets = self.offsets();
@@ -226,7 +226,7 @@ impl PartitionLog {
         self.lock().gate == Gate::Deleted
     }
 
-    /// Whether the log is out of use, so that no checkpoint will cover its operations.
+    /// Whether the log is deleted or offline. No checkpoint will cover the operations of such a log.
     pub(crate) fn is_out_of_use(&self) -> bool {
         matches!(self.lock().gate, Gate::Deleted | Gate::Offline)
     }
@@ -236,7 +236,8 @@ impl PartitionLog {
         operation <= self.lock().journal.journaled_covered
     }
 
-    /// Whether a checkpoint has synced the records below `end`, as far as the log still has them.
+    /// Whether a checkpoint has synced all records below `end`. If the log now ends before `end`, only the records up
+    /// to the log end count.
     pub(crate) fn is_synced_below(&self, end: Offset) -> bool {
         let state = self.lock();
         state.checkpoints.journaled_point.offset >= end.min(state.log_end)
@@ -254,7 +255,7 @@ impl PartitionLog {
         self.shared.housekeeper.is_busy() && self.shared.journal.files.is_low_on_space()
     }
 
-    /// Whether appends of any log of this node wait for their sync.
+    /// Whether any log on this node has appends that are waiting for a journal sync.
     #[must_use]
     pub fn is_journal_busy(&self) -> bool {
         self.shared.journal.queue.pending_bytes() > 0
@@ -372,7 +373,8 @@ impl PartitionLog {
         }
     }
 
-    /// Called by the journal writer just before it puts a record into a frame.
+    /// Records that `operation` is being written to the journal, and stores the latest such number in a state record.
+    /// The journal writer calls this just before it puts a record into a frame.
     pub(crate) fn note_written(&self, operation: u64, record: &mut Record) {
         let before = self.written.fetch_max(operation, Ordering::Relaxed);
         assert!(
@@ -497,8 +499,9 @@ impl State {
             .checked_sub(1)
     }
 
-    /// Whether the segment that ends at `next` is below the current recovery point, the journaled one, and the producer
-    /// snapshot that a restart would load.
+    /// Whether a restart would not need to replay the segment that ends at offset `next`. The segment must be below
+    /// both the in-memory and the journaled recovery point, and be covered by the producer snapshot that a restart
+    /// would load.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
         below(self.checkpoints.recovery_point.segment)

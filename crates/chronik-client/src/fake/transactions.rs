@@ -1,4 +1,5 @@
-//! The fake's coordinators. They accept every request, and keep no state of a transaction.
+//! The fake node's transaction and group coordinators. They accept every request and do not track the state of
+//! transactions.
 
 use std::collections::BTreeMap;
 

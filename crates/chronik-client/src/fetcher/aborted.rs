@@ -2,7 +2,7 @@
 //!
 //! The response lists the producer and first offset of each aborted transaction. As in Kafka's consumer, the producer's
 //! transactional batches are aborted from that offset up to its next abort marker. librdkafka interprets the list
-//! differently, so its interpretation is also available for checks that compare the two.
+//! differently. This module also implements librdkafka's interpretation, so that the two can be compared.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -53,8 +53,8 @@ impl Cursor {
         }
     }
 
-    /// Advances past a batch that is not decoded. The offsets before it count as missing, and so do its own if it is
-    /// empty.
+    /// Advances past a batch without decoding it. Any gap before the batch is recorded as missing. If the batch is
+    /// empty, its own offsets are recorded as missing too.
     pub(super) fn pass(&mut self, header: &BatchHeader) {
         self.skip_to(Offset::new(if header.count == 0 {
             header.next_offset()

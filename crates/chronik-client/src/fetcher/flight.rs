@@ -53,7 +53,8 @@ pub(super) async fn first(flights: &mut [InFlightFetch]) -> (usize, FetchResult)
 }
 
 impl Fetcher {
-    /// Sends a fetch to every node that leads a partition in need of data and has no fetch in flight.
+    /// Sends a fetch to each node that leads a partition whose buffered data is used up. Skips nodes that already have
+    /// a fetch in flight.
     pub(super) fn send_fetches(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let mut nodes: BTreeMap<String, Vec<(Key, Leader)>> = BTreeMap::new();
@@ -64,7 +65,7 @@ impl Fetcher {
             for (key, _) in needing_fetch {
                 let leader = match self.client.leader(&key.0, key.1).await {
                     Ok(leader) => leader,
-                    // The other partitions are read meanwhile.
+                    // Skip this partition for now, because other partitions can be read while its leader is unknown.
                     Err(_) if !self.flights.is_empty() || !nodes.is_empty() => continue,
                     Err(error) => return Err(error),
                 };
@@ -78,8 +79,9 @@ impl Fetcher {
                 let connection = match self.pool.get(&addr).await {
                     Ok(connection) => connection,
                     Err(error @ ClientError::Security { .. }) => return Err(error),
-                    // The other partitions are read meanwhile. The metadata must be refreshed, or a stopped broker
-                    // would remain the cached leader for as long as the other fetches succeed.
+                    // Skip this broker for now and keep reading the other partitions. Mark the metadata as stale,
+                    // because a stopped broker would otherwise remain the cached leader for as long as the other
+                    // fetches succeed.
                     Err(_) if !self.flights.is_empty() => {
                         let topics: BTreeSet<_> =
                             requested.iter().map(|(key, _)| &key.0).collect_btree();
@@ -252,7 +254,8 @@ fn split(records: &Bytes) -> Result<Vec<(chronik_protocol::BatchHeader, Bytes)>,
         found.push((header, records.slice(start..start + header.size())));
     }
     if found.is_empty() && !records.is_empty() {
-        // The server always sends the first batch in full, however large it is.
+        // Data without a single complete batch is an error, because the server always sends the first batch in full,
+        // however large it is.
         return Err(BatchError::Truncated {
             needed: records.len() + 1,
             left: records.len(),

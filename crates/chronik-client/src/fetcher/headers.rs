@@ -1,5 +1,5 @@
-//! Counts the headers of records before they are decoded, because a header of two bytes on the wire takes 64 bytes in
-//! memory.
+//! Enforces the limit on headers per record before the records are decoded. Decoding first would be too costly, because
+//! a header of two bytes on the wire takes 64 bytes in memory.
 
 use chronik_protocol::{BatchError, BatchHeader, Codec, CodecLimits, recompress};
 

@@ -17,7 +17,8 @@ pub(super) fn findings(operations: &Operations) -> impl Iterator<Item = Finding>
     problems.chain(warnings.map(|finding| finding.with_severity(Severity::Warning)))
 }
 
-/// Reports the responding nodes that have no store, if other nodes have one or tiered topics need one.
+/// Reports each responding node that has no backup store, provided that another node has a store or that tiered topics
+/// need one.
 fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> {
     let nodes = operations.nodes.iter();
     let is_used = !operations.tiered_topics.is_empty()
@@ -33,8 +34,8 @@ pub(super) fn backup_warnings(operations: &Operations) -> Vec<String> {
     warnings.collect()
 }
 
-/// Reports the nodes whose backup lags or fails, that write to different stores, or that lack the store that tiered
-/// topics need.
+/// Describes the problems of the backup: a node's backup lags or fails, the nodes write to different stores, a node has
+/// a shorter restore window than the others, or a node has no store although tiered topics need one.
 pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
     let tiered = &operations.tiered_topics;
     let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());

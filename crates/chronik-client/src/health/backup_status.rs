@@ -208,7 +208,7 @@ impl<'a> NodeReport<'a> {
     }
 }
 
-/// A new restore window with which the backup deletes more than before.
+/// A requested restore window that is shorter than the current one, so that more data would be deleted from the backup.
 pub struct ShorterWindow<'a> {
     /// The backup state of the node that currently has the shortest window.
     pub backup: &'a NodeBackup,
@@ -217,7 +217,7 @@ pub struct ShorterWindow<'a> {
 }
 
 impl<'a> ShorterWindow<'a> {
-    /// The name of the window's setting.
+    /// The name of the setting that configures the restore window.
     pub const SETTING: &'static str = "chronik.remote.restore.window.ms";
 
     /// Returns `None` if there is no backup, or if the window does not become shorter.

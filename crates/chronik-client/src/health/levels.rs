@@ -34,7 +34,7 @@ impl Levels {
         }
     }
 
-    /// Names the nodes that keep the cluster from the newest level.
+    /// Returns a message that names the nodes which prevent the upgrade to the newest level, or `None` if no node does.
     pub fn obstacle(&self) -> Option<String> {
         let nodes = self.held_back_by.iter().map(ToString::to_string);
         let nodes = nodes.collect::<Vec<_>>().join(",");

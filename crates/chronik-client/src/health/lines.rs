@@ -1,15 +1,15 @@
-//! Renders the status's findings as lines of text.
+//! Renders the findings of the cluster status as lines of text.
 
 use chronik_findings::{Finding, Severity};
 
 use super::Health;
 
-/// The maximum number of lines for the findings of one code that the nodes report.
+/// The maximum number of node-reported findings that are printed for one finding code. The rest are only counted.
 const LINES_MAX: usize = 5;
 
 impl Health {
-    /// The lines for the findings of one severity. A finding of the status's own rules is printed as its cause. One
-    /// that a node has reported also gets its remedy and its code.
+    /// Returns the lines of text for the findings of one severity. A finding from this crate's health rules is printed
+    /// as its cause alone. A finding that a node reported is printed with its remedy and its code as well.
     pub fn lines(&self, severity: Severity) -> Vec<String> {
         let findings: Vec<_> = self
             .findings

@@ -1,4 +1,5 @@
-//! Reports faulty links between nodes, and the nodes that have stepped aside or are cut off from the controller.
+//! Reports faulty links between nodes, nodes that are cut off from the controller, and nodes that have stepped aside. A
+//! node that has stepped aside is a leader or ISR member only where a partition needs it.
 
 use chronik_findings::{Finding, Severity, code};
 use chronik_types::{AsideCause, NodeId};
@@ -6,8 +7,8 @@ use chronik_types::{AsideCause, NodeId};
 use super::{Node, Overview, cluster_finding};
 use crate::FaultyLink;
 
-/// The maximum number of links named in the text, because a failed zone breaks too many to read. The JSON output lists
-/// all of them.
+/// The maximum number of faulty links that the text output lists. The failure of a whole zone breaks more links than a
+/// user can read through. The JSON output lists all of them.
 const LINKS_NAMED: usize = 12;
 
 impl Overview {
@@ -28,7 +29,8 @@ impl Overview {
         self.nodes.keys().all(|id| self.image_of(*id).is_some())
     }
 
-    /// Whether a controller gets the node's heartbeats.
+    /// Whether the node is unfenced while a controller is active, which means that the controller receives the node's
+    /// heartbeats.
     fn is_serving(&self, node: &Node) -> bool {
         self.quorum.is_ok()
             && node
@@ -37,7 +39,7 @@ impl Overview {
                 .is_some_and(|registered| !registered.fenced)
     }
 
-    /// Whether a node is active in its cluster but does not respond to this command, although other nodes respond at
+    /// Whether the node is active in its cluster but is unreachable from this client, although other nodes respond at
     /// their advertised addresses.
     pub(super) fn is_lost_to_clients(&self, node: &Node) -> bool {
         node.is_silent() && node.not_ready.is_none() && self.is_serving(node) && self.is_chronik()

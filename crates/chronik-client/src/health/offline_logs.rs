@@ -1,4 +1,4 @@
-//! The next step for offline partitions whose replicas are running, but cannot open their logs.
+//! Advises the operator what to do about offline partitions whose replicas are running but cannot open their logs.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use chronik_types::words::some_of;
 use super::cluster_finding;
 use super::{Overview, PartitionProblem, State};
 
-/// Returns `None` unless a log that cannot be opened keeps a partition offline.
+/// Returns a finding with the operator's next step. Returns `None` unless a partition is offline because a replica's
+/// log cannot be opened.
 pub(super) fn next_step(partitions: &[PartitionProblem], overview: &Overview) -> Option<Finding> {
     let is_running = |id: &NodeId| {
         let registered = overview

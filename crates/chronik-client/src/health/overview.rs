@@ -32,14 +32,15 @@ pub struct Overview {
     pub topics: BTreeMap<String, ReplicatedTopic>,
     /// The bootstrap addresses at which a node of another cluster responds, each with that cluster's id.
     pub foreign_addresses: BTreeMap<String, String>,
-    /// The cluster's operations, or `None` if no responding node runs a release that can describe them.
+    /// The state of administrative operations such as drains, replica moves and upgrades. It is `None` if no responding
+    /// node runs a release that can describe them.
     pub operations: Option<Operations>,
     /// The open transactions of the partitions that could be checked.
     pub transactions: Vec<OpenTransaction>,
     pub tables: TablesStatus,
     /// The findings that the nodes report themselves.
     pub reported: Reported,
-    /// This machine's time.
+    /// This machine's wall-clock time when the overview was taken.
     pub taken_at: Timestamp,
 }
 
@@ -57,7 +58,7 @@ pub struct Node {
     pub disk: Option<NodeDisk>,
     /// The partitions whose logs are offline on this node.
     pub offline: Partitions,
-    /// The share groups that have a fault in writing their dead letters.
+    /// The share groups that fail to write to their dead-letter topic.
     pub dead_letter_faults: Vec<ShareDelivery>,
 }
 
@@ -75,7 +76,8 @@ impl Overview {
         format_error: ErrorFormatter,
     ) -> Result<Self, ClientError> {
         let quorum = match client.describe_quorum().await {
-            // This error is returned, because the cluster would otherwise appear to have no controller.
+            // Fail on an authorization error. If it were treated like other quorum errors, the cluster would appear to
+            // have no controller.
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(error);
             }
@@ -108,7 +110,8 @@ impl Overview {
         let responding = responding.filter_map(|node| Some(&node.registered.as_ref()?.addr));
         let mut addresses: Vec<_> = responding.collect();
         addresses.sort_by_key(|addr| Some(*addr) != leader.as_ref());
-        // The advertised addresses may be unreachable from here.
+        // If no node responded, fall back to the bootstrap addresses, because the advertised addresses may be
+        // unreachable from this machine.
         if nodes.values().all(Node::is_silent) {
             addresses.extend(
                 bootstrap
@@ -128,7 +131,8 @@ impl Overview {
         let reported = Box::pin(client.findings_of(responding, None)).await;
         for replica in quorum.iter().flat_map(|quorum| &quorum.replicas) {
             let node = nodes.entry(replica.node).or_default();
-            // A node with a new data directory is listed twice. The entry that the controller has heard from is used.
+            // The quorum lists a node twice if the node has a new data directory. Prefer the entry that the controller
+            // has heard from.
             let is_heard = |known: &QuorumReplica| known.heard_ago.is_some();
             if !node.replica.as_ref().is_some_and(is_heard) {
                 node.replica = Some(replica.clone());
@@ -165,7 +169,8 @@ type NodesAndTopics = (
     BTreeMap<String, ReplicatedTopic>,
 );
 
-/// The quorum from the first node that knows a leader.
+/// Requests the quorum's description from all nodes concurrently, and returns it from the first node that knows a
+/// leader.
 async fn quorum_of_any(
     client: &Client,
     nodes: &BTreeMap<NodeId, RegisteredNode>,
@@ -196,7 +201,8 @@ async fn newest(client: &Client, leader: Option<&str>) -> Option<NodesAndTopics>
     Some((nodes, topics))
 }
 
-/// A cluster without `__transaction_state` has never had a transaction, so its partitions are not queried.
+/// Returns the cluster's open transactions. The partitions are not queried if `__transaction_state` does not exist,
+/// because the cluster has then never had a transaction.
 async fn open_transactions(
     client: &Client,
     topics: &BTreeMap<String, ReplicatedTopic>,
@@ -206,12 +212,13 @@ async fn open_transactions(
     }
     match tokio::time::timeout(RESPONSE_TIMEOUT, client.open_transactions(None)).await {
         Ok(Ok(found)) => found.open,
-        // A node that does not respond is reported separately.
+        // Ignore the failure, because a separate finding reports any node that does not respond.
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }
 
-/// The operations from the first of these nodes that describes them.
+/// Queries these addresses in order for the state of the cluster's operations, and returns the first successful
+/// response.
 async fn operations(client: &Client, addresses: &[&String]) -> Option<Operations> {
     let first = async {
         for addr in addresses {
@@ -257,14 +264,16 @@ async fn foreign_addresses(
         let addr = addr.clone();
         requests.spawn(async move {
             let other = tokio::time::timeout(RESPONSE_TIMEOUT, other_cluster(&client, &addr)).await;
-            // An address that does not respond is not reported, because other bootstrap addresses were given too.
+            // Ignore an address that does not respond, because the cluster was reached through another bootstrap
+            // address.
             Some((addr, other.ok()?.ok()??))
         });
     }
     requests.join_all().await.into_iter().flatten().collect()
 }
 
-/// The cluster of the node at an address, if it is not the one that the client is connected to.
+/// Returns the cluster id of the node at `addr`, or `None` if the node belongs to the cluster that the client is
+/// connected to.
 async fn other_cluster(client: &Client, addr: &str) -> Result<Option<String>, ClientError> {
     match client.connection(addr).await {
         Err(ClientError::WrongBroker {
@@ -276,7 +285,8 @@ async fn other_cluster(client: &Client, addr: &str) -> Result<Option<String>, Cl
     }
 }
 
-/// The partitions that a node leads or is out of sync for. If the node has an offline log, it is among these.
+/// Returns the partitions to check for offline logs on a node: those that it leads, and those where its replica is not
+/// in the ISR. Any offline log of the node is among them.
 fn partitions_to_check(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partitions {
     let mut found = Partitions::new();
     for (name, topic) in topics {
@@ -306,7 +316,8 @@ async fn query_node(
     let outcome = async {
         node.foreign_cluster_id = other_cluster(client, &addr).await?;
         if node.foreign_cluster_id.is_none() {
-            // This reason remains if the requests time out, as they can while a node opens many partitions.
+            // Set a provisional reason for not being ready. It stays in place if the next request times out, which can
+            // happen while a node opens many partitions.
             node.not_ready = Some("it accepts connections but does not respond".to_owned());
             // A server other than Chronik reports no metadata image.
             let image = client.node_image(&addr).await?;
@@ -322,7 +333,8 @@ async fn query_node(
     let failed = match outcome {
         Ok(Ok(())) => return node,
         Ok(Err(error)) => {
-            // An error, such as a missing permission, says nothing about readiness.
+            // Clear the provisional reason, because an error such as a missing permission says nothing about the node's
+            // readiness.
             node.not_ready.take_if(|_| node.image.is_none());
             format_error(&error)
         }

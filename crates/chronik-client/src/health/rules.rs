@@ -1,4 +1,5 @@
-//! The short rules of the status. Each returns its findings, whose cause is a complete line of text.
+//! The simpler rules of the cluster status. Each rule returns its findings, and the cause of each finding is a complete
+//! line of text.
 
 use std::time::Duration;
 
@@ -85,7 +86,8 @@ pub(super) fn unregistered_nodes(overview: &Overview) -> Vec<Finding> {
     nodes.map(finding).collect()
 }
 
-/// Reports the age of the metadata shown, because without a controller no broker is fenced or unfenced.
+/// Reports how old the displayed metadata is while there is no controller. The metadata may be stale then, because no
+/// broker is fenced or unfenced without a controller.
 pub(super) fn last_contact(overview: &Overview) -> Finding {
     let nodes = overview.nodes.keys();
     let contacts = nodes.filter_map(|id| overview.image_of(*id)?.contact_ago);
@@ -124,8 +126,8 @@ pub(super) fn unreplicated_topics(overview: &Overview) -> Option<Finding> {
     })
 }
 
-/// Reports the nodes whose clocks differ from the controller's, or else from the clock of the first node that reported
-/// its time.
+/// Reports the nodes whose clocks differ from the reference clock. The reference is the controller's clock or, if that
+/// is unknown, the clock of the first node that reported its time.
 pub(super) fn clock_skews(overview: &Overview) -> Vec<Finding> {
     let Some((reference, _)) = overview.reference_clock() else {
         return Vec::new();

@@ -19,8 +19,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// A node's state as a broker. Without a controller no broker is fenced, so the state then depends on whether the
-    /// node responds to this command.
+    /// Returns a node's state as a broker. Without a controller, a failed broker is not fenced, so the state then
+    /// depends on whether the node responded when the overview was taken.
     pub fn state(&self, node: &Node) -> &'static str {
         let has_controller = self.overview.quorum.is_ok();
         match &node.registered {
@@ -174,7 +174,7 @@ pub fn moved_bytes(moves: &[MoveProgress]) -> (u64, u64) {
 }
 
 impl PartitionProblem {
-    /// An item of `unhealthy_partitions`.
+    /// This partition as an element of `unhealthy_partitions` in the JSON output.
     pub fn json(&self) -> json::UnhealthyPartition<'_> {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect::<Vec<_>>();
         let missing = self.missing.iter();

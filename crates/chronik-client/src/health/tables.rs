@@ -11,7 +11,8 @@ use serde::{Serialize, Serializer};
 
 use super::cluster_finding;
 
-/// How long a gap causes a warning. The table keeps its record of the gap for longer.
+/// How long a gap in a table's offsets causes a warning after it was found. The table itself keeps its record of the
+/// gap for longer.
 const GAP_WARNING_MS: i64 = 86_400_000;
 
 /// The tables that a user may describe, at one moment.
@@ -34,7 +35,7 @@ pub struct TablesStatus {
     pub(super) findings: Vec<Finding>,
 }
 
-/// One table. A figure is `None` until its writer knows it.
+/// The status of one Iceberg table. A numeric field is `None` until the node that writes the table knows its value.
 #[derive(Clone, Debug, Serialize)]
 pub struct TableStatus {
     /// The table's topic.
@@ -49,21 +50,24 @@ pub struct TableStatus {
     pub rows: Option<i64>,
     /// The rows that were written with a `kafka_error`.
     pub bad_rows: Option<i64>,
-    /// The number of committed offsets that the table lacked in the writer's latest round.
+    /// The number of committed offsets that the table still lacked the last time its writer updated it.
     pub lag_offsets: Option<i64>,
-    /// The table has every record that was committed longer ago than this.
+    /// The table's lag in milliseconds. The table contains every record that was committed longer ago than this.
     pub lag_ms: Option<i64>,
     /// The commit time of the table's newest version.
     pub committed_ms: Option<i64>,
     /// The reason, if the table is failing or stopped.
     pub error: Option<String>,
-    /// The error of the latest maintenance: a merge, a removal of expired rows or a sweep. Rows are still added.
+    /// The error of the latest maintenance task: a merge, a removal of expired rows or a sweep. Such an error does not
+    /// stop new rows from being added.
     pub upkeep_error: Option<String>,
     /// The most recent gaps.
     pub gaps: Vec<Gap>,
-    /// The additional columns of fields that have changed. Other rows have the same field in an earlier column.
+    /// The extra columns that were added for fields whose definition changed. Each such field is in its original column
+    /// in some rows, and in the extra column in others.
     pub second_columns: Vec<SecondColumn>,
-    /// When the old files with erased rows expire, or `None` once the last such file is deleted.
+    /// The time at which the old files that still contain erased rows expire, or `None` once the last such file is
+    /// deleted.
     pub erased_until_ms: Option<i64>,
     /// For a stopped table, the id of the former topic whose rows it holds.
     #[serde(skip)]
@@ -73,7 +77,8 @@ pub struct TableStatus {
     pub is_imported: bool,
 }
 
-/// An offset range that was found when a table's position was outside its topic's log.
+/// A range of offsets in which a table and its topic differ. It is recorded when the table's read position is found to
+/// be outside the topic's log.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gap {
     partition: i32,
@@ -106,7 +111,8 @@ pub enum TableState {
     Waiting,
     /// Writing has failed, and is being retried.
     Failing,
-    /// The table has the rows of a former topic, and needs `chronik table resume`.
+    /// The table holds the rows of an earlier topic with the same name. Writing is stopped until an operator runs
+    /// `chronik table resume`.
     Stopped,
     /// The table's writer does not respond.
     Unknown,
@@ -194,7 +200,8 @@ impl TablesStatus {
             status.check_tables(now);
         }
         for finding in &status.findings {
-            // A silent writer is only a note for the cluster, because it may be unreachable only from this machine.
+            // The table status lists notes as problems. A writer that does not respond is only a note in the cluster
+            // status, because it may be unreachable from this machine alone.
             let lines = match finding.severity {
                 Severity::Problem | Severity::Note => &mut status.problems,
                 Severity::Warning => &mut status.warnings,
@@ -274,7 +281,8 @@ fn warning(cause: String) -> Finding {
     cluster_finding(code::TABLE_FAILING, cause).with_severity(Severity::Warning)
 }
 
-/// Lists the first few errors and summarizes the rest, because one outage fails every table, each with its own message.
+/// Returns a finding for each of the first few table errors, and one finding that summarizes the rest. The limit is
+/// needed because a single outage makes every table fail, each with its own message.
 fn first_errors(
     tables: &[TableStatus],
     severity: Severity,

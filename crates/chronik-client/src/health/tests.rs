@@ -186,7 +186,7 @@ fn add_voter_is_advised_only_if_no_running_node_is_being_promoted() {
     let promoted = warning([&[], &[], &[1, 2, 3]]);
     let expected = "controller; node 3 is being promoted to a voter";
     assert!(promoted.ends_with(expected), "{promoted}");
-    // Node 3 does not list itself, and node 4 does not run.
+    // No node is being promoted: node 3 does not list itself as an intended voter, and node 4 is not running.
     let advised = warning([&[1, 2, 3, 4], &[1, 2, 3], &[]]);
     assert!(advised.contains("add-voter"), "{advised}");
 }
@@ -486,7 +486,7 @@ fn metadata_lag_is_computed_from_the_nodes_own_image_if_it_responds() {
 
 #[test]
 fn a_hanging_transaction_is_a_problem_and_a_long_one_a_note() {
-    // A transaction that no coordinator has started is hanging.
+    // In this test, a transaction without a start time is unknown to the coordinators, and so counts as hanging.
     let open = |(partition, started): (i32, Option<i64>)| OpenTransaction {
         topic: "orders".to_owned(),
         partition: PartitionId::new(partition),

@@ -45,7 +45,7 @@ impl Voters {
     }
 }
 
-/// Warns if several nodes depend on a quorum that tolerates no failure even with all voters running.
+/// Warns if a cluster of several nodes has so few voters that its quorum cannot tolerate a single failure.
 pub(super) fn single_point_of_failure(overview: &Overview) -> Option<Finding> {
     let voters = Voters::of(overview)?.count;
     let nodes = overview.nodes.values();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An assignor that the Java client and librdkafka have too.
+/// A partition assignor. The Java client and librdkafka support each of these assignors too.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Assignor {
     /// Each subscriber of a topic gets a contiguous range of its partitions.

@@ -1,7 +1,7 @@
 //! The requests of a member in the consumer protocol (KIP-848).
 //!
-//! Every heartbeat carries the subscription and the owned partitions, so every response carries the
-//! assignment. The member epoch takes the place of the generation in [`Membership::commit`].
+//! Every heartbeat includes the member's subscription and owned partitions, so that the coordinator includes the
+//! assignment in every response. Pass the member epoch as the `generation` argument of [`Membership::commit`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -93,7 +93,8 @@ impl Client {
         group: &'a str,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
-            // The probe is a leave request of an unknown member, which does not change the group.
+            // Probe the protocol with a leave request for an unknown member, because such a request does not change the
+            // group.
             let request = m::ConsumerGroupHeartbeatRequest {
                 group_id: group.into(),
                 member_id: new_member_id(),

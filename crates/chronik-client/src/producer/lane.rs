@@ -8,10 +8,10 @@
 //! ```
 //! Responses are handled only from the front of the window. With idempotence, a batch keeps its
 //! sequence number across retries. Once a batch has failed permanently, the broker can never accept
-//! the later sequence numbers, so all later batches in flight fail too and the lane gets a new id.
-//! A transactional lane cannot change its producer id, so it fails every later record.
-//! All batches in flight use one connection: a broker without state for the producer accepts any
-//! sequence, so a batch must not overtake an earlier one.
+//! the later sequence numbers. All later batches in flight therefore fail too, and the lane gets a
+//! new producer id. A transactional lane cannot change its producer id, so it fails every later record.
+//! All batches in flight use one connection, so that no batch overtakes an earlier one. The broker
+//! may not detect such reordering: it accepts any sequence number from a producer that it does not know.
 
 use std::collections::VecDeque;
 use std::future::{Future, ready};
@@ -45,7 +45,7 @@ struct InFlightBatch {
     batch: Bytes,
     waiting: Vec<PendingRecord>,
     created: Instant,
-    /// Whether an attempt ended without showing if the batch was written.
+    /// Whether the batch may be in the log already, because an earlier attempt ended with an unknown outcome.
     maybe_written: bool,
     response_future: ResponseFuture,
 }
@@ -119,8 +119,8 @@ impl Lane {
         }
     }
 
-    /// Whether another batch may be sent. None may follow a batch that could be split, because it would be written
-    /// before that batch's records.
+    /// Whether another batch may be sent now. No batch may follow one that could still be split, because the later
+    /// batch would overtake the resent records.
     fn can_send_batch(&self) -> bool {
         let options = &self.core.options;
         let may_be_split = |flight: &InFlightBatch| {
@@ -140,7 +140,7 @@ impl Lane {
         {
             self.add(&mut builder, &mut waiting, record);
         }
-        // A record that did not fit is the first of the next batch.
+        // If a record did not fit into this batch, put it back at the front so that it starts the next batch.
         if let Some(record) = self.held.pop_front() {
             earlier.push_front(record);
         }
@@ -397,7 +397,8 @@ impl Lane {
     }
 
     fn fail(&self, waiting: Vec<PendingRecord>, cause: &ClientError, maybe_written: bool) {
-        // The failure is recorded before the permits are released, so that a commit sees it after its flush.
+        // Record the failure before the records' buffer permits are released. A commit waits for those permits when it
+        // flushes, and must then see the failure.
         self.core.record_failure(cause);
         for pending in waiting {
             let cause = cause.clone();
@@ -413,7 +414,7 @@ impl Lane {
         tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "sending again");
         let mut left = VecDeque::new();
         for (index, mut flight) in std::mem::take(&mut self.window).into_iter().enumerate() {
-            // The first batch's response was already consumed: it is `error`.
+            // Do not await the first batch's response again: it was already received, and is `error`.
             let result = match index {
                 0 => Err(error.clone()),
                 _ => (&mut flight.response_future).await,
@@ -445,7 +446,7 @@ impl InFlightBatch {
                 offset: offsets.map(|base| Offset::new(base + index)),
                 ..first
             };
-            // The caller may have dropped its `Delivery`.
+            // Ignore a failure to send the result, because the caller may have dropped its `Delivery`.
             let _ = pending.done.send(Ok(delivered));
         }
     }

@@ -13,7 +13,7 @@ pub fn partition_for_key(key: &[u8], count: i32) -> PartitionId {
 /// Murmur2 with the seed that Kafka uses.
 fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
-    // Kafka counts lengths in 32 bits too.
+    // The length is mixed in as a 32-bit value, as in Kafka.
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let mut hash = 0x9747_b28c ^ length;
     let words = data.chunks_exact(4);

@@ -151,7 +151,8 @@ async fn a_fatal_error_fails_later_batches_in_flight_and_the_next_record_succeed
     let refused = results[0].clone().unwrap_err();
     assert_eq!(refused.cause.code(), Some(ErrorCode::MessageTooLarge));
     assert!(!refused.maybe_written);
-    // Each later record either fails with the first or is written under a new producer id, never both.
+    // Each later record either fails together with the first record, or is written under a new producer id. No record
+    // is both reported as failed and written.
     let written: Vec<_> = (0..3).filter(|n| results[*n].is_ok()).collect();
     let expected: Vec<_> = written.iter().map(ToString::to_string).collect();
     assert_eq!(fake.values("t", 0), expected);

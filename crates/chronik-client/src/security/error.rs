@@ -23,7 +23,7 @@ pub enum SecurityError {
     Tls(String),
     /// The listener requires a login with one of these mechanisms.
     SaslRequired(Vec<String>),
-    /// The client logs in, and the listener does not use SASL.
+    /// The client is configured for SASL, but the listener does not use SASL.
     SaslNotEnabled,
     /// The listener does not have the client's mechanism.
     MechanismNotEnabled {

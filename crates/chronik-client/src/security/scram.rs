@@ -17,11 +17,12 @@ use ring::{digest, hmac, pbkdf2};
 
 use super::{Secret, SecurityError};
 
-/// The accepted iteration counts. Fewer would let an impostor broker guess the password cheaply, and more would stall
-/// the client. Kafka stores 4096 to 16384.
+/// The range of PBKDF2 iteration counts that the client accepts from a broker. A lower count would let an impostor
+/// broker guess the password cheaply, and a higher one would stall the client. Kafka's credentials use 4096 to 16384
+/// iterations.
 const ITERATIONS: RangeInclusive<u32> = 4096..=262_144;
 
-/// The hash function of a SCRAM credential, with Kafka's id.
+/// The hash function of a SCRAM credential. Each discriminant is the mechanism's id in the Kafka protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScramMechanism {
     /// SCRAM-SHA-256.
@@ -55,7 +56,7 @@ impl ScramMechanism {
         }
     }
 
-    /// `SaltedPassword` of the RFC.
+    /// Computes `SaltedPassword` as defined in RFC 5802.
     #[must_use]
     pub fn salt(self, password: &Secret, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let algorithm = match self {
@@ -69,12 +70,13 @@ impl ScramMechanism {
     }
 }
 
-/// Unpredictable text for a nonce or a salt. The generator of `chronik-io` is not cryptographic.
+/// Returns unpredictable text for a nonce or a salt. It uses the system's random generator, because the generator of
+/// `chronik-io` is not cryptographically secure.
 pub(crate) fn random_text() -> String {
     let mut bytes = [0; 24];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.expect("getrandom does not fail on a running system");
-    // Some brokers accept only letters and digits in a nonce.
+    // Encode the bytes as hexadecimal, because some brokers accept only letters and digits in a nonce.
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -116,7 +118,8 @@ impl Exchange {
         format!("n,,{}", self.first_bare)
     }
 
-    /// The client-final message.
+    /// Checks the server-first message. Returns the client-final message, and the verifier for the broker's next
+    /// message.
     pub(crate) fn prove(
         self,
         password: &Secret,

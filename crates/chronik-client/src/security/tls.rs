@@ -24,8 +24,8 @@ pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     connector.connect(name, stream).await
 }
 
-/// The cause of an I/O error, if the TLS settings are at fault. With TLS 1.3 the rejection of a client certificate
-/// arrives after the handshake, as the error of the first read.
+/// Converts an I/O error into a [`SecurityError`] if the TLS settings caused it. This also applies to errors after the
+/// handshake: with TLS 1.3, the rejection of a client certificate arrives as the error of the first read.
 pub(crate) fn cause(error: &io::Error) -> Option<SecurityError> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
         Error::InvalidCertificate(error) => match error {
@@ -51,7 +51,8 @@ pub(crate) fn cause(error: &io::Error) -> Option<SecurityError> {
             | Alert::DecryptError
             | Alert::AccessDenied),
         ) => SecurityError::ClientCertificateRejected(format!("{alert:?}")),
-        // These errors may be transient, so a new connection may succeed.
+        // These errors are not blamed on the TLS settings, because they may be transient and a new connection may
+        // succeed.
         Error::AlertReceived(Alert::CloseNotify | Alert::UserCanceled | Alert::InternalError)
         | Error::DecryptError => return None,
         error => SecurityError::Tls(error.to_string()),

@@ -1,7 +1,8 @@
 //! The offsets that one ShareFetch acquired, and their acknowledgements.
 //!
-//! A response holds whole batches, of which only the acquired offsets count. An acquired offset without
-//! a record, such as a transaction marker or a compacted record, is acknowledged as a gap.
+//! A response contains whole batches, but only the records at acquired offsets are returned to the caller. An acquired
+//! offset without a record, such as that of a transaction marker or of a record removed by compaction, is acknowledged
+//! as a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,7 +1,8 @@
 //! Membership in a share group: a task that sends ShareGroupHeartbeat and publishes the assignment.
 //!
-//! Every heartbeat carries the subscription, so every response carries the assignment, and a lost
-//! response needs no special handling. A member that is fenced or unknown joins again with epoch 0.
+//! Every heartbeat includes the subscription, so that the coordinator includes the assignment in every response. A lost
+//! response therefore needs no special handling. A member that is fenced or unknown to the coordinator joins again with
+//! epoch 0.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use crate::{Client, ClientError};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// The first heartbeat interval. The coordinator assigns a partition only after its state is initialised, so the
-/// interval starts short and doubles up to the interval that the coordinator sets.
+/// The initial heartbeat interval, which doubles until it reaches the interval that the coordinator sets. It is short
+/// so that a new member gets its partitions quickly: the coordinator assigns a partition only after the partition's
+/// share state is initialised.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The assigned partitions with the names of their topics.
@@ -49,7 +51,8 @@ impl Heartbeat {
     }
 
     pub(super) async fn changed(&mut self) {
-        // The task publishes an error before it ends, and the caller reads that next.
+        // Ignore a closed channel. The heartbeat task publishes an error before it ends, and the caller gets that error
+        // from its next call to `assignment`.
         let _ = self.published.changed().await;
     }
 

@@ -1,7 +1,7 @@
 //! A share session with one leader. ShareFetch and ShareAcknowledge increment the same session epoch.
 //!
-//! Sending a request consumes the session, and only the response gives it back, so at most one request is in flight.
-//! After a failed request the session is dropped with its connection.
+//! At most one request per session is in flight, because sending a request takes ownership of the session until the
+//! response arrives. After a failed request, the session and its connection are dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,8 +74,8 @@ impl Session {
         acquire: Acquire,
     ) -> InFlightRequest {
         let mut batches = self.acquired.acknowledgements();
-        // Every request lists all partitions, which re-adds any that the leader has removed from the session after an
-        // error.
+        // List all wanted partitions in every request, not only the new ones. This re-adds any partition that the
+        // leader has removed from the session after an error.
         let topics = by_topic(wanted.iter().map(|key| {
             let partition = fetch::FetchPartition {
                 partition_index: key.1.get(),

@@ -20,7 +20,8 @@ use crate::{Client, ClientError, Connection, GroupOffsets, ProducerIdentity};
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// The last version of TxnOffsetCommit and of EndTxn in protocol V1.
 const FIRST_PROTOCOL_VERSION_MAX: i16 = 4;
-/// The last version of TxnOffsetCommit that identifies topics by name, and the newest of EndTxn.
+/// The maximum version of TxnOffsetCommit and EndTxn in protocol V2. It is the last version of TxnOffsetCommit that
+/// identifies topics by name, and the newest version of EndTxn.
 const SECOND_PROTOCOL_VERSION_MAX: i16 = 5;
 
 #[derive(Debug)]
@@ -31,8 +32,8 @@ pub(super) struct Session {
     timeout: Duration,
     /// The connections to coordinators, by group id. The key `None` stands for the transaction coordinator.
     coordinators: BTreeMap<Option<String>, Connection>,
-    /// Whether a request may have taken effect without a successful response, or may still do so. It is
-    /// true while a request is in flight, so that it also holds if the caller drops the future.
+    /// Whether a request without a successful response may have taken effect, or may still take effect. The flag is set
+    /// before each request is sent, so that it stays set if the caller drops the future.
     pub(super) is_in_doubt: bool,
 }
 
@@ -53,8 +54,8 @@ impl Session {
         }
     }
 
-    /// Gets the next producer epoch. If `current` is given, this fails if another producer has taken over the
-    /// transactional id.
+    /// Sends InitProducerId to get the next producer epoch. When `current` is given, the request fails if another
+    /// producer has since taken over the transactional id.
     pub(super) async fn init_producer_id(
         &mut self,
         current: Option<ProducerIdentity>,
@@ -211,7 +212,8 @@ impl Session {
             };
             if error.code() != Some(ErrorCode::ConcurrentTransactions) {
                 self.coordinators.remove(&group.map(str::to_owned));
-                // The node that named this coordinator may be cut off from the cluster.
+                // Use another node for the next FindCoordinator request, because the node that returned this
+                // coordinator may be cut off from the cluster.
                 self.client.prefer_another_node();
             }
             retry.again(error).await?;
@@ -267,8 +269,8 @@ fn first_error(codes: impl Iterator<Item = i16>) -> i16 {
     cause.unwrap_or(ErrorCode::None.code())
 }
 
-/// Whether a failed request may have taken effect. A coordinator that loses its shard after it has appended a record
-/// responds with NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE.
+/// Whether a failed request may have taken effect. NOT_COORDINATOR and COORDINATOR_NOT_AVAILABLE count, because a
+/// coordinator also returns them if it loses its shard after it has appended the request's record.
 fn may_have_taken_effect(error: &ClientError) -> bool {
     error.outcome_unknown()
         || matches!(

@@ -1,5 +1,5 @@
-//! The checks that span several files: the journal against its sync mark, and the segments against the journal and each
-//! other.
+//! Consistency checks that span several files. The journal is checked against its sync mark, and the segments are
+//! checked against the journal and against each other.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -45,7 +45,7 @@ impl Directories {
         let scanned = match files.and_then(|files| Scanned::read(files, mark, &AtomicU64::new(0))) {
             Ok(scanned) => scanned,
             Err(error @ OpenError::File(_)) if journal.starts_with(path) => return Err(error),
-            // The check of the individual journal file reports this error.
+            // Ignore the error here, because it is reported when the individual journal file is inspected.
             Err(_) => return Ok(this),
         };
         if let Some(reason) = scanned.lost_end {
@@ -72,8 +72,9 @@ impl Directories {
         Ok(this)
     }
 
-    /// Whether a crash explains corrupt bytes at this position of a segment, or anywhere in its indexes. If so, the
-    /// next start rewrites them.
+    /// Whether this position of a segment may have been unsynced when the node crashed. If so, corrupt bytes there are
+    /// expected, and the next start rewrites them. For the segment's indexes, the caller passes `u64::MAX` as the
+    /// position.
     pub(super) fn is_unsynced(&self, dir: &Path, base: Offset, position: u64) -> bool {
         let found = self.journaled.get(dir).filter(|_| self.is_after_crash);
         let point = found.map(|found| found.state.recovery_point);
@@ -123,7 +124,8 @@ impl Directories {
     ) {
         let files = disk.list(dir).unwrap_or_default();
         let has = |suffix| files.iter().any(|file| file.name.ends_with(suffix));
-        // The directory is being deleted, or has an interrupted compaction that the next start completes.
+        // Skip a directory that is being deleted, or that holds an interrupted compaction. The next start completes
+        // such a compaction.
         if has(".swap") || dir.to_string_lossy().ends_with("-delete") {
             return;
         }

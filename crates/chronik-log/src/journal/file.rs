@@ -6,9 +6,9 @@
 //! 24 first frame sequence u64 | 32 crc32c u32 of bytes 0..32 | zeros up to 4096 | frames
 //! ```
 //!
-//! The header determines which files are obsolete: those whose sequence is below the "first live sequence" of the
-//! newest header. Every file begins with the state of every partition, so earlier files are needed only for operations
-//! that no checkpoint has covered yet.
+//! A file is obsolete if its sequence is below the "first live sequence" in the newest file's header. Every file begins
+//! with the state of every partition, so an earlier file is needed only while it holds operations that no checkpoint
+//! has covered yet.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -135,7 +135,7 @@ impl JournalFile {
     }
 
     fn remove_after_error(&self, disk: &dyn Disk, error: std::io::Error) -> FileError {
-        // A file without a header is harmless. If it cannot be deleted now, the next start finds it.
+        // Ignore a failed deletion, because a file without a header is harmless. The next start finds the file again.
         let _ = disk.remove_file(&self.path);
         FileError::new("write", &self.path, error)
     }
@@ -165,14 +165,15 @@ impl JournalFile {
         Ok(files)
     }
 
-    /// Overwrites the whole file with zeros, so that it can safely get a sequence under which an interrupted recovery
-    /// or file switch may already have written frames to it. This is durable once the file is synced.
+    /// Overwrites the whole file with zeros. An interrupted recovery or file switch may have left frames in it, and
+    /// those would appear valid if the file were given the same sequence number again. The zeros are durable once the
+    /// file is synced.
     pub(crate) fn clear(&self) -> Result<(), FileError> {
         write_zeros(&*self.file, 0..self.bytes).map_err(|e| FileError::new("write", &self.path, e))
     }
 
-    /// Rewrites the last block of an unused file, so that the next sync makes its size durable. The file may be left
-    /// over from a failed sync, and a later sync does not retry the writes of a failed one.
+    /// Rewrites the last block of an unused file, so that the next sync makes the file's size durable. This is needed
+    /// because an earlier sync of the file may have failed, and a later sync does not retry the writes of a failed one.
     pub(crate) fn rewrite_end(&self) -> Result<(), FileError> {
         write_zeros(&*self.file, self.bytes - FRAME_ALIGN..self.bytes)
             .map_err(|e| FileError::new("write", &self.path, e))

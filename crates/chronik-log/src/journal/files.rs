@@ -1,11 +1,11 @@
 //! The set of journal files: the live files, whose operations are still needed, and the free files.
 //!
-//! The journal keeps working on a completely full disk. For that there are at least three files: the one being written,
-//! one to switch to, and a spare that recovery can write its result to. The last two stay small until the journal is in
-//! use. The writer takes the spare only as a last resort.
+//! The journal must keep working on a completely full disk, so it always has at least three files: the file being
+//! written, a file to switch to, and a spare file for the output of recovery. The last two stay small until the journal
+//! holds more than its startup records. The writer takes the spare only as a last resort.
 //!
-//! Files beyond `journal_files_max` absorb bursts. No space is reserved for them, and they are removed while the
-//! volume is nearly full.
+//! Files beyond `journal_files_max` are burst files, which absorb bursts of writes. No disk space is reserved for them,
+//! and they are removed while the volume is nearly full.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -22,8 +22,8 @@ use crate::config::LogManagerOptions;
 use crate::error::FileError;
 
 const FILES_MIN: usize = 3;
-/// A new file is zeroed and synced in steps of this size, because commits would be delayed by a single sync of the
-/// whole file.
+/// A new file is zeroed and synced in steps of this size, because a single sync of the whole file would delay the
+/// journal's commits.
 const FILL_STEP_BYTES: u64 = 2 << 20;
 
 /// The journal's files. No other lock is taken while this struct's lock is held.
@@ -57,8 +57,9 @@ struct Inner {
     catalog_bytes: usize,
 }
 
-/// The size of a small file: enough for the catalog, a checkpoint of every partition, and some
-/// operations. It grows in steps, so that the files are seldom replaced.
+/// The size of a small journal file, such as the spare. It is enough for the catalog (the state records of all
+/// partitions), a checkpoint of every partition, and some operations. The size grows in coarse steps, so that the small
+/// files seldom have to be replaced.
 pub(crate) fn spare_bytes(options: &LogManagerOptions, catalog_bytes: usize) -> u64 {
     let catalog = (catalog_bytes as u64).next_power_of_two().max(FRAME_ALIGN);
     let bytes = (4 * catalog + 16 * FRAME_ALIGN).max(options.journal_first_file_bytes / 16);
@@ -103,14 +104,15 @@ impl Files {
         spare_bytes(&self.options, bytes) > spare_bytes(&self.options, before)
     }
 
-    /// Whether the writer is blocked, or has no file to switch to while a checkpoint could free one.
+    /// Whether a checkpoint is needed. That is the case if the writer is blocked, or if it has no file to switch to and
+    /// a checkpoint could free one.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         let inner = self.inner.lock();
         inner.is_writer_blocked || (inner.next().is_none() && inner.live.len() > 1)
     }
 
-    /// Records the writer's position after a write. Returns true once: when the journal first counts as in use, and
-    /// needs a further file.
+    /// Records the writer's position after a write. Returns true only the first time that enough has been written for
+    /// the journal to count as in use. The journal then needs a further file.
     pub(crate) fn note_use(&self, at: u64, file_bytes: u64) -> bool {
         /// The records written at startup fit within this size.
         const AT_REST_BYTES: u64 = 256 << 10;
@@ -122,8 +124,8 @@ impl Files {
         begins
     }
 
-    /// While the writer is blocked, the housekeeper must supply a file or a checkpoint, however
-    /// little was written.
+    /// Records whether the writer is blocked for lack of a file. While it is blocked, the housekeeper must prepare a
+    /// file or run a checkpoint, even if very little has been written.
     pub(crate) fn set_writer_blocked(&self, is_blocked: bool) {
         let mut inner = self.inner.lock();
         inner.is_writer_blocked = is_blocked;
@@ -146,7 +148,8 @@ impl Files {
         inner.unwritten_bytes + next_bytes < inner.full_size(&self.options) / 2
     }
 
-    /// Bytes that can be journaled before the writer begins its last file, which starts a checkpoint.
+    /// The number of bytes that can be journaled before the writer must switch to its last available file. That switch
+    /// triggers a checkpoint.
     pub(crate) fn available_bytes(&self) -> u64 {
         let inner = self.inner.lock();
         match inner.free.as_slice() {
@@ -174,8 +177,8 @@ impl Files {
         inner.free.pop_if(|_| is_fit)
     }
 
-    /// The last resort: takes the spare if `fits` accepts its size, and otherwise prepares a small file. Returns `None`
-    /// if the disk is full.
+    /// Gets a file for the writer as a last resort. Takes the spare if `fits` accepts its size, and otherwise prepares
+    /// a new small file. Returns `None` if the disk is full.
     pub(crate) async fn take_any(
         &self,
         catalog_bytes: usize,
@@ -222,7 +225,8 @@ impl Files {
         let mut count = 0;
         while let Some(file) = self.oldest_covered(needed_from) {
             count += 1;
-            // The file is freed only after the erase, which could otherwise race with the writer's new header.
+            // Erase the header before adding the file to the free list. Otherwise the writer could take the file, and
+            // the erase could overwrite the writer's new header.
             file.erase_header().await?;
             let mut inner = self.inner.lock();
             inner.live.pop_front();
@@ -289,7 +293,8 @@ impl Files {
         let growing = self.inner.lock().growing.clone();
         let Some((file, filled)) = growing else {
             let (bytes, missing) = self.inner.lock().missing_for_bursts(&self.options);
-            // Twice the space is required, so that files are not repeatedly created and removed.
+            // Require twice the space that the missing files need. The margin keeps burst files from being repeatedly
+            // created and removed.
             let needed = (missing as u64 * bytes).saturating_mul(2);
             if missing == 0 || !self.has_space_for(&self.dir, needed, self.burst_floor()) {
                 return Ok(false);
@@ -306,7 +311,8 @@ impl Files {
             result = self.sync_names().await;
         }
         let mut inner = self.inner.lock();
-        // If the volume is filling up, the file may have been removed meanwhile.
+        // Check that the file is still wanted: it may have been removed during this step because the volume is filling
+        // up.
         let is_wanted = inner.growing.take().is_some();
         result?;
         match (is_wanted, is_complete) {
@@ -383,7 +389,8 @@ impl Files {
         (inner.live.len(), inner.free.len(), bytes)
     }
 
-    /// Bytes of the full-size files that are still to be prepared under load.
+    /// The total size of the full-size files that do not exist yet, but that the journal will prepare once it is under
+    /// load.
     pub(crate) fn growth_bytes(&self) -> u64 {
         let inner = self.inner.lock();
         let options = &self.options;
@@ -446,7 +453,8 @@ impl Inner {
             return Some(Missing::Small(spare_bytes(options, self.catalog_bytes)));
         }
         let full_size = self.full_size(options);
-        // An idle node needs no full-size file, and its startup should not wait for one to be zeroed.
+        // Prepare a full-size file only once the journal is in use. An idle node does not need one, and its startup
+        // should not wait for one to be zeroed.
         let is_missing = self.in_use
             && self.next().is_none_or(|next| next.bytes < full_size)
             && self.full_size_count(options) < files_max(options);
@@ -478,7 +486,8 @@ impl Inner {
         let full_size = self.full_size(options);
         let spare = self.spare(options)?;
         let large_enough = self.large_enough_count(options);
-        // Until a checkpoint has freed the older live files, the writer needs two free files to continue in.
+        // While older live files still wait for a checkpoint, keep two free files besides the spare, even above the
+        // limit. The writer needs them to continue until the checkpoint has freed the older files.
         let has_too_many = self.full_size_count(options) > self.files_allowed(options)
             && (self.live.len() == 1 || self.free.len() > FILES_MIN);
         let is_surplus = |bytes: u64| match bytes {

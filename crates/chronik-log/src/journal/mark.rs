@@ -4,7 +4,8 @@
 //! ```text
 //! slot, size of the file, file sequence, first live sequence, first frame, next frame
 //! ```
-//! These are the numbers of a [`SyncMark`]. They include a copy of the newest file's header.
+//! The mark is stored as a [`SyncMark`] of these six numbers. They include a copy of the newest
+//! journal file's header.
 
 use std::path::Path;
 
@@ -22,8 +23,8 @@ pub(crate) struct JournalMark {
     pub(crate) slot: u64,
     pub(crate) file_bytes: u64,
     pub(crate) header: FileHeader,
-    /// The sequence that follows a synced frame with records. Empty frames do not count, because their loss is
-    /// harmless.
+    /// The frame sequence just after a synced frame that contains records. Empty frames do not advance it, because
+    /// losing them is harmless.
     pub(crate) next_frame: u64,
 }
 

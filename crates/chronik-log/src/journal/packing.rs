@@ -56,7 +56,8 @@ impl Frames {
             self.close_frame(false);
         }
         record.encode(id, operation, &mut self.payload);
-        // Adds the upper bound instead of the actual size, because the result must agree with what `Fit` counted.
+        // Count the record's maximum encoded size instead of its actual size. `Fit` predicts frame boundaries from the
+        // maximum size, and the two must agree.
         self.payload_bytes += bytes;
         self.records += 1;
     }

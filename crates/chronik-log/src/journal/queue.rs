@@ -48,11 +48,13 @@ struct Inner<L> {
     /// Whether the writer has work that is not in the queue.
     is_woken: bool,
     closed: bool,
-    /// The number of entries and the number of pending bytes; the writer is woken when either is reached.
+    /// The thresholds at which a push wakes the writer: a number of queued entries and a number of pending bytes.
+    /// Reaching either one is enough.
     wanted: (usize, u64),
 }
 
-/// The value of [`Inner::wanted`] outside [`Queue::gather`].
+/// The default for [`Inner::wanted`], with which the first entry wakes the writer. Only [`Queue::gather`] sets other
+/// thresholds.
 const ANY: (usize, u64) = (1, u64::MAX);
 
 /// The operations that wait for the next group commit.
@@ -189,8 +191,8 @@ impl<L> Queue<L> {
         done
     }
 
-    /// Fails the pending requests for a file switch, because a writer that waits for a file must not block the
-    /// checkpoint that would free one.
+    /// Fails the pending requests for a file switch, to avoid a deadlock: the checkpoint would wait for the switch,
+    /// while the writer waits for the checkpoint to free a file.
     pub(crate) fn refuse_next_file(&self) {
         self.lock().next_file.clear();
     }
@@ -205,7 +207,8 @@ impl<L> Queue<L> {
         self.work.notified().await;
     }
 
-    /// Called by the writer: the entries below `durable` are durable, and `bytes` are no longer pending.
+    /// Records the writer's progress: the entries with an index below `durable` are now durable, and `bytes` bytes are
+    /// no longer pending.
     pub(crate) fn written(&self, durable: u64, bytes: u64) {
         {
             let mut inner = self.lock();
@@ -219,7 +222,7 @@ impl<L> Queue<L> {
         self.space_freed.notify_waiters();
     }
 
-    /// Called by the writer when it starts to wait for a file, and when it resumes.
+    /// Turns backpressure on or off. The writer turns it on while it waits for a free journal file.
     pub(crate) fn set_backpressure(&self, has_backpressure: bool) {
         self.lock().has_backpressure = has_backpressure;
         if !has_backpressure {

@@ -52,8 +52,9 @@ pub(crate) struct State {
     pub(crate) offline: bool,
     /// Operations up to this number need not be replayed.
     pub(crate) covered: u64,
-    /// The greatest operation number that was journaled before this record. If the record follows a hole, this number
-    /// can prove that the hole contained no operation of this partition.
+    /// The greatest operation number of this partition that was journaled before this record. If corruption leaves a
+    /// hole in the journal before this record, recovery can use the number to prove that the hole contained no
+    /// operation of this partition.
     pub(crate) journaled: u64,
     pub(crate) recovery_point: RecoveryPoint,
     pub(crate) log_start: Offset,
@@ -64,7 +65,7 @@ pub(crate) struct State {
 pub(crate) enum Record {
     /// The partition was created. It has no files yet.
     Create { name: TopicName, class: Durability },
-    /// A checkpoint.
+    /// The partition's state, as recorded by a checkpoint.
     State(State),
     /// Complete, unchanged batches that start at `base_offset`.
     Append {

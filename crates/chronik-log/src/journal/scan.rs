@@ -1,10 +1,10 @@
 //! Reads the journal at startup, and collects every operation that may have to be replayed.
 //!
-//! Maintains I13. Reading ends at the first invalid frame. A valid frame after it proves nothing by itself, because the
-//! frames of one group commit may reach the disk in any order. But if that frame's "durable up to", or the header of a
-//! later file, shows that the invalid frame had been synced, the journal has a hole. Reading then continues after the
-//! hole, so that the missing operations can be reported for each partition. Payloads stay in their files; only their
-//! positions are kept.
+//! Maintains invariant I13. Reading ends at the first invalid frame. A valid frame after it is not by itself a sign of
+//! corruption, because the frames of one group commit may reach the disk in any order. The journal has a hole only if
+//! the invalid frame is known to have been synced. The proof is either a later frame's "durable up to" field or the
+//! header of a later file. Reading then continues after the hole, so that the missing operations can be reported for
+//! each partition. Payloads stay in their files; only their positions are kept.
 
 pub(crate) mod end;
 
@@ -92,11 +92,12 @@ pub(crate) struct Scanned {
     pub(crate) partitions: BTreeMap<LogId, JournaledPartition>,
     pub(crate) deleted: BTreeMap<LogId, TopicName>,
     pub(crate) hole: Option<JournalHole>,
-    /// The evidence, if the journal has lost synced frames at its end.
+    /// If the journal has lost synced frames at its end, a description of how the loss was detected.
     pub(crate) lost_end: Option<String>,
     /// Whether the newest file's header is corrupt, and was replaced by the copy in the sync mark.
     pub(crate) has_restored_header: bool,
-    /// The logs that have operations before any record with their topic name.
+    /// The logs for which an operation was read before any create or state record. Only those records give a log's
+    /// topic name.
     unnamed: BTreeSet<LogId>,
     /// The sequence after the last valid frame.
     pub(crate) next_frame: u64,
@@ -240,7 +241,8 @@ impl Scanned {
             }
             position += FRAME_ALIGN;
         }
-        // The writer begins the next file only after everything before it is durable, so that file is proof too.
+        // This file has no such frame, but a next file also proves that the invalid frame was durable: the writer
+        // starts a new file only after everything before it is durable.
         let next = self
             .live
             .get(at.0 + 1)

@@ -20,7 +20,8 @@ use crate::journal::record::Record;
 use crate::producers::{Producers, Relation, VerificationGuard};
 use crate::transactions::ControlRecord;
 
-/// The distance in bytes between the marks that [`PartitionLog::is_recent`] uses.
+/// The number of appended bytes between two sampled offsets. [`PartitionLog::is_recent`] uses these samples to find the
+/// offsets that were appended recently.
 const RECENT_STEP: u64 = 256 << 10;
 
 /// A batch to append by the partition's leader.
@@ -48,11 +49,12 @@ pub struct Appended {
     pub log_append_time: Option<Timestamp>,
     /// The log start offset.
     pub log_start: Offset,
-    /// Whether this is a retry of a stored batch. Its response must also wait until that batch is durable.
+    /// Whether the batch is a retry of one that is already in the log. The response to a retry must still wait until
+    /// the original batch is durable.
     pub duplicate: bool,
 }
 
-/// The topic id in a directory's `partition.metadata`.
+/// Which topic owns a partition directory, according to the topic id in its `partition.metadata` file.
 #[derive(Debug)]
 pub(super) enum DirOwner {
     /// The id of this log's topic.
@@ -118,7 +120,8 @@ impl PartitionLog {
             return Err(AppendError::StaleLeaderEpoch { latest });
         }
         let max = state.config.segment_bytes;
-        // Markers are exempt, because a permanently rejected marker would leave its transaction open.
+        // Reject a batch that is larger than a segment. Transaction markers are exempt, because a marker that is always
+        // rejected would leave its transaction open forever.
         if batch.len() as u64 > max && !header.is_control() {
             return Err(AppendError::LargerThanSegment {
                 bytes: batch.len() as u64,
@@ -247,8 +250,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Fails an append that would open a file beyond `open_files_max`. Files with unsynced bytes stay open, and the
-    /// checkpoint that closes them needs descriptors too.
+    /// Fails an append that would raise the number of open files above `open_files_max`. The limit is enforced because
+    /// files with unsynced bytes cannot be closed until a checkpoint, and the checkpoint needs free descriptors itself.
     fn check_descriptors(&self, state: &mut State) -> Result<(), AppendError> {
         let shared = &*self.shared;
         let is_open = state.active().is_some_and(|active| active.is_open());
@@ -283,7 +286,8 @@ impl PartitionLog {
         let shared = &*self.shared;
         let interval = state.config.index_interval_bytes;
         let active = state.active().expect("rolling has made a segment");
-        // The first write creates the file, which may be long after the roll.
+        // The segment's file is created by its first write, which may be long after the roll. That write therefore
+        // makes the directory need a sync.
         let appears = active.size == 0;
         active.write(shared, batches)?;
         active.written_at = now.as_millis();
@@ -294,7 +298,8 @@ impl PartitionLog {
                 .tail
                 .push(&shared.tail_cache, &header, [head, records]);
             if let Err(error) = active.note(shared, &header, interval) {
-                // The batches are complete, and the index can be rebuilt from them.
+                // Log the error without failing the append, because the batches are fully written and the index can be
+                // rebuilt from them.
                 tracing::warn!(
                     event = "index_entry_missing",
                     log = self.dir_name,
@@ -366,7 +371,8 @@ impl PartitionLog {
     /// Moves an existing directory with this log's name out of the way. The remains of a creation that never became
     /// durable are deleted. A directory with another topic id is kept as a stray, as in Kafka.
     fn clear_leftover_dir(&self) -> Result<(), FileError> {
-        // A crash can leave a `partition.metadata` without an id, or an empty directory.
+        // Treat a `partition.metadata` without an id, or an empty directory, as the remains of a creation that a crash
+        // interrupted.
         let is_empty = || {
             self.shared
                 .env
@@ -376,7 +382,8 @@ impl PartitionLog {
         };
         if self.dir_owner()?.is_ours() || is_empty() {
             self.shared.remover.rename_for_deletion(&self.dir_name)?;
-            // A failed rename is only logged, so the result is checked: the new log must not begin among the old files.
+            // Check that the directory is really gone or empty, because a failed rename is only logged. The new log
+            // must not start among the old files.
             if is_empty() || matches!(self.shared.env.disk.exists(&self.dir), Ok(false)) {
                 return Ok(());
             }
@@ -423,15 +430,16 @@ impl PartitionLog {
                 let is_due = active.size + bytes > state.config.segment_bytes
                     || index_is_full(active, state.config.segment_index_bytes)
                     || is_old(active, state, first.max_timestamp, now);
-                // A closed segment keeps its file descriptor until a checkpoint. If no descriptor is left for a new
-                // segment, the roll is postponed.
+                // Postpone an optional roll while the limit of open files is reached. The roll would need one more
+                // descriptor, because the old segment's file stays open until a checkpoint syncs it.
                 let is_postponed = active.dirty && self.shared.descriptors.is_at_limit();
                 active.size > 0 && (is_full || (is_due && !is_postponed))
             }
         };
         if due {
-            // If the leader's compaction left a gap before this batch, the new segment includes the gap, provided that
-            // its index can span it. The log may later start or be truncated within that gap.
+            // Compaction on the leader may have left an offset gap before this batch. Start the new segment at the
+            // current log end, so that it includes the gap: the log start or a truncation may later fall within the
+            // gap. If the index's 32-bit relative offsets cannot span the gap, start the segment at the batch instead.
             let reach = last.last_offset().get() - state.log_end.get();
             let base = match i32::try_from(reach) {
                 Ok(_) => state.log_end,
@@ -442,8 +450,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Starts a new segment at `base`. The old segment's indexes, and the producer state if it is small, are written to
-    /// the page cache, and the housekeeper syncs them.
+    /// Starts a new segment at `base`. Writes the old segment's indexes to the page cache, along with a producer
+    /// snapshot if the producer state is small. The housekeeper syncs these files later.
     pub(super) fn roll(
         &self,
         state: &mut State,
@@ -452,7 +460,8 @@ impl PartitionLog {
     ) -> Result<(), FileError> {
         let shared = &*self.shared;
         if let Some(active) = state.segments.back_mut() {
-            // Retention and recovery must roll even on a full disk. A checkpoint then writes the indexes later.
+            // Ignore a full disk when writing the indexes, because retention and recovery must be able to roll even
+            // then. A later checkpoint writes the indexes.
             unless_out_of_space(active.finish(shared))?;
             self.snapshot_for_roll(state)?;
             if state.segments.len() == 1 {
@@ -484,7 +493,8 @@ impl PartitionLog {
 
     pub(super) fn check_open(&self, state: &State) -> Result<(), AppendError> {
         match state.gate {
-            // The final checkpoint would miss this append, and still mark the shutdown as clean.
+            // Reject appends during shutdown. The final checkpoint would miss such an append, but would still mark the
+            // shutdown as clean.
             Gate::Open if self.shared.is_closing.load(Ordering::Relaxed) => {
                 Err(AppendError::Closed)
             }

@@ -1,9 +1,9 @@
 //! Changes to a log other than appends: truncation, reset, raising the log start offset, changing the durability,
 //! deletion, and renaming the directory as a stray.
 //!
-//! An operation that removes data is durable in the journal before it touches a file: its record is queued, the log is
-//! busy meanwhile, and the journal writer calls `apply_*` after the sync. Dropping a returned future does not cancel
-//! the operation.
+//! An operation that removes data is made durable in the journal before it touches any file. First its record is
+//! queued, and the log is marked busy. After the journal sync, the journal writer calls the matching `apply_*` method.
+//! Dropping a returned future does not cancel the operation.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,7 +31,8 @@ impl PartitionLog {
     /// are truncated. With `quorum-fsync`, a crash after that cannot bring the records back.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
         self.check_intact_before(to)?;
-        // The truncation runs in its own task, because the gate must reopen even if the caller drops this future.
+        // Run the truncation in its own task. It marks the log as busy, and must finish and reopen the log even if the
+        // caller drops this future.
         detached(Arc::clone(self).run_truncation(to)).await
     }
 
@@ -51,8 +52,8 @@ impl PartitionLog {
             state.gate = Gate::Busy;
             end
         };
-        // The producer state is prepared here instead of in the journal writer, which would delay the appends of all
-        // logs.
+        // Prepare the producer state for the truncated log here. Doing that in the journal writer would delay the
+        // appends of all logs.
         let log = Arc::clone(&self);
         let prepared = blocking(move || log.prepare_producers(end)).await;
         let (sender, done) = oneshot::channel();
@@ -94,8 +95,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Keeps a copy of a large producer state, so that the journal writer does not have to free it when it replaces the
-    /// state.
+    /// Clones the producer state if it is large. The caller holds the clone while the journal writer replaces the
+    /// state, so that the memory is freed later by the caller and not by the journal writer.
     fn copy_if_large(&self, state: &State) -> Option<Producers> {
         let is_large = self.has_large_producer_state(state);
         is_large.then(|| state.producers.clone())
@@ -106,7 +107,8 @@ impl PartitionLog {
     /// durable and the segments below it may be deleted.
     pub async fn set_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         let Some(done) = self.raise_log_start(start)? else {
-            // Another caller may have raised the offset, and its record may not be durable yet.
+            // Flush even though this call changed nothing. Another caller may have raised the log start offset, and
+            // that caller's journal record may not be durable yet.
             self.shared.journal.queue.flush().await;
             return Ok(false);
         };
@@ -171,7 +173,7 @@ impl PartitionLog {
     }
 
     async fn switch_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
-        // The flush journals the log's creation, so that its state record cannot be queued behind the create record.
+        // Flush first, so that the log's create record is durable. Until then, a checkpoint skips the log.
         self.shared.journal.queue.flush().await;
         let _alone = self.shared.housekeeper.checkpointing.lock().await;
         {
@@ -181,7 +183,8 @@ impl PartitionLog {
                 return Ok(());
             }
         }
-        // Most data is synced while appends continue. The rest is synced after the gate is closed.
+        // Sync most of the data while appends continue. The rest is synced below, after the log is marked busy and
+        // rejects appends.
         if let Some(work) = self.begin_checkpoint(Scope::Everything)? {
             sync(&self.shared, &mut [work]).await;
         }
@@ -205,8 +208,8 @@ impl PartitionLog {
                 return Err(LogError::NotFound);
             }
             if work.is_some_and(|work| !self.cover(&mut state, &work)) {
-                // A log start change that was queued before the gate closed has deleted a segment, so the checkpoint is
-                // repeated.
+                // Repeat the checkpoint, because a segment was deleted while it ran. The deletion comes from a change
+                // of the log start offset that was queued before the log was marked busy.
                 continue;
             }
             state.class = class;
@@ -222,8 +225,8 @@ impl PartitionLog {
         };
         done.await.map_err(|_| LogError::Closed)?;
         if class == Durability::QuorumMemory {
-            // The gate opens only after the state record is durable. Until then the journal says `quorum-fsync`, so
-            // recovery would truncate an append that was not journaled.
+            // Accept appends again only now that the state record is durable. Before that, the journal still shows
+            // `quorum-fsync`, so recovery would truncate any append that was not journaled.
             let mut state = self.lock();
             state.durable_end = state.log_end;
             if state.gate == Gate::Busy {
@@ -285,7 +288,7 @@ impl PartitionLog {
         let mut end = segment.base;
         let mut cut = to;
         let position = segment.scan(shared)?.headers(from, |header, _| {
-            // After a crash, the bytes after `to` may be garbage.
+            // Stop at a batch whose offset is out of order, because after a crash the bytes after `to` may be garbage.
             if header.base_offset < end {
                 return false;
             }
@@ -348,7 +351,8 @@ impl PartitionLog {
     }
 
     pub(super) fn apply_reset(&self, state: &mut State, start: Offset) -> Result<(), FileError> {
-        // A forward reset tolerates files that cannot be deleted, because data below the new start is never read.
+        // If the new start is at or after the log end, tolerate files that cannot be deleted. All their data is below
+        // the new start, so it is never read.
         let is_forward = start >= state.log_end;
         let check = |removed| {
             if is_forward {
@@ -402,7 +406,8 @@ impl PartitionLog {
         count_max: usize,
     ) -> Result<bool, FileError> {
         if state.changes.swapping {
-            // A compaction is renaming files, and calls this function again when it is done.
+            // Delete nothing while a compaction is renaming files. The compaction calls this function again when it is
+            // done.
             return Ok(false);
         }
         let count_before = state.segments.len();
@@ -434,8 +439,8 @@ impl PartitionLog {
         start: Offset,
     ) -> Result<(), FileError> {
         let has_more = self.delete_segments_below(state, start, DELETIONS_MAX)?;
-        // The gate must be open: if the record followed a truncation or a reset, it could raise a log start offset that
-        // they had lowered.
+        // Queue the next record only while the log is open, so not during a truncation or reset. Queued behind either
+        // one, the record could raise a log start offset that the truncation or reset had just lowered.
         if has_more && state.gate == Gate::Open && !self.shared.is_closing.load(Ordering::Relaxed) {
             let start = start.min(state.log_start);
             self.enqueue(state, Record::LogStart { start }, None);
@@ -451,7 +456,8 @@ impl PartitionLog {
         state.changes.generation += 1;
         state.forget_aborted();
         if !state.directory.is_own {
-            // This log has no files on disk, so a directory with its name belongs to another log.
+            // Leave the directory alone. This log has no files on disk, so any directory with its name belongs to
+            // another log.
             self.shared
                 .remover
                 .finish_deletion_without_directory(&self.dir_name);
@@ -477,14 +483,16 @@ impl PartitionLog {
         match self.shared.env.disk.rename(&path, &to) {
             Ok(()) => self.shared.remover.add_file_deletion(to),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-            // The longer name may need a new directory block, so on a full disk the file is removed directly.
+            // On a full disk, remove the file directly. The rename can fail there, because the longer name may need a
+            // new directory block.
             Err(e) if chronik_io::is_out_of_space(&e) => self.remove_if_exists(name)?,
             Err(e) => return Err(FileError::new("rename", &path, e)),
         }
         Ok(())
     }
 
-    /// Unlinks a segment's files at once. A large log file is only renamed, because freeing its blocks takes long.
+    /// Unlinks a segment's files immediately. A large log file is instead renamed and left to the housekeeper, because
+    /// freeing its blocks takes a long time.
     pub(super) fn remove_segment(&self, mut segment: Segment) -> Result<(), FileError> {
         segment.dirty = false;
         segment.close_if_clean(&self.shared);

@@ -1,11 +1,12 @@
 //! A checkpoint of one log: syncs the log's files, then records that in the journal.
 //!
-//! `begin` captures the log's state and collects its dirty files under the lock. The files are synced without the lock,
-//! and `finish` then raises the recovery point and queues the state record. The journal files with the covered
-//! operations may be reused only once that record is durable. Index files are opened only for the sync, a few at a
-//! time, because a backfill can close thousands of segments between two checkpoints. A failed sync ends the process, so
-//! a file counts as clean as soon as it is collected. A checkpoint needs no free disk space, because the journal
-//! depends on it: on a full disk, data that can be derived from the log is skipped, and a later checkpoint writes it.
+//! A checkpoint has three steps. `begin` captures the log's state and collects its dirty files under the lock. The
+//! files are then synced without the lock. Finally, `finish` raises the recovery point and queues the state record. The
+//! journal files that hold the covered operations may be reused only once that record is durable. A file is marked
+//! clean as soon as it is collected, which is safe because a failed sync ends the process. Index files are opened only
+//! for the sync, a few at a time, because a backfill can close thousands of segments between two checkpoints. A
+//! checkpoint must work on a full disk, because the journal needs checkpoints to reuse its files. On a full disk it
+//! therefore skips data that can be derived from the log, and a later checkpoint writes that data.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -31,12 +32,12 @@ use crate::producers;
 /// What a checkpoint syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// Like `Journaled`, but without a large producer snapshot, because acknowledgements are waiting for this
-    /// checkpoint.
+    /// Like `Journaled`, but skips a large producer snapshot. The checkpoint must finish quickly, because
+    /// acknowledgements are waiting for it.
     Commit,
     /// The data that is in the journal, and all closed segments.
     Journaled,
-    /// In addition, the active segment of a `quorum-memory` log, and all indexes.
+    /// Everything in `Journaled`, plus all indexes and the active segment of a `quorum-memory` log.
     Everything,
 }
 
@@ -76,7 +77,8 @@ pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
             continue;
         };
         let renamed = match disk.rename(from, to) {
-            // Recovery rebuilds a missing file.
+            // If the rename fails on a full disk, remove the outdated target file instead. Recovery rebuilds the file
+            // if it is missing.
             Err(e) if chronik_io::is_out_of_space(&e) => match disk.remove_file(to) {
                 Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
                 removed => removed,
@@ -111,7 +113,8 @@ pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     }
 }
 
-/// Syncs the open files together with the first indexes, and then the other indexes in steps.
+/// Syncs the files that are already open together with the first chunk of index files. The remaining index files are
+/// then opened and synced one chunk at a time.
 async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
     if BrokenVariant::CheckpointWithoutSync.is_active() {
         return;
@@ -129,8 +132,8 @@ async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
     }
     for paths in indexes.chunks((shared.options.open_files_max / 8).max(1)) {
         for &path in paths {
-            // If descriptors run out, the current step is synced and closed before waiting, because it may hold the
-            // missing descriptors itself.
+            // If descriptors run out, sync and close the files collected so far before waiting for a free descriptor.
+            // Those files may hold the very descriptors that are needed.
             let opened = match disk.open(path, OpenMode::ReadWrite) {
                 Err(error) if chronik_io::is_too_many_open_files(&error) => {
                     sync_step(shared, works, std::mem::take(&mut step)).await;
@@ -180,7 +183,7 @@ async fn write_large_snapshots(shared: &Shared, works: &mut [CheckpointWork]) {
         };
         match work.log.write_large_snapshot(snapshot).await {
             Ok(taken_at) => work.snapshot = taken_at.or(work.snapshot),
-            // The process is short of file descriptors.
+            // The process is short of file descriptors, so schedule another checkpoint to retry the snapshot.
             Err(error) if error.is_full() => shared.housekeeper.put_off(),
             Err(error) => fatal(shared, error).await,
         }
@@ -200,15 +203,17 @@ impl PartitionLog {
         scope: Scope,
     ) -> Result<Option<CheckpointWork>, FileError> {
         let mut state = self.lock();
-        // Until the log's creation is journaled, its state record would have to wait behind the create record.
+        // Skip the log until its create record is durable. Before that, the checkpoint's state record would have to
+        // wait behind the create record in the journal queue.
         if !state.journal.is_created || matches!(state.gate, Gate::Deleted | Gate::Offline) {
             return Ok(None);
         }
         self.begin(&mut state, scope).map(Some)
     }
 
-    /// Collects the files that cover the log's replayed operations, if it has any, for a recovery that cannot journal
-    /// the operations again. After the sync, the caller calls [`Self::finish_recovery_checkpoint`].
+    /// Returns the files to sync so that the log's replayed operations become durable, or `None` if there were no such
+    /// operations. Used when recovery cannot write them to the journal again. After the sync, the caller must call
+    /// [`Self::finish_recovery_checkpoint`].
     pub(crate) fn begin_recovery_checkpoint(
         self: &Arc<Self>,
     ) -> Result<Option<CheckpointWork>, FileError> {
@@ -243,7 +248,8 @@ impl PartitionLog {
         let mut rename = None;
         let mut large_snapshot = None;
         let is_written = state.snapshot_files.newest == Some(state.log_end);
-        // A snapshot that was found at startup is synced again before closed segments may be deleted.
+        // A snapshot at the log end may exist already, for example one found at startup. It is written again if it is
+        // not known to be durable, because closed segments may be deleted only once a durable snapshot covers them.
         let wants_snapshot = with_indexes
             && plan != SnapshotPlan::Skip
             && (!is_written || (is_snapshot_due && state.lacks_roll_snapshot()))
@@ -256,7 +262,8 @@ impl PartitionLog {
         let take_snapshot = !files.is_empty();
         let lacks_space = wants_snapshot && !take_snapshot && large_snapshot.is_none();
         if lacks_space {
-            // Deleting segments frees space, so it must not wait for a snapshot that needs free space.
+            // The disk is too full for the snapshot, so treat the log as covered without it. Otherwise segment
+            // deletion, which frees space, would wait for a snapshot that needs free space.
             state.snapshots.cover(state.log_end);
         }
         files.extend(state.snapshot_files.rolled.clone());
@@ -279,7 +286,7 @@ impl PartitionLog {
         };
         let mut indexes = Vec::new();
         is_partial |= self.collect_segment_files(state, extent, &mut files, &mut indexes)?;
-        // Nothing fails from here on.
+        // No step below can fail, so the files can now be marked clean.
         mark_segments_clean(state, extent);
         if with_indexes && !is_partial {
             state.checkpoints.since_index_sync = 0;
@@ -288,7 +295,8 @@ impl PartitionLog {
         if take_snapshot {
             state.note_snapshot(files[0].2);
         }
-        // The snapshot written at a roll may have been removed by a truncation since then.
+        // Count the snapshot written at the last roll only if it is still the newest one, because a truncation may have
+        // removed it since.
         let rolled = state.snapshot_files.rolled.take().map(|(path, ..)| path);
         let is_rolled = |at| rolled.is_some_and(|path| path.ends_with(producers::file_name(at)));
         let snapshot = state
@@ -328,7 +336,7 @@ impl PartitionLog {
         let gaps = state.directory.gaps.is_unsynced.then_some(super::GAPS_FILE);
         for name in gaps.into_iter().chain([OWNER_FILE]) {
             let path = self.dir.join(name);
-            // Recovery on a full disk may have been unable to create it.
+            // Skip the file if it is missing, because a recovery on a full disk may have been unable to create it.
             let file = open_if_exists(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?;
             files.extend(file.map(|file| (path, file, 0)));
         }
@@ -376,7 +384,8 @@ impl PartitionLog {
     fn next_recovery_point(&self, state: &State, with_active: bool) -> RecoveryPoint {
         match (with_active, state.segments.back()) {
             (true, _) => self.point_at_end(state),
-            // Records that were synced before a change to `quorum-memory` stay below the recovery point.
+            // The active segment is not synced by this checkpoint. Keep a recovery point that is already inside it, so
+            // that the records synced before a change to `quorum-memory` stay below that point.
             (false, Some(active))
                 if state.checkpoints.recovery_point.segment == Some(active.base) =>
             {
@@ -403,8 +412,9 @@ impl PartitionLog {
         Ok(written)
     }
 
-    /// Raises the recovery point and queues the state record, once everything in `work` is durable. Returns `None` if
-    /// the log has changed meanwhile, in which case its next checkpoint covers it.
+    /// Raises the recovery point and queues the state record. The caller must have synced everything in `work`. Returns
+    /// `None` if the log was deleted, went offline or had data removed meanwhile. In the last case, the log's next
+    /// checkpoint covers the changes.
     pub(crate) fn finish_checkpoint(
         self: &Arc<Self>,
         work: &CheckpointWork,
@@ -458,13 +468,13 @@ impl PartitionLog {
             self.shared.housekeeper.remove_dirty(self.id(), self);
             return None;
         }
-        // The log stays dirty even if this is `None`, because queued operations may be about to enter the current
-        // journal file.
+        // Keep the log on the dirty list even if `oldest` is `None`, because operations that are still queued may be
+        // about to enter the current journal file.
         oldest
     }
 
-    /// Writes back up to about `bytes_max` of the data whose writeback a burst has deferred. Returns `None` if none is
-    /// left.
+    /// Starts the writeback of up to about `bytes_max` bytes whose writeback was deferred during a burst of writes.
+    /// Returns `None` if no such data is left.
     pub(crate) fn write_back(&self, bytes_max: u64) -> Option<Writeback> {
         let mut state = self.lock();
         if state.class != Durability::QuorumFsync || state.gate == Gate::Deleted {
@@ -475,8 +485,8 @@ impl PartitionLog {
         segments.find_map(|segment| segment.write_back(bytes_max))
     }
 
-    /// Whether all appended data survives a power cut once the journal is written, because it is either synced or
-    /// journaled.
+    /// Whether all appended data will survive a power cut once the journal queue is flushed. That holds if the log
+    /// journals its appends (`quorum-fsync`), or if all its segments are synced.
     pub(crate) fn outlives_power_cut(&self) -> bool {
         let state = self.lock();
         let is_journaled = state.class == Durability::QuorumFsync;

@@ -1,14 +1,16 @@
 //! Compaction of one log, which keeps only the last record of each key. It applies to closed segments that are synced,
 //! below the recovery point and below the last stable offset.
 //!
-//! A pass finds the records that the dirty part supersedes (`build`). It then rewrites the log's closed segments from
-//! the log start to the end of the dirty part, group by group (`rewrite`, `filter`). Each rewritten group replaces its
-//! old segments at once and crash-safely (`swap`). The journal is not involved, because it holds nothing below the
-//! recovery point. The file `cleaner-offset` in the partition's directory records where the clean part ends; if it is
-//! lost, cleaning starts over. `removal` decides which tombstones and markers may be removed.
+//! A compaction pass first finds the records that are superseded by a record in the dirty part of the log (module
+//! `build`). It then rewrites the closed segments from the log start to the end of the dirty part, one group of
+//! segments at a time (modules `rewrite` and `filter`). Each rewritten group replaces its old segments immediately, in
+//! a crash-safe way (module `swap`). The journal is not involved, because it holds nothing below the recovery point.
+//! The file `cleaner-offset` in the partition's directory records where the clean part ends; if it is lost, cleaning
+//! starts over. The module `removal` decides which tombstones and markers may be removed.
 //!
-//! Maintains I11. The cleaner offset is never ahead of the data that was cleaned, because a truncation below it lowers
-//! it. Out of scope: scheduling, which is in `manager/cleaner`.
+//! Maintains invariant I11. The cleaner offset never points beyond the data that was actually cleaned, because
+//! truncating the log below the cleaner offset also lowers that offset. Out of scope: scheduling, which is in
+//! `manager/cleaner`.
 
 mod build;
 mod filter;
@@ -122,7 +124,7 @@ pub(crate) enum Cleanability {
     Now(u32),
     /// Compaction must wait for time to pass, for a sync, or for the high watermark to advance.
     Later {
-        /// Whether a checkpoint would help.
+        /// Whether a checkpoint would bring compaction closer, because some closed segment is still waiting for one.
         wants_checkpoint: bool,
     },
     /// There is nothing to compact until another segment is closed.
@@ -140,7 +142,7 @@ pub(super) struct Cleaning {
     pub(super) last_run_ended: Option<Instant>,
     pub(super) uncleanable: Option<String>,
     pub(super) removal: Removal,
-    /// Whether the log is being rebuilt (`old_log`).
+    /// Whether the replica is being rebuilt and still keeps its old log; see the `old_log` module.
     pub(super) has_old_log: bool,
 }
 
@@ -191,7 +193,7 @@ impl PartitionLog {
         self.lock().cleaning.last_run_ended
     }
 
-    /// Whether the log is in use and has the `compact` policy, which requires keys.
+    /// Whether the log is in use and its cleanup policy includes `compact`. Records in such a log must have keys.
     pub(crate) fn is_compacted(&self) -> bool {
         let state = self.lock();
         state.config.cleanup_compact && !matches!(state.gate, Gate::Deleted | Gate::Offline)
@@ -229,8 +231,8 @@ impl PartitionLog {
         }
     }
 
-    /// If the closed segments are dirty enough to be compacted, requests the producer snapshot that their compaction
-    /// waits for.
+    /// Requests a producer snapshot if the closed segments are dirty enough to be compacted. They cannot be compacted
+    /// until a durable snapshot covers them.
     fn request_snapshot_if_dirty(
         self: &Arc<Self>,
         state: &mut State,
@@ -264,7 +266,8 @@ impl PartitionLog {
         let generation = plan.generation;
         self.lock().cleaning.running = Some(CompactionProgress::default());
         let result = match self.run(plan, pace).await {
-            // The log was deleted, and its directory renamed, between two steps.
+            // A file error on a deleted log is not a failure: the log's directory was renamed between two steps of the
+            // compaction.
             Err(CleanError::File(_)) if self.is_deleted() => Err(CleanError::Changed),
             result => result,
         };
@@ -280,7 +283,8 @@ impl PartitionLog {
         match result {
             Ok(run) => state.cleaning.last_run = Some(*run),
             Err(CleanError::Changed) => {}
-            // A read that races with a truncation or deletion can fail with any error.
+            // Do not mark the log as uncleanable if it was truncated or deleted meanwhile, because a read that races
+            // with such a change can fail with any error.
             Err(_) if state.changes.generation != generation || state.gate == Gate::Deleted => {}
             Err(CleanError::File(error)) if error.is_full() => {}
             Err(error @ (CleanError::File(_) | CleanError::Corrupt(_))) => {
@@ -326,8 +330,8 @@ impl PartitionLog {
 
     fn plan(&self, stable: Offset, standing: ReplicaStanding) -> Option<Plan> {
         let now = self.now_ms();
-        // A delete horizon is stored in its batch, so it must count from the real time even while the clock is not
-        // trusted and `now` is 0.
+        // While the clock is not trusted, `now` is 0, so add the latest wall-clock time to the tombstone retention
+        // instead. The delete horizon is stored in its batch permanently, so it must be based on the real time.
         let horizon_delay = match now {
             0 => self.shared.env.clock.latest_wall().as_millis(),
             _ => 0,
@@ -340,7 +344,8 @@ impl PartitionLog {
         state.snapshots.note_committed(stable);
         let end = state.end_of_aborted_max();
         let mut limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
-        // A larger rewritten segment would not fit into the disk's reserve.
+        // Cap the size of a rewritten segment, because a larger one would not fit into the disk space that is reserved
+        // for it.
         limits.segment_bytes = limits
             .segment_bytes
             .min(self.shared.options.segment_bytes_max);
@@ -360,8 +365,8 @@ impl PartitionLog {
                 .segment_of(segment.base)
                 .and_then(|at| state.required_end(at)),
         };
-        // The start of epoch 0 need not be preserved, because no earlier epoch ends there at which a replica could
-        // diverge.
+        // Compaction preserves the start of each leader epoch, because replicas use it to find where their logs
+        // diverge. Epoch 0 is exempt, because no earlier epoch ends at its start.
         let later_epochs = state
             .epochs
             .entries()
@@ -599,7 +604,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Ends the process after a failed sync, unless a deletion or a rebuild has moved the directory away.
+    /// Ends the process after a failed sync. Returns [`CleanError::Changed`] instead if the sync failed because a
+    /// deletion or a rebuild of the replica has moved the directory away.
     pub(super) async fn fatal(&self, error: FileError) -> Result<(), CleanError> {
         let is_missing = error.source.kind() == std::io::ErrorKind::NotFound;
         if self.is_deleted() || (is_missing && self.lock().changes.lowest_cut.is_some()) {
@@ -609,7 +615,8 @@ impl PartitionLog {
         exit.fatal(ExitCode::Storage, &error.to_string()).await
     }
 
-    /// Deletes an abandoned rewritten segment. Files that cannot be deleted are removed by the next pass or start.
+    /// Deletes the files of a rewritten segment that will not be used. Any file that cannot be deleted now is removed
+    /// by the next compaction pass or at the next startup.
     fn discard(&self, mut cleaned: Segment) {
         cleaned.dirty = false;
         cleaned.close_if_clean(&self.shared);
@@ -634,8 +641,9 @@ impl PartitionLog {
         }
         {
             let mut state = self.lock();
-            // After a deletion, the directory may belong to another topic. After a truncation, the offsets below `upto`
-            // may no longer be clean.
+            // Do not store the cleaner offset if the log was deleted or truncated meanwhile. After a deletion, the
+            // directory may belong to another topic. After a truncation, the offsets below `upto` may no longer be
+            // clean.
             if state.gate == Gate::Deleted
                 || state.journal.pending.is_some()
                 || state.changes.lowest_cut.is_some()
@@ -655,7 +663,8 @@ impl PartitionLog {
 
     /// Durably lowers the cleaner offset to `from`, so that the next compaction reads the keys from there again.
     pub(super) async fn mark_dirty_from(&self, from: Offset) -> Result<(), CleanError> {
-        // The removal offset is stored first, because it cannot be raised again until the next compaction has ended.
+        // Make the removal offset durable first (see the `removal` module). Once the cleaner offset is lowered, the
+        // removal offset cannot be raised again until the next compaction has ended.
         self.store_removal().await?;
         {
             let mut state = self.lock();
@@ -764,8 +773,9 @@ impl State {
             .collect()
     }
 
-    /// The base of the first segment that has [`ABORTED_MAX`] aborted transactions in the dirty
-    /// segments before it.
+    /// The offset at which a compaction pass must end so that it handles a bounded number of aborted transactions. It
+    /// is the base offset of the first segment after the dirty segments have accumulated [`ABORTED_MAX`] of them, or
+    /// `None` if there is no such segment.
     fn end_of_aborted_max(&self) -> Option<Offset> {
         let mut count = 0;
         let first = self.segment_of(self.cleaned.max(self.log_start));

@@ -1,8 +1,8 @@
 //! Distinguishes a journal that has lost synced frames at its end from one whose last write was torn (I13).
 //!
-//! The evidence is the sync mark, the size of the newest file, and the frames of files without a valid header. Out of
-//! scope: detecting that frames from the last second were overwritten, which looks like a torn write. In that case the
-//! replicas' log end offsets decide.
+//! The check uses the sync mark, the size of the newest file, and the frames in files that have no valid header. Out of
+//! scope: detecting that frames written in the last second were overwritten, because that looks like a torn write. In
+//! that case, the log end offsets of the replicas decide which records are kept.
 
 use chronik_io::fs::read_up_to;
 
@@ -13,8 +13,8 @@ use crate::journal::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, frame_
 use crate::journal::mark::JournalMark;
 
 impl Scanned {
-    /// Describes the evidence, if synced frames are missing after `end`, which is the position after the last valid
-    /// frame.
+    /// Checks whether synced frames are missing after `end`, the position after the last valid frame. If so, returns a
+    /// description of how the loss was detected.
     pub(super) fn find_lost_end(
         &self,
         end: u64,
@@ -65,9 +65,10 @@ pub(super) fn sequence_of_frames(file: &JournalFile) -> Result<Option<u64>, File
     Ok(valid_frame(file, FRAMES_AT, 0)?.map(|frame| frame.file_sequence))
 }
 
-/// Returns the file's sequence if it is above `newest` and one of the file's frames was written after its header was
-/// synced. An interrupted switch or recovery also leaves frames without a header, but none that was written after such
-/// a sync.
+/// Detects a file that was in use but has lost its header. Returns the file sequence found in its frames, if that is
+/// above `newest` and some frame was written after the header had been synced. The second condition excludes an
+/// interrupted file switch or recovery. Those also leave frames without a header, but write no frame after the header's
+/// sync.
 pub(crate) fn synced_sequence(file: &JournalFile, newest: u64) -> Result<Option<u64>, FileError> {
     let mut at = FRAMES_AT;
     let mut first = None;
