@@ -1,4 +1,5 @@
-//! Facts about the machine: its name and memory. Out of scope: anything a simulation would vary.
+//! Information about the machine, such as its name and memory size. Out of scope: anything that a simulation needs to
+//! vary.
 
 /// The host name, or `localhost` if it is empty.
 #[must_use]
@@ -26,7 +27,8 @@ pub fn is_world_readable(path: &std::path::Path) -> bool {
 #[cfg(target_os = "linux")]
 #[must_use]
 pub fn memory_bytes() -> Option<u64> {
-    // The `sysinfo` system call is not used, because its wrapper cannot report that a sandbox lacks it.
+    // Read `/proc/meminfo` instead of calling `sysinfo`, because the wrapper of `sysinfo` cannot return an error if a
+    // sandbox lacks that system call.
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo
         .lines()
@@ -38,8 +40,9 @@ pub fn memory_bytes() -> Option<u64> {
     limit.into_iter().chain(machine).min()
 }
 
-/// The lowest limit of the cgroups in `cgroups` (the text of `/proc/self/cgroup`) and their parents.
-/// In a container the mount's root is often the container's own cgroup, and the path does not exist.
+/// Returns the lowest memory limit among the cgroups in `cgroups` (the text of `/proc/self/cgroup`) and their parents.
+/// Missing directories are skipped, because in a container the listed path often does not exist: the container's own
+/// cgroup is then the root of the mount.
 #[cfg(target_os = "linux")]
 fn cgroup_memory_limit(cgroups: &str, mount: &std::path::Path) -> Option<u64> {
     let lowest = |line: &str| {
@@ -54,7 +57,7 @@ fn cgroup_memory_limit(cgroups: &str, mount: &std::path::Path) -> Option<u64> {
         let levels = std::path::Path::new(path.trim_start_matches('/')).ancestors();
         let limits =
             levels.filter_map(|level| std::fs::read_to_string(root.join(level).join(file)).ok());
-        // Without a limit the file says `max`.
+        // A cgroup without a limit has `max` in this file, which fails to parse and is skipped.
         limits
             .filter_map(|text| text.trim().parse::<u64>().ok())
             .min()
@@ -131,8 +134,8 @@ pub fn is_out_of_space(error: &std::io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | WriteZero)
 }
 
-/// Whether the device itself failed: a bad sector or a disk that is gone (EIO), or a checksum or structure that the
-/// filesystem found wrong (EBADMSG, EUCLEAN).
+/// Whether the error is a failure of the device itself: a bad sector or a missing disk (EIO), or a bad checksum or
+/// corrupt structure detected by the filesystem (EBADMSG, EUCLEAN).
 #[must_use]
 pub fn is_device_error(error: &std::io::Error) -> bool {
     use rustix::io::Errno;

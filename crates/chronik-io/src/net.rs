@@ -1,8 +1,8 @@
 //! Sockets: tokio's, or turmoil's in simulation. Both have the same API.
 //!
-//! Callers may use what both offer: `bind`, `accept`, `connect`, `into_split`, `local_addr`,
-//! `peer_addr`, `set_nodelay`, `peek`, `AsyncRead` and `AsyncWrite`. Out of scope: socket options beyond
-//! `TCP_NODELAY`, because simulated sockets have none, and TLS.
+//! Callers may use the methods and traits that both implementations offer: `bind`, `accept`, `connect`, `into_split`,
+//! `local_addr`, `peer_addr`, `set_nodelay`, `peek`, `AsyncRead` and `AsyncWrite`. Out of scope: TLS, and socket
+//! options other than `TCP_NODELAY` (simulated sockets have none).
 
 #[cfg(feature = "sim")]
 mod bandwidth;
@@ -75,7 +75,8 @@ pub mod real {
     fn bind_both(port: u16) -> io::Result<TcpListener> {
         let socket = TcpSocket::new_v6()?;
         set_ipv6_v6only(&socket, false)?;
-        // As with tokio's listeners, the port can be bound while its previous connections are still closing.
+        // Set `SO_REUSEADDR`, as tokio's listeners do, so that the port can be bound while its previous connections are
+        // still closing.
         socket.set_reuseaddr(true)?;
         socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
         socket.listen(BACKLOG.into())
@@ -112,7 +113,7 @@ pub async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
 }
 
 fn without_delay(stream: TcpStream) -> TcpStream {
-    // A sandbox may lack the option, which costs only latency.
+    // Ignore a failure: a sandbox may lack `TCP_NODELAY`, and that only increases latency.
     let _ = stream.set_nodelay(true);
     stream
 }
@@ -135,8 +136,9 @@ pub async fn resolve(addr: &str) -> io::Result<Vec<SocketAddr>> {
 /// read the bytes itself: they are not resident or do not exist, `is_good` returned false, or `sendfile` is not
 /// supported.
 ///
-/// The socket refers to the pages until the peer has received them, even after this process has exited: see
-/// [`File::truncate_preserving_sent`]. `is_good` is called after all waiting, right before the send. Cancel-safe.
+/// The socket keeps referring to the file's pages until the peer has received them, even after this process has exited.
+/// See [`File::truncate_preserving_sent`] for how to truncate such a file. `is_good` is called immediately before the
+/// send, after the wait for the socket. This function is cancel-safe.
 #[cfg(all(target_os = "linux", not(feature = "sim")))]
 pub async fn send_file(
     socket: &OwnedWriteHalf,
@@ -149,7 +151,7 @@ pub async fn send_file(
 
     let socket: &TcpStream = socket.as_ref();
     let send = || {
-        // A missing page would make this thread wait for the disk.
+        // Send only if all pages are cached, because otherwise `sendfile` would block this thread on the disk.
         let Some(fd) = file
             .descriptor()
             .filter(|_| file.is_resident(offset, len) && is_good())
@@ -230,7 +232,8 @@ mod sim {
         }
     }
 
-    /// turmoil binds to loopback and unspecified addresses only, and its hosts have IPv4 alone.
+    /// Returns the address to bind for `host`: its loopback address, or else `0.0.0.0`. turmoil can bind only loopback
+    /// and unspecified addresses, and its hosts have only IPv4.
     pub(super) async fn listening_ip(host: &str) -> io::Result<IpAddr> {
         let mut found = turmoil::net::lookup_host((alias(host), 0)).await?;
         let ip = found.next().ok_or(io::ErrorKind::AddrNotAvailable)?.ip();

@@ -2,7 +2,8 @@
 //!
 //! A panic means that an invariant is broken, so by default it stops the process with [`ExitCode::Internal`] before
 //! anything unwinds. That way no other thread sees the broken state, and no task dies unnoticed. The one exception is
-//! isolated work (a client's request) that holds no [`crate::sync`] lock: it shares no state, so only that work ends.
+//! work that is marked as isolated, such as handling a client's request. If it panics while holding no [`crate::sync`]
+//! lock, it cannot have left shared state broken, so only that work ends.
 
 use std::any::Any;
 use std::cell::Cell;

@@ -44,7 +44,8 @@ impl ProcessUsage {
     }
 
     fn parse(stat: &str, status: &str, system_stat: &str) -> Self {
-        // Fields are numbered as in proc(5). The second is the command, which may contain anything.
+        // Fields are numbered as in proc(5). Counting starts after the last `)`, because the second field is the
+        // command name, which may contain any character.
         let ticks = |field: usize| {
             let (_, after_command) = stat.rsplit_once(')')?;
             let ticks: u64 = after_command

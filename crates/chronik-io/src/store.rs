@@ -25,8 +25,9 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// Stores the concatenated parts durably. A reader sees all of them, or no object. After an error the
     /// object may still appear.
     fn put(&self, key: &str, parts: Vec<Bytes>) -> IoFuture<()>;
-    /// As [`Self::put`], but fails with `AlreadyExists` if the key has an object, which may have been written by this
-    /// very call. Of concurrent calls at most one succeeds, unless the store ignores conditional writes.
+    /// Like [`Self::put`], but fails with `AlreadyExists` if the object exists. That error is possible even if this
+    /// same call wrote the object. At most one of several concurrent calls succeeds, unless the store ignores
+    /// conditional writes.
     fn create(&self, _key: &str, _parts: Vec<Bytes>) -> IoFuture<()> {
         Box::pin(async { Err(std::io::ErrorKind::Unsupported.into()) })
     }
@@ -46,7 +47,8 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     /// Lists the names directly below `prefix`, in any order: for each key that begins with `prefix` and a `/`, the
     /// path component that follows.
     fn list(&self, prefix: &str) -> IoFuture<Vec<String>>;
-    /// As [`Self::list`] for a prefix that has only objects, without holding all names in memory.
+    /// Like [`Self::list`], but passes each name to `visit` instead of holding all names in memory. `prefix` must
+    /// contain only objects, and no nested prefixes.
     fn scan(&self, prefix: &str, mut visit: Visitor) -> IoFuture<()> {
         let listed = self.list(prefix);
         Box::pin(async move {
@@ -61,7 +63,7 @@ pub trait ObjectStore: fmt::Debug + Send + Sync {
     fn clean(&self, _prefix: &str, _is_final: bool) -> IoFuture<()> {
         Box::pin(async { Ok(()) })
     }
-    /// The URL under which other programs access the store, if they do not understand its [`StoreUrl`].
+    /// The URL that other programs should use to access the store, if they would not understand its [`StoreUrl`].
     fn url_for_readers(&self) -> Option<String> {
         None
     }
@@ -86,8 +88,8 @@ impl Store {
         }
     }
 
-    /// As [`Self::directory`] for files that other programs read: the umask gives their permissions. Several
-    /// processes may write one key.
+    /// Like [`Self::directory`], but for files that other programs read, so the umask determines their permissions.
+    /// Several processes may write the same key.
     #[must_use]
     pub fn shared_directory(path: PathBuf) -> Self {
         Self {

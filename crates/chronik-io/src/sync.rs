@@ -88,7 +88,8 @@ impl<T> MutexGuard<'_, T> {
 
 fn unpoisoned<G>(taken: LockResult<G>) -> G {
     taken.unwrap_or_else(|poisoned| {
-        // Destructors take locks while the first panic unwinds, and a second panic would abort the process.
+        // Accept a poisoned lock only while this thread is already panicking. Destructors take locks during unwinding,
+        // and a second panic there would abort the process.
         assert!(
             std::thread::panicking(),
             "a thread panicked under this lock"

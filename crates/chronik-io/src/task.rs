@@ -23,11 +23,11 @@ pub use time_share::TimeShare;
 use crate::env::{Exit, ExitCode};
 use crate::panic;
 
-/// A boxed future, which is compiled once, in the crate that creates it. The future of an `async fn` is compiled again,
-/// with everything that it awaits, in each crate that polls it.
+/// A boxed future. Boxing reduces compile time, because the future is compiled only once, in the crate that creates it.
+/// An unboxed `async fn` future, and everything that it awaits, is compiled again in each crate that polls it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A [`BoxFuture`] that stays on its thread.
+/// Like [`BoxFuture`], but not `Send`.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 type Task = BoxFuture<'static, ()>;
@@ -84,13 +84,14 @@ fn owned(exit: &Exit, name: &'static str, task: Task) -> Task {
     })
 }
 
-/// This function is not generic, because tokio compiles several kilobytes of code for each type of future that it
-/// spawns.
+/// Spawns a boxed task. This function is deliberately not generic, because tokio compiles several kilobytes of code for
+/// each type of future that it spawns.
 fn spawn_boxed(task: Task) -> JoinHandle<()> {
     tokio::spawn(task)
 }
 
-/// `tokio::spawn`, with tokio's task code compiled once for each `T` and not for each future.
+/// Like `tokio::spawn`, but boxes the future, so that tokio's task code is compiled once per output type `T` instead of
+/// once per future type.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(Box::pin(task) as BoxFuture<'static, T>)
 }
@@ -143,7 +144,8 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 #[cfg(not(feature = "sim"))]
 type AnyValue = Box<dyn Any + Send>;
 
-/// This function is not generic, for the same reason as [`spawn_boxed`].
+/// Runs boxed work on tokio's blocking pool. Like [`spawn_boxed`], this function is not generic, so that tokio's task
+/// code is compiled only once.
 #[cfg(not(feature = "sim"))]
 fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> JoinHandle<AnyValue> {
     let is_isolated = panic::is_isolated();
@@ -196,8 +198,8 @@ pub async fn on_own_thread(work: BoxFuture<'static, ()>) {
     }
 }
 
-/// Waits for `future` from within [`blocking`] work. In simulation that work runs on the only
-/// thread, so the future must be ready at once.
+/// Blocks the current thread until `future` completes. Call it only from work that was passed to [`blocking`]. In
+/// simulation such work runs on the only thread, so this panics unless the future is ready at once.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(std::thread::Thread);
     impl Wake for Unpark {

@@ -66,8 +66,8 @@ pub fn decode_secret(bytes: &[u8]) -> Result<String, NotText> {
     Ok(secret.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Whether a secret has white space that its author probably cannot see. That white space still counts as part of the
-/// secret.
+/// Whether a secret has leading or trailing white space or a line break, which is easy to overlook. That white space
+/// still counts as part of the secret.
 pub fn has_stray_white_space(secret: &str) -> bool {
     secret.trim() != secret || secret.contains(['\r', '\n'])
 }
@@ -96,7 +96,7 @@ pub fn resembles_utf16(bytes: &[u8]) -> bool {
     pairs.len() >= 2 && pairs.iter().filter(is_ascii).count() * 2 > pairs.len()
 }
 
-/// Whether a character is a sign of binary data. Escape is not, because logs have colour codes.
+/// Whether a character indicates binary data. The ESC character does not, because log files contain colour codes.
 fn is_binary(c: char) -> bool {
     c.is_control() && !matches!(c, '\t' | '\n' | '\r' | '\x0c' | '\x1b')
 }
@@ -159,7 +159,7 @@ mod tests {
         assert!(error(b"a=1\nb\0=\0\n\0").starts_with("line 2 is not UTF-8"));
         assert!(error(b"\xff\xfea\0\n\0b").starts_with("line 2 is not UTF-16"));
         assert!(error(b"\xff\xfe\0\xd8a\0").starts_with("line 1 is not UTF-16"));
-        // A Unix tool has appended a line feed.
+        // A single line feed byte after UTF-16 text, as a Unix tool would append it, is ignored.
         assert_eq!(decode_config(b"\xff\xfea\0\n").unwrap(), "a");
     }
 }

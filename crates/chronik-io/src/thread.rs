@@ -1,8 +1,7 @@
 //! Background threads that their caller does not wait for.
 //!
-//! Dropping a thread's handle calls `pthread_detach`. In glibc, that call can read the stack of a thread that has just
-//! exited and unmapped its stack. So no thread is detached: the handles are kept here, and each thread is joined after
-//! it has finished.
+//! No thread is ever detached: the handles are kept here, and each thread is joined after it has finished. Dropping a
+//! handle would call `pthread_detach`, which in glibc can read unmapped stack memory if the thread has just exited.
 
 use std::io;
 use std::mem::ManuallyDrop;
@@ -22,7 +21,7 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()>
         .extract_if(.., |thread| thread.is_finished())
         .collect();
     for thread in finished {
-        // The panic hook has already reported a panic.
+        // Ignore the result: if the thread panicked, the panic hook has already reported that.
         drop(thread.join());
     }
     let thread = Builder::new().name(name.to_owned()).spawn(work)?;
@@ -30,8 +29,9 @@ pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()>
     Ok(())
 }
 
-/// Stops a runtime without waiting for its threads. Tokio's own method for this is avoided, because it detaches the
-/// threads just as they exit.
+/// Stops a runtime on another thread, so that the caller does not wait. Tokio's own non-blocking shutdown is avoided,
+/// because it detaches the runtime's threads just as they exit, which is unsafe in glibc (see the module
+/// documentation).
 pub fn stop_runtime(runtime: Runtime) {
     // If no thread can be spawned, the runtime is leaked, because dropping it here could block or panic.
     let runtime = ManuallyDrop::new(runtime);

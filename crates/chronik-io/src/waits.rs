@@ -1,7 +1,7 @@
 //! What requests on this node are waiting for, and since when.
 //!
-//! Code that makes a request wait for background work or for another request holds a [`Wait`] meanwhile. The server
-//! reports the waits that last too long. Out of scope: waits that a client asks for, such as a fetch's maximum wait.
+//! While a request waits for background work or for another request, the waiting code holds a [`Wait`]. The server
+//! reports the waits that last too long. Out of scope: waits that the client chooses, such as a fetch's maximum wait.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,13 +26,13 @@ pub enum WaitCause {
     DiskRead,
     /// A free file descriptor.
     FileDescriptors,
-    /// The part of the memory budget for requests.
+    /// Memory from the budget for requests.
     RequestMemory,
-    /// The part of the memory budget for responses.
+    /// Memory from the budget for responses.
     ResponseMemory,
-    /// The part of the memory budget for decompression.
+    /// Memory from the budget for decompression.
     CodecMemory,
-    /// The part of the memory budget for connections.
+    /// Memory from the budget for connections.
     ConnectionSlot,
 }
 

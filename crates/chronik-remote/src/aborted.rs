@@ -1,11 +1,12 @@
 //! The aborted transactions of a chunk, and the list of them that a Fetch response carries. No I/O.
 //!
-//! An entry in a chunk's footer says that a producer's transactional batches in a range of offsets are aborted. Two
-//! leaders may record different first offsets for one transaction, and after a loss of records its marker may be
-//! missing. Clients handle neither case well, so the list of each response is computed from the batches in that
-//! response.
+//! An entry in a chunk's footer says that a producer's transactional batches in a range of offsets are aborted. These
+//! entries cannot be sent to clients as they are. Two leaders may record different first offsets for the same
+//! transaction, and its abort marker may be missing after records were lost. Clients handle neither case well, so each
+//! response's list is computed from the batches in that response.
 //!
-//! Maintains I20: a response's list hides exactly the aborted batches, both in Java's consumer and in librdkafka.
+//! Maintains I20: with a response's list of aborted transactions, both the Java consumer and librdkafka skip exactly
+//! the aborted batches.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use chronik_variants::BrokenVariant;
 /// An aborted transaction that overlaps a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Aborted {
-    /// The first offset of the transaction that the leader still had.
+    /// The transaction's first offset that was still in the leader's log.
     pub first_offset: Offset,
     /// The offset of the abort marker, which may lie beyond the chunk. In a merged chunk it may be any offset after the
     /// transaction's last record.
@@ -52,7 +53,7 @@ impl AbortedSet {
         &self.0
     }
 
-    /// The aborted transaction of a producer's batch at this offset.
+    /// Returns the aborted transaction that contains this producer's batch at `offset`, if there is one.
     #[must_use]
     pub fn find(&self, producer_id: ProducerId, offset: Offset) -> Option<Aborted> {
         let after = self.0.partition_point(|entry| {
@@ -64,8 +65,9 @@ impl AbortedSet {
 
     /// Returns the aborted transactions that a response with these batches must list, in offset order.
     ///
-    /// For a client, only a marker ends an aborted transaction. So if the marker is missing, `batches` is truncated
-    /// before the producer's first batch after the transaction.
+    /// A client treats all of a producer's batches as aborted until it sees the abort marker. So if the marker is
+    /// missing, `batches` is truncated before the producer's first batch after the transaction, which the client would
+    /// otherwise skip.
     pub fn list_for(&self, batches: &mut Bytes) -> Vec<Aborted> {
         let mut listed = Vec::new();
         let mut hidden = BTreeMap::new();

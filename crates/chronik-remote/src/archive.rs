@@ -103,7 +103,7 @@ pub struct Counters {
     pub get_bytes: AtomicU64,
 }
 
-/// The ids of a store. There are several if nodes have created an id concurrently.
+/// The ids that identify a store. Normally there is one, but there are several if nodes created ids concurrently.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StoreIds(BTreeSet<Uuid>);
 
@@ -146,10 +146,10 @@ pub struct Archive {
     url: Arc<str>,
     cluster: ClusterId,
     counters: Arc<Counters>,
-    /// See [`Self::noting_damaged_copies`].
+    /// The damaged copies that reads have found, if [`Self::noting_damaged_copies`] has enabled recording them.
     damaged_copies: Option<Arc<Mutex<Vec<ArchiveError>>>>,
-    /// Limits how many chunks are read whole at a time, without their manifest. Each such read holds one of these
-    /// locks.
+    /// Limits how many chunks are read in full at the same time, which is necessary when their manifest is unavailable.
+    /// Each such read holds one of these locks.
     pub(crate) whole_reads: Arc<[futures_util::lock::Mutex<()>; 4]>,
 }
 
@@ -328,14 +328,16 @@ impl Archive {
         Ok(numbers.into_iter().map(PartitionId::new).collect())
     }
 
-    /// The earliest time that can be restored, according to the horizon marks that sweeps have stored.
+    /// The horizon: the earliest time to which a restore is possible. It is the latest of the horizon marks, which
+    /// sweeps store before they delete objects.
     pub async fn horizon(&self) -> Result<Timestamp, ArchiveError> {
         let marks = self.versions(Folder::Horizon).await?;
         Ok(marks.iter().map(|mark| mark.time).max().unwrap_or_default())
     }
 
-    /// Stores a horizon mark. This must happen before any object is deleted because of that horizon. `suffix` is
-    /// random.
+    /// Stores a horizon mark, which records that times before `horizon` can no longer be restored. The mark must be
+    /// stored before any object is deleted because of that horizon. `suffix` is a random number that makes the key
+    /// unique.
     pub async fn mark(&self, horizon: Timestamp, suffix: u64) -> Result<(), ArchiveError> {
         let version = Version::after(None, 0, horizon, suffix);
         self.put(Folder::Horizon, version, &Mark).await
@@ -372,7 +374,7 @@ impl Archive {
         self.put_parts(&key, vec![seal(&key, object)]).await
     }
 
-    /// Reads and verifies a version, and falls back to its second copy if it is damaged.
+    /// Reads and verifies one version of an object. If it is damaged, falls back to its second copy.
     pub async fn get<T: Object>(
         &self,
         folder: Folder,
@@ -420,7 +422,8 @@ impl Archive {
         self.list("id").await.map(StoreIds)
     }
 
-    /// Reads a store id. Fails if it is encrypted with a different key than this client's.
+    /// Reads the object that holds a store id. Fails if that object is encrypted with a different key than this client
+    /// uses.
     pub async fn read_id(&self, id: Uuid) -> Result<(), ArchiveError> {
         let key = format!("{}/id/{id}", self.cluster);
         match self.get_range(&key, 0..u64::MAX).await {
@@ -500,7 +503,8 @@ impl Archive {
             .map(|()| entry)
     }
 
-    /// Stores a page that is not empty, and returns its entry. `suffix` is random.
+    /// Stores a page, which must not be empty, and returns its entry. `suffix` is a random number that makes the key
+    /// unique.
     pub async fn put_page(
         &self,
         partition_key: PartitionKey,
@@ -546,8 +550,8 @@ impl Archive {
         for chunk in run {
             let read = reads.next().await.expect("each chunk is read");
             let (parts, mut aborted) = read.map_err(|error| (*chunk, error))?;
-            // After a loss of records, the records after this chunk may differ from those that its footer refers to. So
-            // the footer's aborted transactions must not extend into the next chunk.
+            // Limit each aborted transaction to this chunk. If records were lost and their offsets reused, the next
+            // chunk may hold different records than this footer describes, and those must not be marked as aborted.
             aborted.retain(|entry| entry.first_offset < chunk.end);
             if Some(chunk) != run.last() {
                 aborted

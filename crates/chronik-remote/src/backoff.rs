@@ -82,13 +82,14 @@ impl Backoff {
         Some(value)
     }
 
-    /// The cause of the failure may be gone, so the next attempt need not wait.
+    /// Ends the current pause, so that the next attempt can start at once. Call it when the cause of the failure may be
+    /// gone.
     pub fn end_pause(&mut self) {
         self.retry_at = Instant::default();
     }
 }
 
-/// Prevents all partitions of a node from retrying their uploads while the store rejects every write.
+/// Limits upload retries across all partitions of a node while the store rejects every write.
 ///
 /// Until a write succeeds, one partition at a time tries again, with growing pauses.
 #[derive(Debug)]
@@ -108,7 +109,8 @@ impl WriteGate {
         }
     }
 
-    /// Whether no write has succeeded since one failed. `stored` counts the node's successful writes.
+    /// Whether no write has succeeded since the last rejected write. `stored` is the node's current count of successful
+    /// writes.
     #[must_use]
     pub fn is_closed(&self, stored: u64) -> bool {
         self.refused_at == Some(stored)

@@ -1,12 +1,13 @@
-//! The cache of evicted records that a node has loaded from the store, or is loading. A *part* is a range of one
-//! partition's records that is loaded as a unit. No I/O.
+//! A cache of records that were evicted from the local log, and that the node has loaded or is loading from the object
+//! store. A *part* is a range of one partition's records that is loaded as a unit. No I/O.
 //!
 //! ```text
 //! planned ─ admit ─► loading ─► ready ─► dropped once it is read, or unused
 //!    └──────────────────┴─────► failed ─► removed by its load
 //! ```
-//! Maintains I14: the parts use at most the pool's size, plus as much again for hung requests, unless there is only one
-//! part. A part that a reader waits for displaces parts that were read ahead, and stays until its reader fetches again.
+//! Maintains I14: the parts use at most the cache's memory budget (the pool), and hung requests may use the same
+//! amount again. The only exception is a cache with a single part, which may be larger. A part that a reader waits for
+//! displaces parts that were read ahead, and stays until its reader fetches again.
 
 #[cfg(test)]
 mod tests;
@@ -48,10 +49,10 @@ const ERROR_PAUSE: Duration = Duration::from_millis(500);
 pub struct Stream {
     /// The partition.
     pub partition_key: PartitionKey,
-    /// The leader epoch since which the node leads it.
+    /// The leader epoch in which this node became the partition's leader.
     pub since: LeaderEpoch,
-    /// The number of compactions of the log. It matters because a part may overlap the local log, which can be
-    /// compacted while tiering is off.
+    /// How many times the log has been compacted. A compaction invalidates the cached parts, because a part may overlap
+    /// the local log, which can be compacted while tiering is off.
     pub compactions: Option<u64>,
 }
 
@@ -65,7 +66,7 @@ pub struct PartKey {
 }
 
 impl PartKey {
-    /// Another offset of the same partition.
+    /// Returns the key for another offset of the same partition.
     #[must_use]
     pub const fn at(self, offset: Offset) -> Self {
         Self { offset, ..self }
@@ -80,7 +81,7 @@ struct Part<T> {
     bytes: u64,
     loaded: Option<T>,
     begun_at: Instant,
-    /// The earliest time at which a reader next gets an error because the load has failed or hangs.
+    /// Set if the load has failed or hangs: the earliest time at which the next error is returned to a reader.
     error_at: Option<Instant>,
     used_at: Instant,
     is_ahead: bool,
@@ -101,8 +102,9 @@ impl<T> Part<T> {
         self.loaded.is_none() && (is_overdue || self.error_at.is_some())
     }
 
-    /// The order in which parts are displaced, lowest first. Returns `None` if the part must stay. Read-ahead never
-    /// displaces a part that a reader is waiting for.
+    /// Returns the part's rank for displacement (the lowest rank is displaced first), or `None` if the part must stay.
+    /// `is_for_reader` is false if the memory is needed for read-ahead, which never displaces a part that a reader is
+    /// waiting for.
     fn rank(&self, now: Instant, is_for_reader: bool) -> Option<u8> {
         self.loaded.as_ref()?;
         let is_idle = now.since(self.used_at) >= IDLE;
@@ -133,7 +135,7 @@ pub enum Lookup<T> {
     Begun(Instant),
 }
 
-/// The parts of a node, each with a `T` once it is loaded.
+/// A node's cache of parts. `T` is the content of a loaded part.
 #[derive(Debug)]
 pub struct Cache<T> {
     parts: BTreeMap<PartKey, Part<T>>,
@@ -217,8 +219,8 @@ impl<T: Clone> Cache<T> {
         }
     }
 
-    /// Records a read of a part. Returns true the first time that the reader turns out to be sequential, in which case
-    /// the next parts should be loaded.
+    /// Records a read of a part. Returns true if the caller should now load the following parts. That happens once per
+    /// part, as soon as the access pattern looks sequential.
     pub fn on_read(&mut self, key: PartKey, is_finished: bool) -> bool {
         let Some(part) = self.parts.get_mut(&key) else {
             return false;
@@ -229,8 +231,9 @@ impl<T: Clone> Cache<T> {
         is_sequential && !std::mem::replace(&mut part.has_triggered_read_ahead, true)
     }
 
-    /// Plans the next read-ahead: the first of the `count` parts from `key` on that is not cached and begins below
-    /// `end`. Returns its key, and how many parts remain to be read ahead after it.
+    /// Plans the load of the next read-ahead part. It checks up to `count` consecutive parts from `key` on, and picks
+    /// the first that is not cached and begins below `end`. Returns that part's key, and how many parts remain to be
+    /// read ahead after it.
     pub fn begin_ahead(
         &mut self,
         mut key: PartKey,
@@ -241,7 +244,8 @@ impl<T: Clone> Cache<T> {
         for left in (0..count).rev() {
             match self.covering(key) {
                 _ if key.offset >= end => return None,
-                // A part that is still being planned has no end yet. Its own load continues the read-ahead.
+                // Stop if this part is only planned, because its end offset is not known yet. The load of that part
+                // will continue the read-ahead.
                 Some((_, part)) => key.offset = part.end()?,
                 None => return self.begin(key, true, now).then_some((key, left)),
             }
@@ -249,8 +253,8 @@ impl<T: Clone> Cache<T> {
         None
     }
 
-    /// The size for new parts, chosen so that every partition that is being read can be read ahead. Parts shrink as
-    /// more requests hang, so that even hundreds of hung requests leave memory for other reads.
+    /// The size for new parts, chosen so that the pool can hold the read-ahead of every partition that is being read.
+    /// Parts shrink as more requests hang, so that even hundreds of hung requests leave memory for other reads.
     #[must_use]
     pub fn part_bytes(&self, now: Instant) -> u64 {
         let is_in_use = |part: &Part<T>| {
@@ -264,7 +268,7 @@ impl<T: Clone> Cache<T> {
         share.clamp(*PART_BYTES.start(), *PART_BYTES.end())
     }
 
-    /// The memory of hung requests that is allowed on top of the pool, which is at most the pool's size.
+    /// The memory held by hung requests, capped at the pool's size. This much may be used in addition to the pool.
     fn stalled_bytes(&self, now: Instant) -> u64 {
         let stalled = self.parts.values().filter(|part| part.is_stalled(now));
         stalled.map(|part| part.bytes).sum::<u64>().min(self.pool)
@@ -302,7 +306,7 @@ impl<T: Clone> Cache<T> {
         !part.is_ahead && now.since(part.used_at) < IDLE_MAX
     }
 
-    /// From this time on, readers of the part get errors until it is loaded.
+    /// Sets the time from which readers of the part get errors until it is loaded. With `None`, they get no errors.
     pub fn set_error_at(&mut self, key: PartKey, at: Option<Instant>) {
         self.parts.entry(key).and_modify(|part| part.error_at = at);
     }

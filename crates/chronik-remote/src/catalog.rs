@@ -45,8 +45,8 @@ pub struct CatalogTopic {
 }
 
 impl CatalogTopic {
-    /// The deletion time of a topic that vanished because metadata was lost. It is later than any horizon, so the topic
-    /// never expires.
+    /// The deletion time given to a topic that disappeared because metadata was lost. It is later than any start of the
+    /// restore window, so the topic never expires.
     pub const LOST: Timestamp = Timestamp::from_millis(i64::MAX);
 
     /// A placeholder for a topic that has objects but existed too briefly to appear in a catalog. Its id serves as its
@@ -89,7 +89,8 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Returns this catalog's topics that are missing from the later `image`, marked as deleted for the next catalog.
+    /// Returns the topics of this catalog that are missing from the newer metadata `image`. They are marked as deleted,
+    /// for inclusion in the next catalog.
     ///
     /// `stored` contains the topics that have objects. An expired or lost topic is left out once it has no objects
     /// left.

@@ -119,7 +119,8 @@ pub struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// Starts a chunk at `base`, the end offset of the previous chunk. `suffix` is random.
+    /// Starts a chunk at `base`, the end offset of the previous chunk. `suffix` is a random number that makes the key
+    /// unique.
     #[must_use]
     pub fn new(base: Offset, suffix: u64) -> Self {
         let entry = Entry {

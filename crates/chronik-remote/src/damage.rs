@@ -48,8 +48,8 @@ impl OnDamage {
 pub struct Damage {
     /// The error, which names the object.
     pub error: ArchiveError,
-    /// The offsets that are lost with the object. The range is empty for a damaged page whose chunks are instead
-    /// searched for by their names.
+    /// The offsets that are lost with the object. The range is empty for a damaged page if its chunks are instead
+    /// located by listing their names.
     pub lost: Range<Offset>,
 }
 

@@ -1,8 +1,9 @@
-//! The next manifest of a partition, which its leader builds from the newest one. No I/O.
+//! The draft: the next manifest of a partition, which the leader builds from the newest stored manifest. No I/O.
 //!
 //! Invariants: a manifest's chunks all belong to one history of the log, and a compacted topic's chunks never contain a
-//! deleted value without its tombstone. Records that the log has lost stay in an earlier generation. A tiered
-//! partition's manifest does not follow the local log start offset: only [`Draft::trim`] drops its records.
+//! deleted value without its tombstone. If the log loses records, the manifest starts a new generation, and the lost
+//! records remain in the earlier generation. A tiered partition's manifest keeps its records when the local log start
+//! offset advances: only [`Draft::trim`] drops them.
 
 use chronik_types::{LeaderEpoch, Offset, Timestamp};
 use chronik_variants::BrokenVariant;
@@ -13,7 +14,7 @@ use crate::object::Version;
 
 /// A chunk counts as small if it is below the full chunk size divided by this number.
 const SMALL_CHUNK_DIVISOR: u64 = 8;
-/// A run of fewer small chunks before a large chunk is not worth merging.
+/// The minimum number of consecutive small chunks that is worth merging when a large chunk follows them.
 const RUN_MIN: usize = 4;
 /// A compacted topic is uploaded again when its chunks are larger than twice its log plus this many bytes.
 const SLACK_BYTES: u64 = 64 << 10;
@@ -33,9 +34,9 @@ pub struct LogView {
     pub compactions: Option<u64>,
     /// The cleaner offset: the log is compacted below it.
     pub cleaned: Offset,
-    /// The removal offset: tombstones and transaction markers below it may have been removed.
+    /// The removal offset: compaction may have removed the tombstones and transaction markers below it.
     pub removal: Offset,
-    /// Whether a deletion of records waits for the next manifest.
+    /// Whether a deletion of records is pending until the next manifest is stored.
     pub awaits_trim: bool,
 }
 
@@ -51,21 +52,21 @@ impl LogView {
 pub(crate) struct Retention {
     /// Records from before this time are deleted.
     pub(crate) expired_before: Timestamp,
-    /// `retention.bytes`, less the bytes that are not uploaded yet.
+    /// `retention.bytes` minus the bytes that are not uploaded yet.
     pub(crate) bytes: Option<u64>,
 }
 
 /// How a new leader continues from the newest manifest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Resumed {
-    /// The log has the manifest's last batch.
+    /// The log contains the manifest's last batch, so the upload continues after it.
     Continued(Draft),
     /// The log has lost records and has no new ones yet. The stored manifest remains current.
     Shorter,
     /// The log's records differ from the manifest's, so the draft begins a new generation.
     Diverged(Draft),
-    /// As `Diverged`, but the draft must keep its evicted records: the caller passes the offset to
-    /// [`Draft::cut_at`].
+    /// Like `Diverged`, but the draft must keep the records that were evicted from the log. The caller still has to
+    /// pass the offset to [`Draft::cut_at`].
     Uncut(Draft, Offset),
 }
 
@@ -76,8 +77,8 @@ pub(crate) struct Draft {
     /// The next offset to read. It is at or beyond the manifest's end, and the log has no batch between the two.
     position: Offset,
     is_changed: bool,
-    /// The value of [`LogView::compactions`] before the first chunk was read. `None` unless this leader has read all
-    /// the chunks.
+    /// The value of [`LogView::compactions`] before the first chunk was read from the log. `None` if an earlier leader
+    /// uploaded some of the chunks.
     compactions: Option<u64>,
 }
 
@@ -119,7 +120,8 @@ impl Draft {
         };
         let agrees = |entry: &Entry| {
             let epoch = epoch_at(entry.end.plus(-1));
-            // A replica that has fetched a compacted log does not know the epochs whose batches were all removed.
+            // In the compacted part of the log, accept an older epoch too. A replica that fetched a compacted log does
+            // not know the epochs whose batches were all removed.
             let may_be_unknown = entry.end <= log.cleaned;
             entry.end <= log.end
                 && (epoch == Some(entry.last_epoch)
@@ -151,7 +153,8 @@ impl Draft {
         Resumed::Diverged(draft)
     }
 
-    /// Discards the records from `offset` on, and those in the same chunk or page, so that they are uploaded again.
+    /// Discards the records from `offset` on, so that they are uploaded again. A chunk or page that contains `offset`
+    /// is discarded as a whole.
     pub(crate) fn discard_from(&mut self, offset: Offset, log: &LogView) {
         self.manifest.pages.retain(|entry| entry.end <= offset);
         self.manifest.chunks.retain(|entry| entry.end <= offset);
@@ -186,7 +189,8 @@ impl Draft {
         self.check_invariants();
     }
 
-    /// Sets [`Manifest::may_have_evicted`]. The records that the log has deleted until then stay deleted.
+    /// Sets [`Manifest::may_have_evicted`]. When tiering is turned on, the draft first drops the records that the log
+    /// has already deleted, so that they are not mistaken for evicted records.
     pub(crate) fn set_tiered(&mut self, is_tiered: bool, log: &LogView) {
         if self.manifest.may_have_evicted != is_tiered {
             self.follow(log);
@@ -195,8 +199,8 @@ impl Draft {
         }
     }
 
-    /// Returns the log start offset that retention gives a tiered partition. `first_page` has the chunks of the first
-    /// page.
+    /// Applies retention to a tiered partition, and returns the resulting log start offset. `first_page` lists the
+    /// chunks of the manifest's first page; without it, that page expires only as a whole.
     ///
     /// A chunk without timestamps expires together with the next chunk that has timestamps.
     #[must_use]
@@ -262,7 +266,8 @@ impl Draft {
         self.compactions = log.compactions;
     }
 
-    /// Whether the log may lack tombstones or markers that the chunks need.
+    /// Whether compaction may have removed tombstones or transaction markers from the log before they were uploaded.
+    /// The existing chunks could then keep deleted values.
     #[must_use]
     pub(crate) fn is_stale(&self, log: &LogView) -> bool {
         !self.manifest.may_have_evicted && log.removal > self.position.max(self.manifest.removal)
@@ -280,7 +285,7 @@ impl Draft {
         }
     }
 
-    /// Whether the chunks are known to have no record that compaction has removed from the log.
+    /// Whether it is certain that the chunks contain no record that compaction has removed from the log.
     #[must_use]
     pub(crate) fn is_exact(&self, log: &LogView) -> bool {
         let was_compacted = log.cleaned > log.start || log.compactions != Some(0);
@@ -289,8 +294,8 @@ impl Draft {
             || BrokenVariant::CompactedChunksTiered.is_active()
     }
 
-    /// Drops the records that the log has deleted. Returns true if the chunks were stale and the draft has therefore
-    /// restarted.
+    /// Drops the records that the log has deleted. If the chunks are stale (see [`Self::is_stale`]), restarts the draft
+    /// and returns true.
     pub(crate) fn follow(&mut self, log: &LogView) -> bool {
         if self.manifest.may_have_evicted && !BrokenVariant::TieredManifestFollowsLog.is_active() {
             return false;
@@ -307,8 +312,8 @@ impl Draft {
         is_stale
     }
 
-    /// Replaces the entries up to `last` with those of `anew`, a draft that has read the log up to the same offset.
-    /// Returns false if `anew` has no chunk.
+    /// Replaces the entries up to and including `last` with those of `anew`, a draft that has uploaded the same range
+    /// of the log again. Returns false if `anew` has no chunk.
     pub(crate) fn splice(&mut self, mut anew: Self, last: &Entry) -> bool {
         anew.trim(self.manifest.log_start);
         let Some(joint) = anew.manifest.chunks.last_mut() else {
@@ -364,7 +369,8 @@ impl Draft {
         let runs = chunks.split(is_large);
         let mut runs = runs.flat_map(|run| run.chunk_by(|a, b| period_of(a) == period_of(b)));
         runs.find_map(|run| {
-            // The threshold is randomized, so that partitions that started together do not all merge in the same round.
+            // Randomize the number of chunks that triggers a merge, so that partitions that started together do not all
+            // merge in the same backup round.
             let spread = usize::try_from(run.first()?.suffix % half as u64).unwrap_or(0);
             let mut bytes = 0;
             let full = run.iter().position(|chunk| {

@@ -4,10 +4,12 @@
 //! ```text
 //! idle ─ records are due ─► the upload stores a manifest ─► waiting ─ after the fence ─► checking ─► evict, idle
 //! ```
-//! In the checking state, the caller confirms the leadership and verifies the chunks in the store.
+//! The fence is the time for which a controller that has lost its quorum may still confirm outdated metadata. In the
+//! checking state, the caller confirms the leadership and verifies the chunks in the store.
 //!
-//! Maintains I20: a leader evicts only below the end of a manifest that it has stored itself, and only if it was still
-//! the leader after storing it. Every later leader therefore continues from that manifest.
+//! Maintains I20: a leader evicts only records that are in a manifest that it has stored itself, and only after
+//! confirming that it was still the leader after storing it. Every later leader therefore continues from that manifest,
+//! so the evicted records stay reachable.
 
 #[cfg(test)]
 mod tests;
@@ -26,10 +28,11 @@ use crate::view::UploadSettings;
 const PAGES_MAX: usize = 4;
 /// The maximum total size of the chunks per check, because the check may have to read them.
 const CHECKED_BYTES_MAX: u64 = 2 << 30;
-/// An extra manifest between two rounds is always worthwhile if the due bytes are at least the chunk size divided by
-/// this number.
+/// Eviction may always request an extra manifest between two backup rounds if the records due for eviction amount to at
+/// least the chunk size divided by this number.
 const WORTHWHILE_CHUNK_DIVISOR: u64 = 32;
-/// With fewer due bytes, a partition may request this many extra manifests in a row, and after that one per interval.
+/// Limits the extra manifests for amounts below that threshold: a partition may request this many in a row, and after
+/// that one per upload interval.
 const SMALL_REQUESTS_MAX: u32 = 8;
 
 /// The state of a tiered partition on the leader's disk.
@@ -146,7 +149,8 @@ pub struct Findings {
     pub chunks: Result<Vec<Finding>, String>,
 }
 
-/// An instruction for the replicas to drop the records below `end`. Clients may still read from `start` on.
+/// Instructs the replicas to drop their local records below `end`. Clients can still read from `start` on, because
+/// those records are in the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Evict {
     /// The log start offset of the manifest.
@@ -159,15 +163,17 @@ pub struct Evict {
 #[derive(Debug)]
 pub struct Eviction {
     settings: UploadSettings,
-    /// How long a controller that is cut off from its quorum may still confirm its metadata as current.
+    /// The fence time: how long a controller that is cut off from its quorum may still confirm its metadata as current.
     fence: Duration,
     /// The manifest that waits for the fence time to pass. A later manifest does not replace it, because a busy
     /// partition would otherwise wait for ever.
     waiting: Option<Published>,
     is_checking: bool,
-    /// Set while a request to upload records is outstanding, to the time at which the previous manifest was stored.
+    /// Set once eviction has requested an upload of records. The inner value is the time at which the then-newest
+    /// manifest was stored, if there was one.
     requested_after: Option<Option<Instant>>,
-    /// The rate limiter for small manifest requests: each one advances this time by an interval.
+    /// The state of the rate limiter for extra manifests with few due bytes. Each such request advances this time by
+    /// one upload interval.
     small_requests_until: Instant,
     pending_trim: Option<Offset>,
     backoff: Backoff,
@@ -178,7 +184,8 @@ pub struct Eviction {
 }
 
 impl Eviction {
-    /// Creates the state. A manifest is relied on only when the time `fence` has passed since it was stored.
+    /// Creates the state. A manifest is used for eviction only once it has been stored for at least the duration
+    /// `fence`.
     #[must_use]
     pub fn new(settings: UploadSettings, fence: Duration) -> Self {
         Self {
@@ -212,7 +219,7 @@ impl Eviction {
         self.backoff.on_success();
     }
 
-    /// Requests the manifest that the eviction needs from the upload. Returns the check to run now, if any.
+    /// Returns the check to run now, if any. If eviction needs a new manifest first, requests it from `upload`.
     pub fn next_check(
         &mut self,
         upload: &mut Upload,
@@ -271,7 +278,8 @@ impl Eviction {
         self.requested_after = Some(published_at);
     }
 
-    /// Whether the due records justify an extra manifest now. If not, they wait for the next round.
+    /// Whether the records that are due for eviction justify an extra manifest now. If not, they wait for the manifest
+    /// of the next backup round.
     fn is_worth_a_manifest(&mut self, view: &EvictionView) -> bool {
         let worthwhile = self.settings.sizes.chunk_bytes / WORTHWHILE_CHUNK_DIVISOR;
         if view.is_short_of_space || view.due_bytes >= worthwhile {
@@ -325,7 +333,8 @@ impl Eviction {
             None => self.backoff.on_success(),
         }
         let is_leading = findings.is_leading || BrokenVariant::EvictsWithoutLeadership.is_active();
-        // Deleted records are dropped even if an obstacle prevents the eviction of other records.
+        // Records that were deleted can be dropped even if a missing or unverified chunk prevents the eviction of other
+        // records.
         let is_valid = is_leading
             && check.published.history == upload.history()
             && (check.deletes || end > check.from);

@@ -1,8 +1,9 @@
 //! The horizon, which is the start of the restore window, and the versions that must be kept for that window. No I/O.
 //!
-//! A restore to a given time reads the highest version that was written up to that time. So the versions older than the
-//! one that was current at the horizon are never read again. A sweep stores a mark with its horizon before it deletes
-//! anything, unless the store is full, and a restore rejects times before the latest mark.
+//! A restore to a given time reads the highest version that was written up to that time. So once a version was
+//! superseded before the horizon, it is never read again and can be deleted. Before a sweep deletes anything, it
+//! records its horizon in a small object called a mark, unless the store is full. A restore rejects times before the
+//! latest mark.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use chronik_variants::BrokenVariant;
 
 use crate::object::{Object, Version};
 
-/// The horizon advances in this many steps per window. Each sweep reads the whole window, so with a fixed number of
-/// steps a longer window does not cost more.
+/// The horizon advances in this many steps per restore window. Each step causes a sweep that reads the whole window, so
+/// a fixed number of steps keeps the cost from growing with the window's length.
 const STEPS: i64 = 4;
 /// A time this far in the future is considered wrong, because trusted clocks cannot differ by that much.
 const FUTURE_MS: i64 = 15 * 60_000;
@@ -44,7 +45,8 @@ impl Horizon {
         time.as_millis() > self.now.as_millis().saturating_add(FUTURE_MS)
     }
 
-    /// The first version inside the window. If a later version has an older time, that time comes from a wrong clock.
+    /// Returns the first version that was written after the horizon. All later versions count as inside the window too,
+    /// because an older time on one of them can only come from a wrong clock.
     pub(crate) fn first_inside(self, versions: &BTreeSet<Version>) -> Option<Version> {
         let mut versions = versions.iter().copied();
         versions.find(|version| version.time > self.time && !self.is_in_future(version.time))

@@ -13,8 +13,9 @@
 //! Invariants: no key is used twice, and the highest version in a folder is the current one. Only `archive`, `check`,
 //! `chunk_reader`, `point`, `records`, `salvage` and `sweep` make requests.
 //!
-//! A node's decisions are made by state machines without I/O (decision 0042). `upload`, `eviction` and `sweep/schedule`
-//! exist once for each partition that the node leads; `rounds`, `cache` and `read_problems` exist once per node.
+//! A node makes its decisions in state machines that do no I/O (decision 0042). The modules `upload`, `eviction` and
+//! `sweep/schedule` each have one state machine per partition that the node leads. The modules `rounds`, `cache` and
+//! `read_problems` each have one per node.
 
 mod aborted;
 mod archive;

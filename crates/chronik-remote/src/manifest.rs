@@ -129,8 +129,8 @@ pub struct Manifest {
     pub covered: Timestamp,
     /// The log start offset: records below it are deleted.
     pub log_start: Offset,
-    /// The log's removal offset at the time when the first chunk was read. No chunk contains a value that was deleted
-    /// by a tombstone below this offset.
+    /// The log's removal offset when the first chunk was read. Compaction may have removed the tombstones below this
+    /// offset, but no chunk contains a value that one of them deleted.
     pub removal: Offset,
     /// Whether the replicas may have evicted records that this manifest has. If so, the manifest's log start offset is
     /// the one that clients see.
@@ -228,8 +228,8 @@ impl Object for Manifest {
     }
 }
 
-/// A list of chunks that were moved out of the manifest. This keeps the manifest small, which matters because it is
-/// rewritten in each interval.
+/// A list of chunks that were moved out of the manifest into a separate object. This keeps the manifest small, which
+/// matters because it is rewritten in each upload interval.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Page(pub Vec<Entry>);
 

@@ -6,7 +6,8 @@
 //!            list of (partition of __consumer_offsets i32, version), list of partition
 //! partition  topic id uuid, partition i32, option manifest version, option covered i64
 //! ```
-//! A node writes an index in each interval, even if nothing has changed, because the covered times advance.
+//! A node writes an index in each upload interval even if there are no new records, because the index also records up
+//! to what time the backup is complete.
 
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, Timestamp};
@@ -31,8 +32,8 @@ pub struct IndexedPartition {
 pub struct NodeIndex {
     /// When the node last read the high watermarks of all its partitions.
     pub sampled: Timestamp,
-    /// An earlier index of the node whose `groups` and `partitions` are still valid. If it is set, both lists are empty
-    /// in this index.
+    /// If set, this index reuses the `groups` and `partitions` of that earlier index of the node, and its own two lists
+    /// are empty.
     pub base: Option<Version>,
     /// The newest catalog, if the node is the controller.
     pub catalog: Option<Version>,

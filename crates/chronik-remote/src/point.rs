@@ -1,7 +1,8 @@
 //! Chooses the objects that a restore reads.
 //!
-//! Invariant: an object that a node's index or a later snapshot names is either read or reported, never silently
-//! skipped. The indexes are read before any listing, so the cluster may continue writing during a restore.
+//! Invariant: if a node's index or a later offset snapshot refers to an object, that object is either read or reported
+//! as damaged, and never silently skipped. The indexes are read before anything is listed, so the cluster may continue
+//! writing during a restore.
 
 mod groups;
 
@@ -19,8 +20,8 @@ use crate::manifest::{Generation, Manifest};
 use crate::node_index::NodeIndex;
 use crate::object::{Folder, Object, PartitionKey, Version};
 
-/// How many indexes before a topic's deletion time are searched for the topic. A deletion is noticed within an
-/// interval, during which a node writes only a few indexes.
+/// For a deleted topic, this many of each node's indexes from before the recorded deletion time are searched. That is
+/// enough, because a deletion is noticed within one upload interval, during which a node writes only a few indexes.
 const INDEXES_BEFORE_DELETION: usize = 4;
 
 /// Which of a partition's manifests to restore; by default the newest.
@@ -106,7 +107,8 @@ pub struct Backup {
     pub damaged_catalogs: Vec<ArchiveError>,
     catalogs: Vec<Version>,
     indexes: BTreeMap<NodeId, BTreeSet<Version>>,
-    /// The manifests that the nodes' indexes name, each with its covered time.
+    /// For each partition, the manifests that the nodes' indexes refer to, each with the time up to which it has all
+    /// committed records.
     manifests: BTreeMap<PartitionKey, Vec<(Option<Version>, Timestamp)>>,
     snapshots: BTreeMap<PartitionId, Version>,
 }
@@ -225,7 +227,8 @@ impl Backup {
         while let Some(version) = untried.pop_last().filter(|_| newest.is_none()) {
             let read = self.read_index(node, version).await;
             let read = read.map_err(|(version, error)| {
-                // If the base is damaged, all later indexes are skipped too, because they all refer to it.
+                // If the damaged object is the base of this index, skip all indexes after that base too, because they
+                // all depend on it.
                 untried.retain(|other| *other < version);
                 error
             });
@@ -354,8 +357,8 @@ impl Backup {
         Ok(())
     }
 
-    /// Reads the indexes that were the newest at `time`. If a manifest from that time is missing, only these indexes
-    /// name it.
+    /// Reads the indexes that were the newest at `time`. They are needed to detect that a manifest from that time is
+    /// missing, because no other object refers to it.
     pub async fn recall_time(&mut self, time: Timestamp) -> Result<(), ArchiveError> {
         let backup = &*self;
         let reads = self.indexes.iter().filter_map(|(node, versions)| {
@@ -405,8 +408,8 @@ impl Backup {
             .and_then(|number| earlier.get(number.checked_sub(1)?));
         let is_known = newest.is_some() || !named.is_empty();
         let is_lost = !damaged.is_empty() || (!is_known && self.on_damage == OnDamage::Skip);
-        // Chunks are only searched for by name when restoring the latest state, because a name does not say when the
-        // chunk was uploaded.
+        // Search for unlisted chunks by name only when restoring the latest state. A restore to an earlier time cannot
+        // use them, because a name does not say when the chunk was uploaded.
         let is_extended = is_lost && self.at.is_none() && generation.is_none();
         let is_salvaged = is_extended && self.archive.extend(partition_key, &mut manifest).await?;
         if let Some(generation) = generation {

@@ -54,7 +54,8 @@ impl ReadProblems {
     ) -> bool {
         let is_new = self.problems.is_empty();
         match self.problems.get_mut(&partition_key) {
-            // An outage does not replace known damage, because the damage remains after the outage.
+            // Keep a known damaged object as the problem rather than replacing it with a store outage, because the
+            // damage will remain after the outage.
             Some(known) if known.problem.is_damage && !problem.is_damage => {}
             Some(known) if known.problem.is_damage == problem.is_damage => known.problem = problem,
             _ => {
@@ -80,8 +81,8 @@ impl ReadProblems {
         is_logged
     }
 
-    /// Records a successful read of these offsets. If that ends an outage, the other partitions with an outage are
-    /// checked again at once.
+    /// Records a successful read of these offsets. If that shows that a store outage is over, the other partitions
+    /// affected by an outage are checked again at once.
     pub fn on_read(
         &mut self,
         partition_key: PartitionKey,

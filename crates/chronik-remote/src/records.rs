@@ -169,8 +169,8 @@ impl Archive {
             Ok(chunks) => return chunks.0.into_iter().map(Item::Intact).collect(),
             Err(error) => error,
         };
-        // Chunks are not searched for by name if there are earlier generations, because those have different records at
-        // the same offsets.
+        // If the page is damaged, search for its chunks by name, unless the manifest has earlier generations. Their
+        // chunks hold different records at the same offsets, and the search could pick one of them.
         if reading.on_damage.admit(error.clone()).is_err() || !manifest.earlier.is_empty() {
             return vec![reading.lose(error, first, page.end)];
         }

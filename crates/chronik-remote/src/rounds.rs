@@ -1,12 +1,15 @@
-//! Decides when a node's backup rounds begin, and when it writes its index. No I/O.
+//! Decides when a node's backup rounds begin, and when it writes its index. A round is the periodic upload of the new
+//! records and group offsets. No I/O.
 //!
 //! ```text
 //! round:  read the group offsets ─ margin ─ sample the high watermarks ─ chunks, manifests ─ the node's index
 //! ```
-//! All nodes begin a round when the wall clock reaches a multiple of the interval. So the offsets of a round are
-//! older than the records of every node, unless the clocks differ by more than the margin.
+//! All nodes begin a round when the wall clock reaches a multiple of the interval. Each node waits for a short margin
+//! between reading the group offsets and sampling the high watermarks. So a round's group offsets never point beyond
+//! the
+//! records that any node backs up in that round, unless the clocks differ by more than the margin.
 //!
-//! Invariant: the index waits for the uploads of its round only for a limited time.
+//! Invariant: writing the index waits only a limited time for the round's uploads, so a hung upload cannot block it.
 
 use std::time::Duration;
 
@@ -98,8 +101,9 @@ impl Rounds {
         self.awaited.map(|(round, _)| round)
     }
 
-    /// If the index is to be written now, returns its sample time. `is_busy` says whether an upload is about to
-    /// complete [`Self::awaited`].
+    /// Decides whether to write the index now. If so, returns the time at which the newest round sampled the high
+    /// watermarks. `is_busy` says whether an upload is still working on the round of [`Self::awaited`], which delays
+    /// the index for a limited time.
     pub fn begin_index(&mut self, now: Instant, is_busy: bool) -> Option<Timestamp> {
         let (round, since) = self.awaited?;
         let newest = self.newest?;

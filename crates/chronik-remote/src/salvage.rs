@@ -1,10 +1,11 @@
-//! Finds chunks by their names, where the manifest or the page that lists them is damaged.
+//! Finds chunks by listing their names, for when the manifest or page that refers to them is damaged.
 //!
 //! Chunks contain only committed records, so any chunk that begins where the previous one ends can be used. Each chunk
-//! is read whole, because a listing has no sizes. Invariant: the leader epochs in the result never decrease.
+//! is read in full to find its footer, because a listing does not include object sizes. Invariant: the leader epochs in
+//! the result never decrease.
 //!
-//! Out of scope: protection against joining the chunks of two generations, which can happen if the damaged manifest is
-//! the first after a loss of records.
+//! Out of scope: preventing the chunks of two generations (the histories before and after a loss of records) from being
+//! joined. That can happen if the damaged manifest is the first one after such a loss.
 
 use std::ops::Range;
 
@@ -17,7 +18,8 @@ use crate::damage::OnDamage;
 use crate::manifest::{Entry, Manifest, Name};
 use crate::object::{PartitionKey, checksum, find_sealed};
 
-/// The entry of a chunk whose footer cannot be found. Its reader reports it as corrupt.
+/// Returns a placeholder entry for a chunk whose footer cannot be found. Reading that entry reports the chunk as
+/// corrupt.
 fn unreadable(name: Name, end: Offset, last_epoch: LeaderEpoch) -> Entry {
     Entry {
         base: name.base,

@@ -1,8 +1,9 @@
-//! Finds and deletes the objects that no restore within the window reads.
+//! The sweep: finds and deletes the objects that are not needed to restore any time within the restore window.
 //!
-//! Invariants: an object is deleted before the objects that it names, so an interrupted sweep leaves every manifest
-//! complete. Names that do not parse are never deleted. Sweeping a partition needs 17 bytes of memory per chunk, plus a
-//! few manifests. Out of scope: the decision which node may delete a partition's objects, and when (see `schedule`).
+//! Invariants: an object is deleted before the objects that it refers to, so an interrupted sweep leaves every
+//! remaining manifest complete. Objects whose names do not parse are never deleted. Sweeping a partition needs 17 bytes
+//! of memory per chunk, plus a few manifests. Out of scope: deciding which node may delete a partition's objects, and
+//! when (see the `schedule` module).
 
 pub(crate) mod schedule;
 
@@ -24,14 +25,15 @@ use crate::node_index::NodeIndex;
 use crate::object::{Folder, PartitionKey, Version};
 use crate::upload::Claim;
 
-/// How many extra offset snapshots are kept before the horizon, because a restore reads the offsets from a round or two
-/// before its time.
+/// How many extra snapshots of group offsets are kept from before the horizon. They are needed because a restore uses
+/// the offsets from one or two backup rounds before its target time.
 const SNAPSHOTS_BEFORE_HORIZON: usize = 2;
 /// How many manifests of one partition are read concurrently. The next constant limits the total number of pages that
 /// they name.
 const MANIFESTS_AT_ONCE: std::ops::RangeInclusive<usize> = 2..=16;
 const MANIFEST_PAGES_AT_ONCE: usize = 32 << 10;
-/// A partition with more pages than this is large. The chunks of this many pages take 256 KiB in a listing.
+/// A partition with more pages than this counts as large. At this size, the listing of its chunks takes 256 KiB of
+/// memory.
 const LARGE_PAGES: usize = 256;
 const FOLDERS_AT_ONCE: usize = 8;
 /// The maximum number of chunks that are checked individually because a manifest names them but the listing lacks them.
@@ -90,7 +92,7 @@ pub struct PartitionSweep {
     pub damage: Option<Entry>,
     /// The first offset of an evicted chunk that is missing.
     pub lost: Option<Offset>,
-    /// Nothing more expires before the horizon reaches this time.
+    /// No further object expires until the horizon reaches this time.
     pub next: Timestamp,
     /// Whether [`Sweep::spare_unnamed`] has left garbage for a later sweep.
     pub is_partial: bool,
@@ -103,8 +105,8 @@ struct Reachable<'a> {
     is_named: Vec<bool>,
     /// The named pages, each with the lowest log start offset of the manifests that name it.
     pages: BTreeMap<Name, (Entry, Offset)>,
-    /// The first chunks of the newest manifest that the listing lacks. Index 0 has the evicted chunks, and index 1 the
-    /// others.
+    /// Chunks that the newest manifest refers to but that are missing from the listing, up to [`UNLISTED_MAX`] per
+    /// list. Index 0 has the chunks whose records are evicted, and index 1 has the others.
     unlisted: [Vec<Entry>; 2],
 }
 
@@ -217,8 +219,8 @@ impl Sweep {
         })
     }
 
-    /// Compares a listing with the manifests of the restore window, without changing anything. `claim` must have been
-    /// taken after the listing.
+    /// Finds the garbage by comparing a listing with the manifests of the restore window. Deletes nothing. `claim`,
+    /// which protects the uploads in progress, must have been taken after the listing.
     pub async fn examine(
         &self,
         mut listing: Listing,
@@ -417,17 +419,19 @@ impl Sweep {
         Ok(())
     }
 
-    /// Deletes the expired marks, catalogs, indexes and group offsets. `suffix` is random.
+    /// Deletes the expired horizon marks, catalogs, indexes and group offsets. `suffix` is a random number for the key
+    /// of a new mark.
     pub async fn delete_versions(&self, suffix: u64) -> Result<(), ArchiveError> {
         let mut marks = self.archive.versions(Folder::Horizon).await?;
         let horizon = self.horizon;
         let is_wrong = |version: &Version| self.horizon.is_in_future(version.time);
         if marks.iter().any(is_wrong) {
-            // A sweep whose clock was ahead has kept only the versions that were the newest then, so the horizon is set
-            // to the present.
+            // A mark in the future comes from a sweep whose clock was ahead. That sweep kept only the newest versions,
+            // so earlier times cannot be restored. Record that with a mark for the current time.
             self.archive.mark(horizon.now, suffix).await?;
         }
-        // The latest mark is kept, even if it is older because the store rejected the mark of this horizon.
+        // Always keep the latest valid mark. It can be older than this sweep's horizon, if the store rejected the write
+        // of the new mark.
         let latest = marks
             .iter()
             .filter(|version| !is_wrong(version))
@@ -461,8 +465,9 @@ impl Sweep {
         let kept = expired.split_off(&floor);
         match folder {
             Folder::Node(_) if !BrokenVariant::SweepIgnoresIndexBase.is_active() => {
-                // The bases of the kept indexes must stay. The first kept index may be a delayed write of an earlier
-                // process, with a different base than the others, so the second and the last are read too.
+                // Keep the earlier indexes that the kept indexes use as their base. Reading only the first kept index
+                // is not enough: it may be a delayed write by an earlier process, with a different base than the rest.
+                // So the second and the last are read too.
                 for version in kept.iter().take(2).chain(kept.last()) {
                     let index: NodeIndex = self.archive.get(folder, *version).await?;
                     expired.retain(|version| Some(*version) != index.base);

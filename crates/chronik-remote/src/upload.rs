@@ -8,11 +8,12 @@
 //!
 //! drafting, when due:  follow the log ─ StoreChunks … ─ StorePage ─ Publish ─ Merge
 //! ```
-//! The caller runs one [`Step`] at a time and reports its [`Outcome`]. The steps of a replacement run concurrently with
-//! these.
+//! The caller runs one [`Step`] at a time and reports its [`Outcome`]. These steps form the main track. A replacement,
+//! which uploads a compacted log again, runs its own steps concurrently on a second track.
 //!
-//! Maintains I18: a chunk has only records below the last stable offset, and a compacted topic's manifest reaches the
-//! cleaner offset, because a shorter manifest would lack keys. Out of scope: the contents of a manifest (see `draft`).
+//! Maintains I18: a chunk has only records below the last stable offset. A compacted topic's manifest always extends at
+//! least to the cleaner offset, because a shorter manifest would lack keys whose older values were compacted away. Out
+//! of scope: the contents of a manifest (see the `draft` module).
 
 mod drafting;
 mod outcomes;
@@ -47,9 +48,10 @@ const LOSS_SHOWN_MS: i64 = 24 * 3_600_000;
 pub struct Coverage {
     /// The store has the committed records below this offset.
     pub end: Offset,
-    /// When the store last had all committed records. If it never had, when this node became the leader.
+    /// When the store last had all committed records. If that has never been the case, this is the time at which this
+    /// node became the leader.
     pub whole_at: Timestamp,
-    /// False until the store has had all committed records once, and the node's index has named the partition.
+    /// Whether the store has had all committed records at least once, and the node's index has included the partition.
     pub is_complete: bool,
     /// Whether the store has records that the log has recently lost.
     pub is_shortened: bool,
@@ -78,7 +80,8 @@ pub struct Claim {
 #[derive(Debug)]
 enum State {
     Unread,
-    /// The newest manifest is corrupt. This earlier manifest is stored again to supersede it.
+    /// The newest manifest is corrupt. The value is an earlier manifest, which is stored again as a new version to
+    /// supersede it.
     Corrupt(Arc<Manifest>),
     /// The newest manifest has been read. If an offset is given, the log is shorter than the manifest and ended at that
     /// offset.
@@ -97,7 +100,7 @@ struct Progress {
     is_at_end: bool,
     /// Whether the log has been read since a manifest was last requested.
     has_read: bool,
-    /// Whether the store had all of the draft's records after the last decision or step.
+    /// Whether the last decision or step left the stored manifest with all of the draft's records.
     has_published: bool,
 }
 
@@ -106,7 +109,7 @@ struct Progress {
 pub struct Upload {
     settings: UploadSettings,
     state: State,
-    /// The step of the main track that is under way.
+    /// The running step, not counting the steps of a replacement.
     running: Option<Step>,
     backoff: Backoff,
     /// Whether the last failure was a rejected write of a chunk.
@@ -127,30 +130,32 @@ pub struct Upload {
     history: u64,
     /// The store has the log's committed records below this offset.
     end: Offset,
-    /// The first manifest of a new generation must reach this offset, because another replica may have evicted the
-    /// records below it, and may lead next.
+    /// The offset up to which the first manifest of a new generation must extend. Another replica may have evicted the
+    /// records below it, and would depend on the manifest for them if it became the leader.
     first_manifest_end: Option<Offset>,
     /// The store has all records that were committed before this time.
     covered: Option<Timestamp>,
-    /// As `covered`, but this time also advances between rounds.
+    /// When the store last had all committed records. Unlike `covered`, this also advances between backup rounds.
     whole_at: Timestamp,
     is_indexed: bool,
-    /// The oldest and the newest high watermark sample that no stored manifest covers yet.
+    /// The high watermarks that the upload still has to reach. Of the samples that no stored manifest covers yet, only
+    /// the oldest and the newest are kept.
     goals: Vec<Sample>,
     needs_sample: bool,
-    /// The upload waits until this time for a transaction that was open at the newest sample. If the transaction ends
-    /// by then, no second manifest is needed.
+    /// If a transaction was open when the high watermark was last sampled, the upload waits until this time for it to
+    /// end. That avoids a second manifest for the transaction's records.
     lingers_until: Instant,
     progress: Progress,
     /// Whether a manifest with the records so far has been requested and is not stored yet.
     wants_manifest: bool,
-    /// Whether a long upload may publish its progress once more.
+    /// Whether an upload with a long backlog may store one intermediate manifest before it has caught up.
     may_publish_part: bool,
     /// Whether the next manifest is stored even if it has the same records.
     must_publish: bool,
     /// Whether a round has begun, so that chunks may be merged or replaced after that round's manifest.
     may_tidy: bool,
-    /// A chunk or a page that the store has lost.
+    /// Whether small chunks may be merged or replaced after the next manifest. It is set at the start of each backup
+    /// round.
     damaged: Option<Entry>,
     /// Whether the store may have lost all objects of the partition.
     is_outdated: bool,
@@ -160,12 +165,13 @@ pub struct Upload {
     replacement: Option<Box<Replacement>>,
     /// The number of replacements so far.
     replacements: u64,
-    /// The earliest time for the next replacement after one was abandoned.
+    /// After a replacement was abandoned, the earliest time at which the next one may start.
     replaces_from: Instant,
     /// The size of the log at the last check. `grown` is the number of appended bytes that are not uploaded yet.
     size: u64,
     grown: u64,
-    /// Reads below this offset are throttled. Later records are not, because the backup could otherwise never catch up.
+    /// The end of the backlog. Reads of the log below this offset are throttled. Reads of later records are not,
+    /// because the backup might otherwise never catch up.
     backlog_end: Offset,
     trim_wanted: Offset,
     /// When the newest generation began.
@@ -223,7 +229,8 @@ impl Upload {
     pub fn observe(&mut self, view: &PartitionView, is_round: bool) {
         self.note_growth(view);
         if std::mem::replace(&mut self.trim_wanted, view.trim_wanted) != view.trim_wanted {
-            // A trim is retried at once, because it is the remedy for lost objects and a client is waiting for it.
+            // End the backoff when a deletion of records is requested. A client is waiting for it, and deleting records
+            // is also how an operator recovers from lost objects.
             self.is_refused = false;
             self.backoff.end_pause();
         }
@@ -251,7 +258,8 @@ impl Upload {
         self.grown += view.log.bytes.saturating_sub(size);
     }
 
-    /// Requests a manifest with the stable records so far, or with a part of them if there are many.
+    /// Requests a manifest that has the records up to the last stable offset. If there are many, an intermediate
+    /// manifest with a part of them may be stored first.
     pub fn request_records(&mut self) {
         if !self.wants_manifest {
             self.progress.has_read = false;
@@ -362,7 +370,7 @@ impl Upload {
             return Ok(Some(step));
         }
         if matches!(self.state, State::Stored(..)) {
-            // The store has more than the log.
+            // The log has lost records that the store still has, so there is nothing to upload.
             self.wants_manifest = false;
             self.may_tidy = false;
             self.grown = 0;
@@ -385,8 +393,8 @@ impl Upload {
             || self.backoff.error().is_some()
     }
 
-    /// Whether the running step should be abandoned in favour of a manifest, provided that it has not made a request
-    /// yet.
+    /// Whether the running step should be abandoned so that a manifest can be stored sooner. This applies only if the
+    /// step has not sent a request to the store yet.
     #[must_use]
     pub fn is_overtaken(&self, view: &PartitionView) -> bool {
         self.is_outdated || (self.is_awaited(view) && self.is_publishable(view))
@@ -433,7 +441,8 @@ impl Upload {
         self.published.as_ref()
     }
 
-    /// A counter that changes whenever the earlier manifests may name objects that the store has lost.
+    /// A counter that is incremented whenever the store may have lost objects that the earlier manifests refer to.
+    /// Eviction uses it to detect that a manifest can no longer be relied on.
     #[must_use]
     pub const fn history(&self) -> u64 {
         self.history
@@ -514,8 +523,9 @@ impl Upload {
         self.is_indexed = true;
     }
 
-    /// Advances the covered time. A manifest between two rounds needs no new index, because a restore finds it by
-    /// listing the manifests.
+    /// Advances the time up to which the backup has all committed records, and requests a new node index if necessary.
+    /// A manifest stored between two backup rounds needs no new index, because a restore finds it by listing the
+    /// manifests.
     fn cover(&mut self, time: Timestamp, is_of_round: bool) {
         if is_of_round || self.covered.is_none() || !self.is_indexed {
             self.effects.push(Effect::IndexChanged);

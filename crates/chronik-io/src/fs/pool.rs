@@ -1,10 +1,11 @@
 //! The thread pool that runs the blocking I/O of a [`RealDisk`](super::RealDisk).
 //!
-//! A commit (a group commit of the journal or the Raft log, which clients wait for) is never queued behind background
-//! work: commits are taken first, and [`COMMIT_THREADS`] threads are reserved for them. A job is queued when it is
-//! submitted, whether or not its future is polled. The queue needs no bound, because every job except a hint has a
-//! caller that waits for it, and hints are dropped when the queue is long. Out of scope: cancellation. The threads exit
-//! when the disk and its files have been dropped.
+//! There are two queues: commits (the group commits of the journal or the Raft log, which clients wait for) and
+//! background work. A commit never waits behind background work, because commits are taken first and [`COMMIT_THREADS`]
+//! threads are reserved for them. A job is queued when it is submitted, whether or not its future is polled. The queues
+//! need no size limit: most jobs have a caller that waits for them, and the others (optional work, called hints) are
+//! dropped when the queue is long. The threads exit when the disk and its files have been dropped. Out of scope:
+//! cancellation.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,7 +18,7 @@ use super::IoFuture;
 
 /// The maximum number of threads. A thread is started when a job finds no idle thread.
 const THREADS_MAX: usize = 6;
-/// Threads that background work never takes: one each for the journal, segments, the Raft log and the disk probe.
+/// The number of threads reserved for commits: one each for the journal, segments, the Raft log and the disk probe.
 const COMMIT_THREADS: usize = 4;
 /// Hints are dropped while at least this many background jobs are queued.
 const HINTS_MAX: usize = 64;
@@ -47,7 +48,7 @@ struct Shared {
 struct State {
     commits: VecDeque<Job>,
     background: VecDeque<Job>,
-    /// Invariant: at most `THREADS_MAX - COMMIT_THREADS`.
+    /// The number of background jobs that are running. Invariant: at most `THREADS_MAX - COMMIT_THREADS`.
     background_running: usize,
     threads: usize,
     /// Threads that wait for work, including those woken but not yet running.
@@ -142,8 +143,8 @@ impl Shared {
         let mut state = self.lock();
         loop {
             if let Some((urgency, job)) = state.take() {
-                // A thread that has finished a background job may take a commit next. The next background job is then
-                // runnable, so an idle thread has to be woken for it.
+                // Wake an idle thread if another job can run. This thread may have just finished a background job and
+                // taken a commit, which leaves a background slot free for the next queued job.
                 let wake = state.runnable() > 0 && state.idle > 0;
                 drop(state);
                 if wake {

@@ -2,10 +2,10 @@
 //!
 //! Calls that only touch the page cache run on the calling thread; calls that wait for the device run on the disk's
 //! [`Pool`]. Every call is retried on EINTR, and a short write is continued until all bytes are written. Files are
-//! created with mode 0640 and directories with 0750, subject to the umask. A large number of files on one local
-//! filesystem is made durable by a single `syncfs`. That also writes unrelated dirty data, so it is only worthwhile if
-//! it replaces hundreds of device flushes. Out of scope: io_uring. macOS is best effort: `F_FULLFSYNC` replaces
-//! `fdatasync`, writeback is not started early, and it is never known whether a page is in the page cache.
+//! created with mode 0640 and directories with 0750, subject to the umask. Many files on one local filesystem are
+//! synced with a single `syncfs`. Because `syncfs` also writes unrelated dirty data, it is used only when it replaces
+//! hundreds of device flushes. Support for macOS is best effort: `F_FULLFSYNC` replaces `fdatasync`, writeback is not
+//! started early, and there is no check for whether a page is cached. Out of scope: io_uring.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
@@ -33,7 +33,7 @@ mod preallocation;
 mod provenance;
 mod relocate;
 
-/// The name of the file in a directory that is locked to lock the directory.
+/// The name of the lock file. A directory is locked by locking this file inside it.
 const LOCK_FILE: &str = ".lock";
 const FILE_MODE: u32 = 0o640;
 const DIRECTORY_MODE: u32 = 0o750;
@@ -69,7 +69,7 @@ impl RealDisk {
 }
 
 impl RealDisk {
-    /// Runs background work that opens a file, and repeats it while the process has no descriptor left.
+    /// Runs background work that opens a file, and retries it for as long as it fails with "too many open files".
     fn run_with_descriptor<T: Send + 'static>(
         &self,
         work: impl Fn() -> io::Result<T> + Clone + Send + 'static,
@@ -234,7 +234,8 @@ impl Disk for RealDisk {
 
     fn free_inodes(&self, path: &Path) -> Option<u64> {
         let stat = retry_on_intr(|| rustix::fs::statvfs(path)).ok()?;
-        // Other filesystems have no inode limit, or report meaningless numbers.
+        // Report free inodes only for these filesystems, because the others have no inode limit or report meaningless
+        // numbers.
         (stat.f_files > 0 && matches!(kind_of(path), Some("ext4" | "xfs" | "tmpfs" | "overlayfs")))
             .then_some(stat.f_favail)
     }
@@ -257,13 +258,14 @@ struct RealFile {
     /// The state for `O_DIRECT` writes. It is created on first use, because few files need it.
     #[cfg(target_os = "linux")]
     direct: std::sync::OnceLock<Arc<direct::Direct>>,
-    /// Set by [`File::track_appends`].
+    /// Tracks which pages have stayed in the page cache since they were written. Set by [`File::track_appends`].
     #[cfg(target_os = "linux")]
     provenance: std::sync::OnceLock<provenance::Provenance>,
 }
 
 impl RealFile {
-    /// Must be called before a read. Returns false if the read is known to need the device.
+    /// Records an upcoming read for the tracking of evicted pages, so it must be called before each read. Returns false
+    /// if the range is known not to be in the page cache.
     #[cfg(target_os = "linux")]
     fn note_read(&self, offset: u64, len: u64) -> bool {
         self.provenance
@@ -353,7 +355,8 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn will_need(&self, offset: u64, len: u64) {
-        /// The default read-ahead size of a device. Linux shortens a longer request to the read-ahead size.
+        /// The size of each read-ahead request, which is a device's default read-ahead size. A longer range is
+        /// requested in several steps, because Linux would shorten one large request to that size.
         const STEP: u64 = 128 << 10;
         self.note_read(offset, len);
         for done in (0..len.div_ceil(STEP)).map(|step| step * STEP) {
@@ -395,7 +398,8 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        // Linux rejects an empty range. On macOS, rustix would truncate a longer file to `len`.
+        // Skip `fallocate` in two cases: Linux rejects an empty range, and on macOS rustix would truncate a longer file
+        // to `len`.
         if len == 0 || (cfg!(target_os = "macos") && len_of(&self.fd)? >= len) {
             return Ok(());
         }
@@ -409,7 +413,8 @@ impl File for RealFile {
 
     fn start_writeback(&self, offset: u64, len: u64) {
         let fd = Arc::clone(&self.fd);
-        // `sync_file_range` blocks when the device's queue is full, and callers do not expect a hint to block.
+        // Run this on the pool, because `sync_file_range` blocks when the device's queue is full, and the caller must
+        // not block.
         self.pool.hint(move || start_writeback(&fd, offset, len));
     }
 
@@ -473,7 +478,7 @@ impl DirLock for RealLock {}
 
 /// Whether a sandbox (gVisor, seccomp) or the filesystem lacks a system call or one of its flags.
 fn is_unsupported(errno: Errno) -> bool {
-    // Linux has one number for ENOTSUP and EOPNOTSUPP, and macOS has two.
+    // Both ENOTSUP and EOPNOTSUPP are listed, because they are different numbers on macOS (on Linux they are the same).
     [
         Errno::NOSYS,
         Errno::NOTSUP,
@@ -545,8 +550,8 @@ fn write_all(fd: &OwnedFd, bufs: &[Bytes], mut offset: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Allocates blocks by appending zeros to the file. Earlier holes are not filled, because no file that is preallocated
-/// has holes.
+/// Allocates blocks by appending zeros until the file is `len` bytes long. It does not fill holes in the existing part,
+/// because the files that Chronik preallocates have none.
 fn write_zeros(fd: &OwnedFd, len: u64) -> io::Result<()> {
     let zeros = Bytes::from(vec![0; ZEROS_LEN]);
     let mut at = len_of(fd)?;
@@ -575,7 +580,7 @@ fn read_resident(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Result<Option
         match retry_on_intr(|| rustix::io::preadv2(fd, &mut rest, at, ReadWriteFlags::NOWAIT)) {
             Ok(0) => break,
             Ok(n) => filled += n,
-            // tmpfs and overlayfs may not support `RWF_NOWAIT`.
+            // tmpfs and overlayfs may not support `RWF_NOWAIT`. In that case, use a plain read if the pages are cached.
             Err(errno)
                 if is_unsupported(errno) && page_cache::is_resident(fd, at, rest[0].len()) =>
             {
@@ -633,8 +638,9 @@ fn sync_descriptors(files: &[Arc<dyn File>]) -> io::Result<()> {
     by_device.values().try_for_each(sync_data)
 }
 
-/// Drops a file's pages from the page cache. After a failed sync, Linux keeps the unwritten pages and marks them clean.
-/// A restarted node would mistake them for the disk's contents, and no later sync would write them.
+/// Drops a file's pages from the page cache. This is needed after a failed sync, because Linux keeps the unwritten
+/// pages and marks them clean. A restarted node would mistake them for the disk's contents, and no later sync would
+/// write them.
 fn evict(fd: impl AsFd) {
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(fd, 0, None, rustix::fs::Advice::DontNeed);
@@ -660,7 +666,7 @@ fn open_directory(path: &Path) -> io::Result<OwnedFd> {
 
 fn sync_directory(fd: &OwnedFd) -> io::Result<()> {
     match retry_on_intr(|| rustix::fs::fsync(fd)) {
-        // The filesystem has no sync for directories (SMB, some FUSE filesystems).
+        // Treat this as success, because the filesystem cannot sync directories at all (SMB, some FUSE filesystems).
         Err(errno) if [Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP].contains(&errno) => Ok(()),
         synced => Ok(synced?),
     }
@@ -697,14 +703,14 @@ fn sync_on_one_filesystem(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     // `syncfs` does not report errors per file (and before Linux 5.8 reports no write errors at all), so each file is
     // checked.
     fds.iter().try_for_each(|fd| check_written_back(*fd))?;
-    // On XFS, `syncfs` may skip flushing the device's cache when the XFS log has nothing new. `fdatasync` does flush
-    // it.
+    // Finish with one `fdatasync` to flush the device's cache. On XFS, `syncfs` may skip that flush when the XFS log
+    // has no new entries.
     sync_data(fds[0])
 }
 
-/// Syncs several files with few commits of the filesystem's journal. Run one after the other, each `fdatasync` would
-/// need a commit of its own. So the data of all files is written to the device first, and the syncs then run in
-/// parallel, which also lets them share the commit for data that is appended meanwhile.
+/// Syncs several files in a way that needs few commits of the filesystem's journal. Sequential `fdatasync` calls would
+/// each need their own commit. So this first writes the data of all files to the device, and then runs the syncs in
+/// parallel. If more data is appended in the meantime, the parallel syncs can share the commit for that data too.
 #[cfg(target_os = "linux")]
 fn sync_in_parallel(fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     if let [fd] = fds {
@@ -753,9 +759,10 @@ fn sync_range(fd: BorrowedFd<'_>, (offset, len): (i64, i64), flags: u32) -> io::
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     };
-    // A waiting call reports a write error only once, so that error must not be mistaken for an unsupported call. A
-    // call without flags never reports a write error, so it tells the two cases apart. gVisor lacks only some of the
-    // flags.
+    // Decide whether an error means that `sync_file_range` is unsupported or that a write failed. The kernel reports a
+    // write error only once, so falling back to `fdatasync` would hide it. A second call without flags distinguishes
+    // the two, because such a call never reports a write error. ENOSYS needs no second call: gVisor lacks only some of
+    // the flags, so the second call would succeed there.
     let is_missing = |errno| errno == Errno::NOSYS || (is_unsupported(errno) && call(0).is_err());
     loop {
         match call(flags) {
@@ -794,8 +801,8 @@ fn sync_directories(dirs: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
     Ok(missing)
 }
 
-/// Turns off the kernel's read-ahead. Every reader knows how much it needs, and requests read-ahead with
-/// [`File::will_need`]. The kernel may read 8 MiB ahead at once, and a sync of the journal would wait behind that read.
+/// Turns off the kernel's automatic read-ahead, which may read 8 MiB at once and so delay a sync of the journal.
+/// Readers know how much data they need, and request read-ahead explicitly with [`File::will_need`].
 #[cfg(target_os = "linux")]
 fn disable_read_ahead(file: &std::fs::File) {
     // This is only a hint: a failure costs nothing but latency.
@@ -824,7 +831,7 @@ fn start_writeback(fd: &OwnedFd, offset: u64, len: u64) {
 #[cfg(not(target_os = "linux"))]
 fn start_writeback(_fd: &OwnedFd, _offset: u64, _len: u64) {}
 
-/// `mode_t` is narrower than 32 bits on macOS.
+/// Converts a file mode to `mode_t`, which is narrower than 32 bits on macOS.
 #[allow(clippy::unnecessary_cast, clippy::cast_possible_truncation)]
 fn mode_bits(mode: u32) -> rustix::fs::RawMode {
     mode as rustix::fs::RawMode

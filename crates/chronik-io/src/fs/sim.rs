@@ -1,14 +1,14 @@
 //! An in-memory disk that supports fault injection and loses unsynced data in a crash.
 //!
-//! The disk outlives the node that uses it. Give each incarnation of the node [`SimDisk::incarnation`] (or the disk
-//! itself), end the incarnation with [`SimDisk::crash`] or [`SimDisk::kill`], and start the next one. After that, calls
-//! through older handles and incarnations fail with EIO and their futures never complete, because they belong to a dead
-//! process.
+//! The disk outlives the node that uses it. Give each incarnation (one run) of the node a handle from
+//! [`SimDisk::incarnation`], or the disk itself. End the incarnation with [`SimDisk::crash`] or [`SimDisk::kill`], and
+//! then start the next one. Handles of an ended incarnation belong to a dead process, so their calls fail with EIO and
+//! their futures never complete.
 //!
-//! A sync covers the data written before it was called. That data is durable once the future is ready; a future that is
-//! dropped earlier guarantees nothing. The modules `content` and `tree` define what survives a crash. The behaviour
-//! depends only on the calls, the seed and tokio's clock: there are no threads, no real time and no hash-dependent
-//! order. Out of scope: permissions, hard links, symbolic links.
+//! A sync covers the data written before it was called. That data is durable once the sync's future completes; if the
+//! future is dropped earlier, nothing is guaranteed. The modules `content` and `tree` define what survives a crash. The
+//! behaviour depends only on the calls, the seed and tokio's clock: there are no threads, no real time and no
+//! hash-dependent order. Out of scope: permissions, hard links, symbolic links.
 
 mod content;
 mod fault;
@@ -34,7 +34,7 @@ use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 use crate::Rng;
 use crate::sync::{Mutex, MutexGuard};
 
-/// The name of the file in a directory that is locked to lock the directory.
+/// The name of the lock file. A directory is locked by locking this file inside it.
 const LOCK_FILE: &str = ".lock";
 /// The maximum file size, so that a bogus position causes an error instead of exhausting the test's memory.
 const FILE_MAX: u64 = 16 << 30;
@@ -92,7 +92,7 @@ impl SimDisk {
         Self::seeded(0)
     }
 
-    /// As [`SimDisk::new`], with the seed of the durations of slow syncs.
+    /// Like [`SimDisk::new`], but `seed` determines the random durations of slow syncs.
     #[must_use]
     pub fn seeded(seed: u64) -> Self {
         Self::holding(Tree::new(), seed)
@@ -269,8 +269,8 @@ impl SimDisk {
         self.lock().ops
     }
 
-    /// Stops the disk at the `ops`th operation from now: that one fails or hangs, though it may
-    /// have had its effect, and so does every later one until a crash.
+    /// Makes the disk stop at the `ops`th operation from now. That operation fails or hangs, although it may still take
+    /// effect. All later operations also fail or hang, until the disk is crashed.
     pub fn crash_after_ops(&self, ops: u64) {
         let mut state = self.lock();
         state.stop_at = Some(state.ops + ops.max(1));
@@ -392,7 +392,7 @@ impl Disk for SimDisk {
         let Ok(state) = self.live() else {
             return Box::pin(std::future::pending());
         };
-        // The listing fails unless the path is a directory.
+        // `list` is called only to check that the path is a directory.
         let found = state.tree.list(path).map(drop);
         let inode = match found.and_then(|()| state.tree.resolve(path)) {
             Ok(inode) => inode,

@@ -1,7 +1,8 @@
 //! A small file that records how far a write-ahead log is known to be synced.
 //!
-//! A log that has lost its end looks the same as a log whose last write was torn. The mark distinguishes the two cases
-//! (I13). It is written after the log's sync, so an outdated mark is still true. A missing or corrupt mark is ignored.
+//! On its own, a log that has lost synced data at its end looks the same as a log whose last write was torn. The mark
+//! lets recovery distinguish the two cases (I13). The mark is written only after the log is synced, so it may lag
+//! behind but never claims too much. A missing or corrupt mark is ignored.
 //!
 //! ```text
 //! 1 <number> ... <CRC-32C of all before it>      the version, numbers of 20 digits, 8 hexadecimal digits, a line feed
@@ -24,7 +25,8 @@ use crate::task;
 /// The minimum time between two syncs of a mark, unless [`SyncMark::hurry`] is called.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The writer of a mark with `N` numbers. Commits of the log never wait for the mark.
+/// Writes a sync mark, which describes the synced position of a log with `N` numbers. Commits of the log never wait for
+/// the mark to be written.
 #[derive(Debug)]
 pub struct SyncMark<const N: usize> {
     disk: Arc<dyn Disk>,
@@ -50,7 +52,8 @@ impl<const N: usize> SyncMark<N> {
         }
     }
 
-    /// The numbers in a file; `None` if it is missing, unreadable, corrupt or of another version.
+    /// Reads the numbers from a mark file. Returns `None` if the file is missing, unreadable, corrupt or of another
+    /// version.
     pub fn read(disk: &dyn Disk, path: &Path) -> Option<[u64; N]> {
         let file = disk.open(path, OpenMode::Read).ok()?;
         decode(&read_up_to(&*file, 0, 512).ok()?)
@@ -63,7 +66,7 @@ impl<const N: usize> SyncMark<N> {
         }
     }
 
-    /// Makes [`Self::run`] skip its pause between two writes once.
+    /// Makes [`Self::run`] skip its current or next pause between writes.
     pub fn hurry(&self) {
         self.urgent.notify_one();
     }

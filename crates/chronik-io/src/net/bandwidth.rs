@@ -1,8 +1,9 @@
 //! Simulated sockets with limited bandwidth; turmoil itself only adds latency.
 //!
-//! The receiver is paced: after each read of a few KiB, it waits for the time that the link needs to carry those bytes.
-//! All limited connections from one host to another take turns on the same link. Out of scope: backpressure on the
-//! sender before turmoil's buffer is full, and pacing before `into_split`, so the handshake is not paced.
+//! The limit is enforced at the receiver: after each read of a few KiB, it waits for the time that the link needs to
+//! carry those bytes. All limited connections from one host to another share one link and take turns. The limit applies
+//! only after `into_split`, so it does not slow the handshake. Out of scope: backpressure on the sender before
+//! turmoil's buffer is full.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -44,7 +45,7 @@ struct Links {
 }
 
 thread_local! {
-    /// A simulation runs all its hosts in one thread.
+    /// The links of the simulation. They are thread-local, because a simulation runs all its hosts in one thread.
     static LINKS: RefCell<Links> = RefCell::default();
 }
 
@@ -166,7 +167,7 @@ impl AsyncWrite for TcpStream {
 #[derive(Debug)]
 pub struct OwnedReadHalf {
     inner: FaultyReader,
-    /// `None` where the bandwidth is unlimited.
+    /// The link that limits this connection, or `None` if its bandwidth is unlimited.
     link: Option<Link>,
     /// Completes when the link has carried the bytes of the last read.
     busy: Option<Pin<Box<Sleep>>>,
@@ -237,7 +238,7 @@ impl AsyncRead for FaultyReader {
             else {
                 return Pin::new(&mut self.socket).poll_read(cx, buf);
             };
-            // turmoil returns at most one write at a time.
+            // Faults are applied per write: each read from turmoil returns the bytes of at most one write.
             let mut space = [0; TURN_BYTES];
             let mut read = ReadBuf::new(&mut space);
             let result = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut read));

@@ -1,5 +1,5 @@
-//! Limits on a socket's kernel memory, which a container is charged for (tcp(7)). They have no effect in simulation or
-//! on other systems than Linux. A sandbox may lack the options, which leaves the kernel's own limits.
+//! Limits on a socket's kernel memory, which counts against a container's memory limit (tcp(7)). The limits take effect
+//! only on Linux, and not in simulation. If a sandbox lacks the socket options, the kernel's default limits apply.
 
 use super::{OwnedWriteHalf, TcpStream};
 
@@ -16,7 +16,7 @@ pub fn fix_receive_buffer(socket: &TcpStream, bytes: usize) {
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     {
         let _ = rustix::net::sockopt::set_socket_recv_buffer_size(socket, bytes);
-        // Without this, the TCP window would keep the size that it had in the handshake.
+        // Set the TCP window limit too, because it would otherwise keep the size that it had in the handshake.
         set_tcp_option(socket, libc::TCP_WINDOW_CLAMP, 2 * bytes);
     }
     let _ = (socket, bytes);

@@ -18,16 +18,16 @@ const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(120);
 const SYN_RETRY: Duration = Duration::from_secs(1);
 
-/// A fault in one direction of a link, from a first host to a second host.
+/// A fault in one direction of a link, from the source host to the destination host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LinkFault {
     /// All packets are dropped.
     Cut,
-    /// The connections that the first host opens carry no data. Connections that the second host opens still work.
+    /// Connections opened by the source host carry no data. Connections opened by the destination host still work.
     PortClosed,
-    /// New connections of the first host get no response.
+    /// Connection attempts by the source host get no response.
     NewConnectionsDropped,
-    /// New connections of the first host are refused.
+    /// Connection attempts by the source host are refused.
     NewConnectionsRefused,
     /// Packets over 1,400 bytes are dropped.
     LargePacketsDropped,
@@ -55,7 +55,8 @@ struct Network {
 }
 
 thread_local! {
-    /// A simulation runs all its hosts in one thread.
+    /// The network faults of the simulation. They are thread-local, because a simulation runs all its hosts in one
+    /// thread.
     static NETWORK: RefCell<Option<Network>> = const { RefCell::new(None) };
 static HOSTS: RefCell<Vec<(Id, IpAddr)>> = const { RefCell::new(Vec::new()) };
 }

@@ -1,8 +1,8 @@
 //! A store in a directory.
 //!
-//! Each request runs on its own thread, so a hung mount does not block a thread pool. A request that gets no response
-//! times out, but its thread keeps running. The number of such abandoned threads is limited here, and the callers limit
-//! the number of other requests. Out of scope: retries.
+//! Each request runs on its own thread, so a hung mount does not block a thread pool. A request that hangs times out,
+//! but its thread keeps running. This module limits the number of such abandoned threads; callers must limit the number
+//! of requests that have not timed out. Out of scope: retries.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -27,7 +27,8 @@ const PRIVATE_MODE: u32 = 0o700;
 const SHARED_MODE: u32 = 0o777;
 /// A partial file that has not changed for this long is considered abandoned by its writer.
 const ABANDONED: Duration = Duration::from_secs(3_600);
-/// The timeout of a request. A write also gets the time that its bytes need at [`WRITE_BYTES_PER_SECOND_MIN`].
+/// The timeout of a request. For a write, it is extended by the time needed to transfer the data at
+/// [`WRITE_BYTES_PER_SECOND_MIN`].
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const WRITE_BYTES_PER_SECOND_MIN: usize = 512 << 10;
 /// The timeout of a scan. It is long, because a listing may have millions of names.
@@ -95,11 +96,12 @@ impl Drop for Caller {
 #[derive(Debug)]
 pub(super) struct Directory {
     root: PathBuf,
-    /// A root that has existed is not created again, because its volume may be unmounted.
+    /// Whether the root directory has ever been seen to exist. If it disappears later, it is not created again, because
+    /// its volume may have been unmounted.
     has_existed: Arc<AtomicBool>,
     given_up: Arc<Semaphore>,
-    /// Present if other programs read the files. It generates a unique name for the partial file of each writer of a
-    /// key.
+    /// Set if the directory is shared with other programs. The generator gives each partial file a unique name, because
+    /// several processes may write the same key.
     shared: Option<Rng>,
 }
 
@@ -299,7 +301,8 @@ fn parent(path: &Path) -> io::Result<&Path> {
     path.parent().ok_or_else(|| ErrorKind::InvalidInput.into())
 }
 
-/// Creates `dir` and its parents, but never `kept`, which may have been removed since it was checked.
+/// Creates `dir` and its missing parents, except for `kept`. That directory existed earlier, and must not be created
+/// again if it has disappeared since.
 fn create_dirs(dir: &Path, kept: Option<&Path>, mode: u32) -> io::Result<()> {
     if Some(dir) == kept || dir.try_exists()? {
         return Ok(());
@@ -329,7 +332,8 @@ fn write(path: &Path, parts: &[Bytes], mode: u32) -> io::Result<()> {
         start += part.len();
     }
     file.sync_data()?;
-    // The object will not be read soon, and the partition logs need the page cache.
+    // Drop the file from the page cache, because the object will not be read soon and the partition logs need the
+    // memory.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     Ok(())
@@ -337,7 +341,7 @@ fn write(path: &Path, parts: &[Bytes], mode: u32) -> io::Result<()> {
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
     match File::open(dir)?.sync_all() {
-        // SMB and some FUSE filesystems cannot sync a directory.
+        // Ignore this error, because SMB and some FUSE filesystems cannot sync a directory.
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
         synced => synced,
     }

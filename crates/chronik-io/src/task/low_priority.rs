@@ -6,7 +6,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::BoxFuture;
 
-/// With this niceness, a thread gets about a tenth of a processor that a normal thread also wants.
+/// The nice value of the threads. When such a thread competes with a normal thread, it gets about a tenth of the
+/// processor.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 

@@ -1,9 +1,9 @@
-//! Limits how many busy tasks are in the run queue, so that the node's own tasks never wait behind all of them
-//! (decision 0053).
+//! Limits how many CPU-heavy tasks are in tokio's run queue, so that the node's internal tasks never wait behind all of
+//! them (decision 0053).
 //!
-//! Each time a thread has used up a time slice, the task that ran last takes a permit (a "turn") and yields, holding
-//! the permit until it is scheduled again. If the run queue is short, the permit is returned at once. If the queue is
-//! long, the permits run out, and further tasks wait for one here, in order.
+//! Each time a thread has used up a time slice, the task that ran last takes a permit (a "turn") and yields. It holds
+//! the permit until it is scheduled again. With a short run queue, that happens at once. With a long run queue the
+//! permits run out, and the other tasks of the group wait in order for a permit, outside the run queue.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -15,8 +15,9 @@ use tokio::sync::Semaphore;
 use super::BoxFuture;
 
 const SLICE: Duration = Duration::from_millis(2);
-/// After a poll at least this long, the task sleeps for a tenth of the poll's duration while it holds its permit. A
-/// single yield would not be enough, because one message passes through several of the node's tasks.
+/// After a poll that took at least this long, the task sleeps for a tenth of the poll's duration while it holds its
+/// permit. A single yield would not be enough, because handling one message takes several of the node's internal tasks,
+/// each of which must get to run.
 const LONG_POLL: Duration = Duration::from_millis(10);
 const REST_MAX: Duration = Duration::from_millis(10);
 
@@ -42,8 +43,9 @@ impl Default for TimeShare {
 }
 
 impl TimeShare {
-    /// Runs a task of the group. `task` must be the whole task, because a nested future that is no longer polled would
-    /// keep its permit. In simulation, work takes no time and no permits are used.
+    /// Runs `task` under the group's limit. `task` must be the top-level future of its tokio task, because a nested
+    /// future that is no longer polled would keep its permit. In simulation, work takes no time and no permits are
+    /// used.
     pub async fn run<T>(&self, mut task: BoxFuture<'_, T>) -> T {
         if cfg!(feature = "sim") {
             return task.await;
@@ -68,7 +70,8 @@ impl TimeShare {
             } else {
                 USED.set(used);
                 drop(turn);
-                // A pending task has already registered the waker, so this waits until the task is woken.
+                // If the task is pending, return `Pending` once. The task has already registered the waker, so the loop
+                // resumes when the task is woken.
                 let mut goes_on = polled.is_ready();
                 poll_fn(|_| {
                     if std::mem::replace(&mut goes_on, true) {

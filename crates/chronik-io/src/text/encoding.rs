@@ -23,7 +23,7 @@ impl Encoding {
         }
     }
 
-    /// The encoding in which the first character would be below U+0100.
+    /// Guesses the encoding from the positions of the zero bytes, assuming that the first character is below U+0100.
     pub(super) const fn guessed(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [1..=255, 0, 0, 0, ..] => Some(Self::Utf32Le),
@@ -55,8 +55,8 @@ impl Encoding {
         self.line_feed().len()
     }
 
-    /// Decodes input that has no byte order mark. A final line feed of one byte, which a Unix tool has
-    /// appended, is dropped.
+    /// Decodes input that has no byte order mark. A single trailing line feed byte, as a Unix tool would append it, is
+    /// dropped.
     pub(super) fn decode(self, bytes: &[u8]) -> Result<String, NotText> {
         let (whole, rest) = bytes.split_at(bytes.len() - bytes.len() % self.width());
         let mut text = String::with_capacity(whole.len() / self.width());

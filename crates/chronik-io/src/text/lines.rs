@@ -1,8 +1,8 @@
 //! The lines of a stream that may be text in any encoding, or binary data.
 //!
 //! The first line determines the encoding. If it is text in UTF-16 or UTF-32, every line is converted to UTF-8.
-//! Otherwise every line is returned unchanged, even if the stream happens to begin like a byte order mark. A line is
-//! returned as soon as it has arrived.
+//! Otherwise every line is returned unchanged, even if the stream's first bytes happen to match a byte order mark. A
+//! line is returned as soon as it has arrived.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
@@ -47,7 +47,7 @@ impl<R: Read> Lines<R> {
         })
     }
 
-    /// Whether the stream begins like UTF-16 or UTF-32, but is read as binary data.
+    /// Whether the stream begins with a UTF-16 or UTF-32 byte order mark, but is nevertheless read as binary data.
     pub const fn has_unused_mark(&self) -> bool {
         self.has_unused_mark
     }

@@ -560,7 +560,7 @@ mod real_only {
         disk.open(&deep.join("f"), OpenMode::CreateOrOpen).unwrap();
         disk.open(&deep.join("g"), OpenMode::CreateNew).unwrap();
         let _lock = disk.lock_dir(&deep).unwrap();
-        // The umask may remove permission bits, so the test only checks that no others are set.
+        // The umask may clear permission bits, so the test only checks that no extra bits are set.
         for name in ["f", "g", ".lock"] {
             assert_eq!(mode(&deep.join(name)) & !0o640, 0, "{name}");
         }

@@ -425,7 +425,8 @@ async fn thousands_of_small_unsynced_appends_cost_little() {
     }
     let appended = begun.elapsed();
     disk.crash(&Rng::seeded(1));
-    // The limits are ten and a hundred times what a slow machine needs. Quadratic work takes far longer.
+    // These limits are ten to a hundred times what a slow machine needs, but an implementation with quadratic cost
+    // would far exceed them.
     assert!(appended < Duration::from_millis(500), "{appended:?}");
     assert!(begun.elapsed() < Duration::from_secs(2));
 }

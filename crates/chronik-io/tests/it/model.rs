@@ -1,8 +1,9 @@
 //! Runs random operations and a crash, and compares the result with a naive model of what may survive.
 //!
-//! The model has no notion of sector versions or prefixes. For each file it keeps every content since the last sync,
-//! and for each directory every set of names since the last sync. The state after a crash must be composed of these
-//! versions. The model is independent of the disk's implementation, and errs towards allowing more.
+//! The model does not share the simulated disk's rules about which sectors and changes survive. For each file it keeps
+//! every content since the last sync, and for each directory every set of names since the last sync. The state after a
+//! crash must be composed of these versions. The model is deliberately lenient: it may allow states that the disk never
+//! produces.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

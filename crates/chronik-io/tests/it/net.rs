@@ -50,7 +50,8 @@ mod real {
 
     #[tokio::test]
     async fn an_ipv6_address_in_brackets_is_bound_and_connected_to() {
-        // Containers often have no IPv6 at all. A unit test covers the address parsing without it.
+        // Skip the check if IPv6 is unavailable, as it often is in containers. A unit test still covers the parsing of
+        // such addresses.
         if net::bind("[::1]:0").await.is_ok() {
             check_echo("[::1]", "[::1]").await;
         }

@@ -9,7 +9,8 @@ use super::{Archive, ArchiveError, Cause};
 use crate::object::{Folder, Object, Version, seal};
 
 impl Archive {
-    /// Makes reads fetch both copies, and record a damaged copy whenever the other one is intact.
+    /// Makes reads fetch both copies of an object. If one copy is damaged and the other is intact, the damaged copy is
+    /// recorded in [`Self::damaged_copies`].
     #[must_use]
     pub fn noting_damaged_copies(mut self) -> Self {
         self.damaged_copies = Some(Arc::default());

@@ -22,11 +22,11 @@ pub struct Offsets {
 }
 
 impl Backup {
-    /// Returns the offsets that were committed before `covered`. The restored partitions then contain everything that
-    /// the groups produced from the records below these offsets.
+    /// Returns the group offsets that were committed before `covered`, the time up to which the partitions are
+    /// restored. This ensures that whatever a group produced from the records below its offsets is restored too.
     ///
-    /// A later snapshot supplies the offsets that a group had not committed yet, and the offsets that were reset to a
-    /// lower value since.
+    /// Later snapshots are used in two cases: for an offset that the group had not committed by then, and for an offset
+    /// that was reset to a lower value afterwards.
     pub async fn offsets(&self, covered: Timestamp) -> Result<Offsets, ArchiveError> {
         let listed = self.archive.list("groups").await?;
         let shards = listed.into_iter().map(PartitionId::new);
@@ -50,8 +50,8 @@ impl Backup {
         let folder = Folder::Groups(shard);
         let mut offsets = Offsets::default();
         let mut versions = self.versions(folder).await?;
-        // A former coordinator's index may name a snapshot that has been swept, so a named snapshot counts only if it
-        // is newer than the listed ones.
+        // Use the snapshot that an index refers to only if it is newer than all listed snapshots. The index of a former
+        // coordinator may refer to an old snapshot that a sweep has deleted.
         let named = self.snapshots.get(&shard).copied();
         versions.extend(named.max(versions.last().copied()));
         let damaged = &mut offsets.damaged;

@@ -4,13 +4,13 @@
 //! idle ─ the horizon has moved ─► list ─ take the claim ─ examine ─┬─► ask the upload for a manifest, idle
 //!                                                                  └─► fence ─ confirm the leadership ─ delete, idle
 //! ```
-//! Maintains I18: a leader deletes only after it has stored a manifest, and has confirmed that it was still the leader
-//! at that time. So every later leader continues from that manifest, and no later leader has uploaded a listed chunk. A
-//! leader that cannot store a manifest deletes only the objects that were already dropped from the manifest that it
-//! continues.
+//! Maintains I18: a leader deletes objects only after it has stored a manifest and then confirmed that it is still the
+//! leader. This ensures that every later leader continues from that manifest, and that none of the listed chunks was
+//! uploaded by a later leader. If a leader cannot store a manifest, it deletes only the objects that the newest stored
+//! manifest has already dropped.
 //!
-//! Out of scope: protection for a manifest that reaches the store after a higher version. It may name deleted chunks.
-//! Only a restore to a time between the two versions reads it, and that restore fails.
+//! Out of scope: protecting a delayed manifest that reaches the store after a higher version. Such a manifest may refer
+//! to deleted chunks. It is read only by a restore to a time between the two versions, and that restore fails.
 
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ pub fn sweep_backoff(interval: Duration) -> Backoff {
     Backoff::new(interval, interval.saturating_mul(PAUSE_INTERVALS_MAX))
 }
 
-/// The error of a sweep that has failed twice in a row. One failed request is not worth an alert.
+/// Returns a sweep's error once it has failed at least twice in a row, because a single failed request is not worth an
+/// alert.
 #[must_use]
 pub fn repeated_error(backoff: &Backoff) -> Option<&str> {
     backoff.error().filter(|_| backoff.failures() > 1)
@@ -51,7 +52,7 @@ pub enum SweepDecision {
 /// How a sweep has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SweepEnd {
-    /// Nothing more expires before the horizon reaches `next`.
+    /// The sweep is complete. No further object expires until the horizon reaches `next`.
     Done {
         /// The horizon that the sweep used.
         horizon: Timestamp,
@@ -84,16 +85,16 @@ impl PartitionSweep {
         epoch.is_some_and(|epoch| newest <= epoch.get().into())
     }
 
-    /// Decides whether to delete, and requests any manifest or repair from the upload that must come first. `claim`
-    /// must be the claim that the sweep examined.
+    /// Decides whether to delete the garbage. If a new manifest or a repair is needed first, requests it from `upload`.
+    /// `claim` must be the one that was passed to the sweep's `examine`.
     pub fn decide(
         &self,
         upload: &mut Upload,
         claim: &Claim,
         epoch: Option<LeaderEpoch>,
     ) -> SweepDecision {
-        // Until this leader has stored a manifest, a delayed write of an earlier leader could still become the highest
-        // version.
+        // Deleting requires a manifest stored by this leader. Until there is one, a delayed write by an earlier leader
+        // could still become the highest version, and refer to the garbage.
         let lacks_own =
             self.newest < claim.own || (claim.own.is_none() && !self.garbage.is_empty());
         match self.damage {
@@ -118,8 +119,9 @@ impl PartitionSweep {
         }
     }
 
-    /// Whether the garbage may be deleted. `confirmed` is the leader epoch if this node is the leader according to
-    /// metadata that was confirmed at least the fence time after the claim was taken.
+    /// Whether the garbage may be deleted. `confirmed` is the leader epoch if this node is still the leader, and `None`
+    /// otherwise. It must come from metadata that the controller confirmed at least the fence time after the [`Claim`]
+    /// was taken. For that long, a controller that has lost its quorum may still confirm outdated metadata.
     #[must_use]
     pub fn may_delete(&self, confirmed: Option<LeaderEpoch>) -> bool {
         self.is_own(confirmed) || BrokenVariant::SweepsWithoutLeadership.is_active()

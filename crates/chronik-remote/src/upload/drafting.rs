@@ -40,8 +40,8 @@ impl Upload {
             return Ok(Some(step));
         }
         let draft = self.state.draft_mut();
-        // No page is stored during a replacement, because the replacement must find the chunk that follows it in the
-        // manifest itself.
+        // Do not move chunks to a page during a replacement. The replacement is spliced in before a later chunk, and
+        // that chunk must still be listed directly in the manifest.
         let page = draft.full_page(self.settings.sizes);
         if let Some(page) = page.filter(|_| self.replacement.is_none()) {
             return Ok(Some(Step::StorePage(page)));
@@ -79,7 +79,8 @@ impl Upload {
 
     /// Returns the step that merges small chunks, if any. It is called once per round, after the round's manifest.
     fn merge(&mut self, view: &PartitionView) -> Option<Step> {
-        // Without a sweep the small chunks are never deleted, so merging would only duplicate them.
+        // Do not merge if sweeping is off: the small chunks would never be deleted, so merging would only duplicate
+        // them.
         if !view.is_swept || self.replacement.is_some() {
             return None;
         }
@@ -111,8 +112,8 @@ impl Upload {
         self.effects.push(Effect::LowerRemovalHold(hold));
     }
 
-    /// Uploads the records of a damaged object again. This works like a first backup: the status and a restore report
-    /// the backup as incomplete, and a new leader continues the repair.
+    /// Uploads the records of a damaged object again. The repair is treated like a first backup: until it ends, the
+    /// backup status and a restore report the backup as incomplete. After a leader change, the new leader continues it.
     fn repair(&mut self, view: &PartitionView, damaged: Entry) {
         let draft = self.state.draft_mut();
         let log = &view.log;
@@ -162,9 +163,10 @@ impl Upload {
         let Some(position) = self.state.draft().map(Draft::position) else {
             return false;
         };
-        // A running compaction may have removed old values because of any record below the last stable offset. The same
-        // holds for compactions on the leader from which this replica fetched its log, even beyond this replica's
-        // cleaner offset. So a compacted log must be read to its end.
+        // A compacted log must be read to its end before a manifest is stored. Otherwise the manifest could miss a key
+        // entirely: compaction may have removed the old value, while the new value is not uploaded yet. The new value
+        // can be anywhere below the last stable offset, even beyond this replica's cleaner offset, because a compaction
+        // may be running, or may have run on the leader from which this replica fetched its log.
         let may_lack_values = view.log.is_compacted || view.log.cleaned > view.log.start;
         position >= self.manifest_end_min().max(view.log.cleaned)
             && (self.progress.is_at_end || !may_lack_values)
@@ -178,7 +180,8 @@ impl Upload {
         let is_reachable = |goal: &Sample| goal.offset <= view.last_stable_offset;
         self.wants_manifest |= has_goal || self.goals.first().is_some_and(is_reachable);
         let has_read = self.progress.has_read;
-        // A goal that was sampled after the last read requires another read.
+        // The upload is not done if a high watermark that was sampled after the last read can be reached by another
+        // read.
         let has_reachable_goals = self
             .goals
             .iter()
@@ -212,7 +215,8 @@ impl Upload {
         self.first_manifest_end = None;
         let end = self.end;
         let goals = self.goals.len();
-        // A goal that was sampled in the meantime is kept, so that the next decision covers it.
+        // Keep the high watermark samples that were taken while the manifest was being stored, so that the next
+        // decision covers them.
         let covered = covers.or(self.covered);
         self.goals
             .retain(|goal| goal.offset > end || Some(goal.time) > covered);

@@ -53,7 +53,8 @@ impl Upload {
         outcome: Outcome,
     ) -> Result<(), String> {
         match (step, outcome) {
-            // The previous error is not cleared, because the manifest may still have the defect that caused it.
+            // Return without clearing the previous error, because the manifest may still have the defect that caused
+            // it.
             (Step::ReadManifest, Outcome::Manifest(stored)) => {
                 return self.on_manifest_read(view, stored);
             }
@@ -90,7 +91,8 @@ impl Upload {
             }
             // A failed merge is retried in the next round.
             (Step::Merge(..), Failure::Refused(_) | Failure::Other(_)) => self.is_refused = false,
-            // Without its list of chunks, the page can only expire as a whole.
+            // The page could not be read, so its chunks are unknown. Retention can then expire the page only as a
+            // whole.
             (Step::ReadPage(entry), Failure::Other(_)) if self.state.draft().is_some() => {
                 self.first_page = Some((*entry, None));
             }
@@ -106,7 +108,8 @@ impl Upload {
     fn on_chunks_stored(&mut self, view: &PartitionView, stored: StoredChunks) {
         self.note_growth(view);
         let draft = self.state.draft_mut();
-        // The chunks are discarded, because compaction may have removed a tombstone before the upload read it.
+        // Discard the new chunks if the draft is stale: compaction may have removed a tombstone before the upload read
+        // it.
         if draft.is_stale(&view.log) {
             return;
         }

@@ -74,7 +74,8 @@ impl Direct {
         }
         drop(kept);
         match written {
-            // For example, the device has larger blocks.
+            // Direct writes do not work on this file, for example because the device's block size is larger. Use
+            // buffered writes from now on.
             Err(errno) if super::is_unsupported(errno) => {
                 *self.0.lock() = Descriptor::Refused;
                 Ok(false)
@@ -141,8 +142,8 @@ pub(crate) fn write_blocks(file: &File, parts: &[Bytes]) -> io::Result<usize> {
     }
 }
 
-/// Copies `bufs` to aligned memory and writes them. Returns false after a short write, because the rest may be
-/// unaligned; the caller's buffered write then reports the cause.
+/// Copies `bufs` to aligned memory and writes them. Returns false after a short write, because the remaining bytes may
+/// be unaligned. The caller then falls back to a buffered write, which reports the underlying error.
 fn write_copy(
     fd: BorrowedFd<'_>,
     memory: &mut Vec<u8>,

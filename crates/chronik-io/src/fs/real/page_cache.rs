@@ -54,10 +54,10 @@ pub(super) fn read_direct(fd: &OwnedFd, buf: &mut [u8], offset: u64) -> io::Resu
     }
 }
 
-/// Removes the folio that contains `offset` from the page cache, even if a socket still refers to it. Only a direct
-/// write does that (`POSIX_FADV_DONTNEED` skips such folios), so the block is rewritten unchanged. This may extend the
-/// file with zeros to the end of that block. Does nothing if the filesystem has no direct writes, or if there is no
-/// `/proc`.
+/// Removes the folio that contains `offset` from the page cache, even if a socket still refers to it. It does so by
+/// rewriting the block unchanged with `O_DIRECT`, because `POSIX_FADV_DONTNEED` skips folios that are still referenced.
+/// The write may extend the file with zeros to the end of that block. Does nothing if the filesystem does not support
+/// direct writes, or if there is no `/proc`.
 pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
     #[repr(align(4096))]
     struct Block([u8; BLOCK_BYTES]);
@@ -75,7 +75,8 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
         file.write_all_at(&block.0, start)
     });
     match rewritten {
-        // These errors are ignored, because nothing was written, and truncation must be possible on a full disk.
+        // Ignore these errors. The failed write changed nothing, and the caller must be able to truncate the file even
+        // on a full disk.
         Err(e)
             if matches!(
                 e.raw_os_error(),
@@ -88,10 +89,10 @@ pub(super) fn detach(fd: &OwnedFd, offset: u64) -> io::Result<()> {
     }
 }
 
-/// As [`is_resident`], but pages that are being read count too. From Linux 6.5 on it takes one system call and no
-/// mapping.
+/// Whether a range is in the page cache. Unlike [`is_resident`], this also counts pages that are still being read from
+/// the disk. On Linux 6.5 and later it needs one system call and no memory mapping.
 pub(super) fn is_cached(fd: &OwnedFd, offset: u64, len: usize) -> bool {
-    /// The number of `cachestat` on amd64 and arm64.
+    /// The system call number of `cachestat` on amd64 and arm64.
     const CACHESTAT: libc::c_long = 451;
     let range = [offset, len as u64];
     let mut counts = [0_u64; 5];
@@ -108,6 +109,7 @@ pub(super) fn is_cached(fd: &OwnedFd, offset: u64, len: usize) -> bool {
     };
     let page = crate::page_bytes();
     let pages = (offset + len as u64).div_ceil(page) - offset / page;
-    // overlayfs counts no pages, because its lower file has them.
+    // Fall back to `mincore`, because `cachestat` reports no pages on overlayfs, where they belong to the underlying
+    // file.
     (result == 0 && counts[0] == pages) || is_resident(fd, offset, len)
 }

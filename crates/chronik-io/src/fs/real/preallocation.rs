@@ -13,7 +13,8 @@ use std::time::Instant;
 use crate::fs::Space;
 use crate::sync::Mutex;
 
-/// With more files than this, the measurement is cached, so that measuring takes at most a twentieth of the time.
+/// Up to this many files, the preallocated space is measured on every call. With more files the result is cached, so
+/// that at most a twentieth of the time is spent measuring.
 const ALWAYS_MEASURED_MAX: usize = 256;
 
 /// The open files on XFS that are appended to. Closing a file frees its preallocated space.

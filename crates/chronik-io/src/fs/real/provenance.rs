@@ -1,9 +1,10 @@
 //! Tracks which cached pages of an append-only file have stayed in memory since they were written.
 //!
-//! The kernel only reports whether a page is cached now. So every read through the writer's descriptor first checks the
-//! cache, and records a miss. That descriptor does not update the access time, so a changed access time reveals a read
-//! through another descriptor. Tracking is impossible on a volume mounted with `noatime`. Out of scope: detection of a
-//! program that reads with `O_NOATIME`.
+//! The kernel only reports whether a page is cached now, not whether it was evicted and read back. So every read
+//! through the writer's descriptor first checks the page cache, and records a cache miss. Reads through other
+//! descriptors are detected by a change of the file's access time, which the writer's descriptor never updates.
+//! Tracking is therefore impossible on a volume mounted with `noatime`. Out of scope: detection of a program that reads
+//! with `O_NOATIME`.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,8 +34,8 @@ impl Provenance {
         {
             return None;
         }
-        // This fails if another user owns the file. Reads through this descriptor then count as reads of another
-        // program, which only costs time.
+        // Setting `O_NOATIME` fails if another user owns the file. The error is ignored: reads through this descriptor
+        // are then mistaken for reads by another program, which is slower but still correct.
         let _ = rustix::fs::fcntl_setfl(fd, OFlags::NOATIME);
         let stat = rustix::fs::fstat(fd).ok()?;
         Some(Self {
@@ -43,8 +44,8 @@ impl Provenance {
         })
     }
 
-    /// Must be called before a read. Returns false if the read would load pages from the device that so far count as
-    /// never evicted, and records that they were evicted.
+    /// Checks the page cache for a range that is about to be read, so it must be called before each read. If it finds
+    /// an eviction that was not known yet, it records the eviction and returns false.
     pub(super) fn check_read(&self, fd: &OwnedFd, offset: u64, len: u64) -> bool {
         let start = offset.max(self.reread_end.load(Ordering::SeqCst));
         let end = offset.saturating_add(len);
@@ -70,8 +71,8 @@ impl Provenance {
             self.note_miss(stat.st_size.cast_unsigned());
         }
         drop(accessed);
-        // An append to an evicted file reads the file's last page back, but not the page before it, so that page is
-        // checked.
+        // Check that the page before `offset` is cached. The page at `offset` proves nothing, because an append to an
+        // evicted file reads the file's last page back from the device.
         let before = offset.checked_sub(crate::page_bytes());
         before.is_some_and(|before| page_cache::is_cached(fd, before, 1))
             && offset >= self.reread_end.load(Ordering::SeqCst)

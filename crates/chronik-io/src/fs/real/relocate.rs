@@ -16,7 +16,7 @@ use crate::fs::Disk;
 
 const NEW: &str = "moving-in";
 const OLD: &str = "moving-out";
-/// The file in a moved directory that stores the path of the link to that directory.
+/// The name of a file inside a moved directory. It stores the path of the symbolic link that points to that directory.
 const OWNER: &str = "owner";
 
 /// See [`Disk::relocate_dir`].

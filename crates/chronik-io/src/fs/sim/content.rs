@@ -1,10 +1,10 @@
 //! The contents of one simulated file: the page cache, the durable bytes, and the unsynced changes between the two.
 //!
 //! The changes since the last sync are kept in order, each with its data. A sync applies the changes that existed when
-//! it was called. A crash decides for each change and 512-byte sector whether it became durable. A sector is written
-//! atomically, so if a change survives in a sector, all older changes to that sector survive too. A sector therefore
-//! always holds a version that the page cache held at some moment. Length changes are metadata, and a prefix of them
-//! survives. Out of scope: names, faults, time.
+//! it was called. A crash decides separately for each 512-byte sector of each change whether it became durable. A
+//! sector is written atomically, so if a change survives in a sector, all older changes to that sector survive too. A
+//! sector therefore always holds a version that the page cache held at some moment. Length changes are metadata and
+//! survive in order: if one is lost, so are all later ones. Out of scope: names, faults, time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,9 +25,9 @@ pub(super) struct Content {
     /// applied, except for changes that a failed sync dropped.
     pending: VecDeque<Change>,
     last_number: u64,
-    /// The end of the written or reserved bytes. This much of the disk's capacity is used by the file.
+    /// The number of bytes that are written or reserved. The file uses this much of the disk's capacity.
     allocated: u64,
-    /// Whether reads need not wait for the device.
+    /// Whether the file is in the page cache, so that reads do not wait for the device.
     resident: bool,
     /// Bytes below this position have been evicted from the page cache at some time.
     evicted_end: u64,
@@ -183,9 +183,9 @@ impl Content {
         let is_len = |c: &&Change| matches!(c.kind, ChangeKind::Len { .. });
         let mut lens_kept = prefix(rng, pending.iter().filter(is_len).count());
         let versions = surviving_versions(&pending, rng);
-        // An overwrite in place needs no metadata, so it can survive on its own. But if a truncation is lost, later
-        // writes at or beyond the truncated length are lost too: only metadata newer than the truncation points to
-        // their blocks.
+        // An in-place overwrite changes no metadata, so it can survive even if length changes are lost. The exception
+        // is a write at or beyond the length of a lost truncation. Such a write goes to newly allocated blocks, and the
+        // metadata that points to them is lost with the truncation.
         let mut in_place_below = u64::MAX;
         for change in &pending {
             match &change.kind {

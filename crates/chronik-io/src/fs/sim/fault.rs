@@ -33,7 +33,7 @@ pub enum Fault {
     HungSync,
 }
 
-/// Names an injected fault.
+/// Identifies an injected fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FaultId(u64);
 
@@ -136,7 +136,7 @@ impl Faults {
     }
 }
 
-/// Whether `text` is `pattern`, where each `*` stands for any characters, slashes included.
+/// Whether `text` matches `pattern`, in which each `*` matches any characters, including slashes.
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
     let Some((head, rest)) = pattern.split_once('*') else {
         return pattern == text;

@@ -1,8 +1,8 @@
 //! An open file of a simulated disk.
 //!
-//! Invariants: a handle from before a crash or kill can neither read nor change anything, and a sync covers the data
-//! written before it was called. Out of scope: the file's contents (see `content`) and the ways in which a write fails
-//! (the disk's state has the faults and the free space).
+//! Invariants: a handle opened before a crash or kill can neither read nor change anything, and a sync covers the data
+//! written before it was called. Out of scope: the file's contents (see the `content` module), and write failures,
+//! which the disk's `State` decides from its faults and free space.
 
 use std::io;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub(super) struct SimFile {
     pub(super) generation: u64,
     pub(super) inode: InodeId,
     pub(super) writable: bool,
-    /// The number of failed syncs that this handle need not report any more. It is shared with syncs in flight, which
-    /// may outlive the handle.
+    /// The file's count of failed syncs when this handle was opened or last reported a failure. Only later failures are
+    /// reported. The value is shared with syncs in flight, which may outlive the handle.
     pub(super) failed_syncs_seen: Arc<AtomicU64>,
 }
 
@@ -182,7 +182,7 @@ impl File for SimFile {
 impl Drop for SimFile {
     fn drop(&mut self) {
         let mut state = self.shared.lock();
-        // A crash has already closed the handles of its incarnation.
+        // Skip handles of an earlier incarnation, because the crash or kill has already closed them.
         if self.generation == state.generation {
             state.tree.inode(self.inode).handles -= 1;
         }

@@ -1,10 +1,10 @@
 //! The namespace of the simulated disk: a tree of inodes, and the rules for which directory entries survive a crash.
 //!
 //! Each directory holds its current entries, its durable entries, and the ordered unsynced changes between the two.
-//! Syncing a directory makes its changes durable; a crash keeps a prefix of them, which is chosen independently for
-//! each directory. A rename is one change. A rename between two directories is a change in both, and survives in both
-//! or in neither. An inode exists as long as a directory entry, a change that may be undone, or an open handle refers
-//! to it. Out of scope: contents, faults, time.
+//! Syncing a directory makes its changes durable. A crash keeps a prefix of the unsynced changes, chosen independently
+//! for each directory. A rename is one change. A rename between two directories is a change in both, and survives in
+//! both or in neither. An inode exists as long as a directory entry, an unsynced change or an open handle refers to it.
+//! Out of scope: contents, faults, time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -342,8 +342,8 @@ impl Tree {
         self.sweep();
     }
 
-    /// Decides which directory changes survive a crash; without `rng`, none does. The caller handles the contents of
-    /// files.
+    /// Decides which unsynced directory changes survive a crash. Without `rng`, all of them are lost. The caller
+    /// handles the contents of files.
     pub(super) fn crash(&mut self, rng: Option<&Rng>) {
         let mut kept = BTreeMap::new();
         for (id, inode) in &self.inodes {
@@ -391,7 +391,8 @@ impl Tree {
         }
         let mut todo = vec![(ROOT, PathBuf::from("/"))];
         while let Some((id, path)) = todo.pop() {
-            // If directories were renamed into each other, the surviving renames may form a cycle.
+            // Skip an inode that was already visited. If directories were renamed into each other, the renames that
+            // survived the crash may form a cycle.
             if self.inode(id).links > 0 {
                 continue;
             }

@@ -134,6 +134,6 @@ async fn a_sweep_of_15_tib_keeps_16_bytes_per_chunk_and_reads_its_pages_side_by_
     assert_eq!((found.damage, found.lost), (None, None));
     assert_eq!(requests.deletes.load(Relaxed), 1_015);
     assert_eq!(requests.running_max.load(Relaxed), REQUESTS_AT_ONCE);
-    // The clock is simulated, so this counts round trips.
+    // The clock is simulated and advances only during requests, so this limits the number of sequential round trips.
     assert!(began.elapsed().as_secs() < 30, "{:?}", began.elapsed());
 }
