@@ -109,7 +109,7 @@ impl Input<'_> {
     }
 }
 
-/// Groups sorted partitions by topic.
+/// Groups the partitions by topic. They must be sorted.
 pub(crate) fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a Partition>,
 ) -> Vec<(TopicId, Vec<i32>)> {

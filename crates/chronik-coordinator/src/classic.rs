@@ -14,9 +14,9 @@
 //! [`ClassicGroup::apply`] applies stored metadata, on load and after an append. Out of scope: the set of groups, and
 //! appending.
 //!
-//! In a rebalance, `join` parks each JoinGroup request, and `rebalance` starts the next generation. `sync` stores the
-//! leader's assignment, and returns it to each member after the commit. It also handles Heartbeat, and `leave` removes
-//! members.
+//! A rebalance passes through these modules: `join` parks each JoinGroup request, and `rebalance` starts the next
+//! generation. `sync` then stores the leader's assignment, and returns each member's part once the record is committed.
+//! `sync` also handles Heartbeat. `leave` removes members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -203,7 +203,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Adds the group's record to the current decision.
+    /// Queues the group's metadata record, to be appended with the other records of the current request or timer.
     fn store(&self, shared: &mut Shared, value: &GroupMetadataValue) {
         let key = GroupMetadataKey {
             group: self.id.clone(),
@@ -211,7 +211,8 @@ impl ClassicGroup {
         shared.record(encoding::group(&key, Some(value)));
     }
 
-    /// Applies a group record. Existing members keep the state that is not stored (`renew.rs`).
+    /// Applies a group metadata record. Existing members keep their in-memory state that the record does not contain
+    /// (see `renew.rs`).
     pub(crate) fn apply(&mut self, shared: &mut Shared, value: &GroupMetadataValue) {
         self.stored = true;
         self.generation = value.generation;
@@ -232,7 +233,8 @@ impl ClassicGroup {
             }
             self.charge(shared, &record.member_id);
         }
-        // An admin client may write to the log, so a record need not be consistent.
+        // Check that the leader is a member. The record may be inconsistent, because an admin client can write to the
+        // offsets topic directly.
         let leader = value
             .leader
             .as_ref()
@@ -280,7 +282,8 @@ impl ClassicGroup {
         if self.members.len() > shared.settings.group_size_max {
             self.prepare_rebalance(shared, now, "the group is larger than group.max.size");
         }
-        // A group that was converted from the consumer protocol is stored without a leader.
+        // A group that was converted from the consumer protocol is stored without a leader, so it must rebalance to
+        // elect one.
         if self.state == ClassicState::Stable && self.leader.is_none() {
             self.prepare_rebalance(shared, now, "the group has no leader");
         }
@@ -406,7 +409,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Drops a parked request's ticket. The member still counts as waiting.
+    /// Cancels a parked request by dropping its ticket, so that no response is sent. The member still counts as
+    /// waiting.
     pub(crate) fn cancel(&mut self, member: &str, ticket: Ticket) {
         let Some(member) = self.members.get_mut(member) else {
             return;

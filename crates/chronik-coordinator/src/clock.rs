@@ -16,9 +16,9 @@ pub struct Now {
 }
 
 impl Now {
-    /// How long a shard that is loaded now waits before its first expiry check. Just after startup it waits the whole
-    /// `interval`, so that clients can reconnect. Later it does not wait, because leadership may move more often than
-    /// once per `interval`.
+    /// Returns how long a shard that is loaded now waits before its first expiry check. Just after startup, it waits
+    /// the whole `interval`, so that clients can reconnect first. Later it does not wait: if leadership moved more
+    /// often than once per `interval`, the check would never run.
     pub(crate) fn grace(self, interval: std::time::Duration) -> std::time::Duration {
         match self.serving_since {
             Some(since) if self.instant.since(since) < interval => interval,

@@ -5,9 +5,9 @@
 //! target assignment immediately. Out of scope: matching regular expressions, which the server does with the member's
 //! ACLs.
 //!
-//! For each heartbeat, `heartbeat` updates the member on a draft, and `draft` finds the reasons for a new group epoch.
-//! `target` runs the assignor, and `reconcile` moves this member one step towards its target. The members of share
-//! groups take the same path (decision 0035).
+//! A heartbeat passes through these modules: `heartbeat` updates the member in a draft of the group's state, and
+//! `draft` decides whether a new group epoch is needed. `target` runs the assignor, and `reconcile` moves the member
+//! one step towards its target assignment. The members of share groups take the same path (decision 0035).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,7 +62,7 @@ pub(crate) struct ConsumerOutcome {
     /// Whether the records change the group's protocol.
     pub(crate) is_conversion: bool,
     topics_checked: Option<u64>,
-    /// A regular expression that was matched, with the metadata version.
+    /// The regular expression that was matched against the topics, with the metadata version used for the match.
     matched: Option<(Str, u64)>,
 }
 

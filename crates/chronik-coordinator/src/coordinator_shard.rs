@@ -1,9 +1,9 @@
 //! The interface between a coordinator's state machine and the server task that runs it (the shell).
 //!
-//! The crate's documentation shows the order of the calls. Upholds invariant I9: [`finish`] replays a decision's
-//! records only after their append, so the state has nothing that is not in the log. The only outputs are records and
-//! responses. The server fetches other work, such as markers to write, with a request that stays parked until there is
-//! work.
+//! The crate's documentation shows the order of the calls. Upholds invariant I9: [`finish`] applies a decision's
+//! records only after they were appended, so the state never contains anything that is not in the log. The state
+//! machine's only outputs are records and responses. To get other work from it, such as transaction markers to write,
+//! the server submits a request that stays parked until there is such work.
 //!
 //! [`finish`]: CoordinatorShard::finish
 
@@ -57,8 +57,9 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// Called when the whole log has been replayed, before the first request.
     fn loaded(&mut self, now: Now);
 
-    /// Decides a request. [`Self::finish`] must be called next, and the response comes from that call or a later one.
-    /// Until then only state that is not in the log may change, such as the parked requests.
+    /// Handles a request, and returns the decision. [`Self::finish`] must be called next. The response is returned by
+    /// that call or by a later one. Until `finish`, only state that is not stored in the log may change, such as the
+    /// parked requests.
     fn handle(
         &mut self,
         now: Now,
@@ -88,11 +89,11 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// Called when topics were deleted. [`Self::due`] later returns the tombstones for any state about them.
     fn topics_deleted(&mut self, _now: Now, _topics: &[(Str, TopicId)]) {}
 
-    /// Treats all topics but the `known` ones as deleted, because the previous coordinator may have failed before it
-    /// cleaned up. The metadata must be at least as new as the log.
+    /// Treats all topics except the `known` ones as deleted. This catches deletions for which the previous coordinator
+    /// failed before it had cleaned up. `known` must be based on metadata that is at least as new as the log.
     fn unknown_topics(&mut self, _known: impl Fn(TopicId) -> bool) {}
 
-    /// Whether there is enough free memory for a follower to keep this shard loaded.
+    /// Whether there is enough free memory to keep this shard loaded on a node that only follows its partition.
     fn may_stay_warm(&self) -> bool;
 
     /// Called when this node is no longer the coordinator. Returns the responses to all parked requests.

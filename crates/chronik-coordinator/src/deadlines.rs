@@ -1,8 +1,8 @@
 //! Timers ordered by deadline, so that an idle group costs nothing until one of its timers is due.
 //!
-//! A timer only says when to check; the actual deadline is kept in the group or the member. So a heartbeat that extends
-//! a session does not move its timer. The timer fires at the original time, and is then armed again for the new
-//! deadline.
+//! A timer only schedules a check; the actual deadline is kept in the group or the member. So a heartbeat that extends
+//! a session does not move the session's timer. The timer fires at the original time, and is then armed again for the
+//! new deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -60,7 +60,8 @@ impl AppendFailed {
         }
     }
 
-    /// The error code for a transaction marker, which is the code that any other partition would return.
+    /// The error code for a failed write of a transaction marker. It is the code that an ordinary partition would
+    /// return for the same failure.
     pub const fn marker_error(self) -> ErrorCode {
         match self {
             Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,

@@ -98,7 +98,7 @@ pub(crate) fn offset(
     key: &OffsetCommitKey,
     value: &OffsetCommitValue,
 ) -> Result<Record, EncodeError> {
-    // Only v1 has a field for the offset's expiry time.
+    // Use v1 if the offset has an expiry time, because only that version has a field for it.
     let version = match value.expire_timestamp {
         ..0 => OFFSET_VERSION,
         _ => 1,

@@ -16,8 +16,8 @@
 //! No other call is made between `handle` (or `due`) and `finish`. The shard cannot diverge from the log, because
 //! committed offsets and stored group metadata change only in [`CoordinatorShard::replay`] (I9). Parked requests,
 //! sessions and a rebalance in progress are not stored, so a new coordinator starts without them. A group has one
-//! generation at a time, and only its current members commit, sync and own partitions (I10). Absent on purpose: a
-//! runtime, files, a clock and randomness. The caller passes in `now` and random ids.
+//! generation at a time, and only its current members commit, sync and own partitions (I10). This crate deliberately
+//! uses no runtime, files, clock or randomness: the caller passes in `now` and random ids.
 
 mod assignor;
 mod classic;

@@ -8,8 +8,9 @@
 //!                          └── members, subscriptions or subscribed topics change ◄────────────┘
 //! ```
 //!
-//! Everything but timers is stored ([`state`]). A request works on a [`draft`], which is rolled back; the state
-//! changes when the appended records are replayed (I9). A [`GroupType`] adds its requests, assignor and records.
+//! Everything except timers is stored in the log ([`state`]). A request makes its changes on a [`draft`], which
+//! collects the records and is then rolled back. The real state changes only when the appended records are replayed
+//! (I9). Each [`GroupType`] supplies its own requests, assignor and record formats.
 
 mod commit;
 pub(crate) mod current;
@@ -44,9 +45,11 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
     type Unit: Clone + Ord + Debug;
     type Grant: Grant;
     type Target: Clone + Debug;
-    /// What a group epoch depends on besides the members.
+    /// The inputs of the assignment other than the members, such as a hash of the subscribed topics. A change starts a
+    /// new group epoch.
     type Inputs: Copy + PartialEq + Debug;
-    /// The key and the value of the record that only this type has.
+    /// The key (`ExtraKey`) and the value (`Extra`) of the additional kind of record that is specific to this group
+    /// type.
     type ExtraKey: Clone + Ord + Debug;
     type Extra: Clone + Debug;
     type Index: Default + PartialEq + Debug;
@@ -55,7 +58,8 @@ pub(crate) trait GroupType: Debug + Default + Sized + 'static {
     /// The plural of [`Self::Unit`], for events.
     const UNITS: &'static str;
     const NO_TARGET: &'static Self::Target;
-    /// Whether Kafka deletes the extra records after the group epoch.
+    /// Whether the tombstones of the [`Self::Extra`] records follow the tombstone of the group epoch when a group is
+    /// deleted, to match Kafka's order.
     const IS_EXTRA_DELETED_LAST: bool;
 
     fn instance(member: &Self::Member) -> Option<&Str>;
@@ -185,8 +189,8 @@ impl<T: GroupType> Membership<T> {
 
     /// Restarts every member's session timer, after a load or a conversion.
     pub(crate) fn start_timers(&self, shared: &mut Shared, now: Now) {
-        // After a corrupt range in the log, an assignment may exist without its member. It gets a session too, so that
-        // it times out.
+        // Start a session for every id in any stored key. If a corrupt range of the log was skipped, an assignment may
+        // exist without its member, and the session timeout then removes that assignment.
         for id in self.state.member_ids() {
             self.restart_session(shared, now, id);
             if !self.state.is_classic(id) && !self.state.current(id).revoking.is_empty() {
@@ -262,7 +266,8 @@ impl<T: GroupType> Membership<T> {
 
     pub(crate) fn state(&self) -> GroupState {
         match self.state.group_state() {
-            // The members of a share group never wait for each other.
+            // A share group with members is always stable, because its members never wait for each other to revoke
+            // partitions.
             _ if self.protocol == GroupProtocol::Share && self.members() > 0 => GroupState::Stable,
             state => state,
         }

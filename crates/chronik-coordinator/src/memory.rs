@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The memory budget of all shards of one coordinator. Records in the log are always loaded and counted. New members,
-/// offsets and transactional ids that would exceed the budget are refused.
+/// The memory budget of all shards of one coordinator. Records that are already in the log are always loaded and
+/// counted, even beyond the budget. New members, offsets and transactional ids that would exceed the budget are
+/// refused.
 #[derive(Debug)]
 pub struct CoordinatorMemory {
     max: usize,
@@ -30,8 +31,8 @@ impl CoordinatorMemory {
         self.max
     }
 
-    /// Whether at least half of the budget is free. Optional state is kept only then, so that it does not crowd out
-    /// required state.
+    /// Whether at least half of the budget is free. Optional state, such as the shards that a follower keeps loaded, is
+    /// kept only then, so that it does not crowd out required state.
     pub fn is_half_free(&self) -> bool {
         self.used() <= self.max / 2
     }

@@ -1,8 +1,8 @@
 //! `GroupShard`: all groups of one partition of `__consumer_offsets`.
 //!
-//! Upholds invariant I9: stored state changes only in `replay`, and a decision's records are replayed only after their
-//! append. If the append fails, the request gets an error, and an assignment is discarded. Each group keeps I10. Out of
-//! scope: the log, and the high watermark that some responses wait for.
+//! Upholds invariant I9: stored state changes only in `replay`, and a decision's records are replayed only after they
+//! were appended. If the append fails, the request gets an error, and any group assignment in it is discarded. Each
+//! group upholds I10 itself. Out of scope: the log, and the high watermark that some responses wait for.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -88,8 +88,9 @@ struct Expunge {
     group: Str,
     topic: Str,
     topic_id: TopicId,
-    /// When the topic was deleted, for offsets without a topic id. An offset committed later belongs to a new topic of
-    /// the same name. If the time is unknown, all offsets without a topic id are kept.
+    /// When the topic was deleted. This decides whether an offset without a topic id is deleted: one that was committed
+    /// later belongs to a new topic of the same name, and is kept. If the time is unknown, all offsets without a topic
+    /// id are kept.
     deleted_at: Option<Timestamp>,
 }
 
@@ -111,11 +112,12 @@ pub struct GroupShard {
     names: Names,
     shared: Shared,
     offsets: usize,
-    /// The index of the last replayed offset's group. Consecutive records often have the same group.
+    /// The index of the group that was looked up last. It is cached because consecutive records in the log often belong
+    /// to the same group.
     last: usize,
     expunge: VecDeque<Expunge>,
-    /// Jobs that wait for a transaction marker, because their tombstones would also remove a pending offset of a newer
-    /// topic of the same name.
+    /// Deletion jobs that are postponed until a transaction marker arrives. Their tombstones would otherwise also
+    /// remove a pending offset of a newer topic with the same name.
     expunge_after_marker: Vec<Expunge>,
     /// When to retry the jobs in `expunge`.
     expunge_at: Instant,
@@ -220,7 +222,8 @@ impl CoordinatorShard for GroupShard {
     fn next_deadline(&self) -> Option<Instant> {
         let expunge = (!self.expunge.is_empty()).then_some(self.expunge_at);
         let deadline = self.shared.deadlines.next();
-        // No records should be pending between calls. If any are, they are due at once.
+        // No records should be left queued between calls. If any are, return a deadline in the past, so that `due` is
+        // called at once.
         let gathered = (!self.shared.records.is_empty()).then_some(Instant::default());
         [expunge, deadline, gathered].into_iter().flatten().min()
     }
@@ -285,8 +288,8 @@ impl CoordinatorShard for GroupShard {
         {
             group.finish_replacement(&mut self.shared, now, replacement, appended);
         }
-        // Empty groups are removed only after the whole batch, because a conversion first deletes the group, which must
-        // keep its events.
+        // Remove empty groups only after the whole batch. A conversion between protocols deletes and recreates a group,
+        // and removing it in between would lose its events.
         let mut emptied = Vec::new();
         if appended.is_ok() {
             if let Step::Consumer(outcome) = &step {
@@ -335,7 +338,8 @@ impl CoordinatorShard for GroupShard {
         self.expunge_unknown(known);
     }
 
-    /// Matches offsets by topic id, or by commit time if they have none.
+    /// Queues the deletion of the topics' offsets. Offsets are matched by topic id, or by commit time if they have no
+    /// topic id.
     fn topics_deleted(&mut self, now: Now, topics: &[(Str, TopicId)]) {
         for group in self.groups.values() {
             let pending = self.shared.pending_offsets.keys_of(&group.id);
@@ -489,8 +493,8 @@ impl GroupShard {
         self.groups.get(group)?.offsets.get(topic, partition)
     }
 
-    /// The committed offsets of the groups with members, or of the groups without, as `have_members` selects. Each item
-    /// is the group, topic, partition and offset.
+    /// Returns the committed offsets of the groups that have members if `have_members` is true, or else of the groups
+    /// without members. Each item is the group, topic, partition and offset.
     pub fn offsets_of(
         &self,
         have_members: bool,

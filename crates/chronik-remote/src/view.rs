@@ -13,9 +13,9 @@ pub enum TieringState {
     /// The topic is only backed up.
     #[default]
     Off,
-    /// The topic has `remote.storage.enable=true`, and is waiting for the id of its store.
+    /// The topic has `remote.storage.enable=true`, but has not been assigned the id of its object store yet.
     Enabled,
-    /// The topic has the id of its store. Only eviction advances the start of its local log.
+    /// The topic has been assigned the id of its object store. Only eviction advances the start of its local log.
     Active,
 }
 
@@ -50,7 +50,8 @@ pub struct PartitionView {
     pub retention_ms: Option<u64>,
     /// `retention.bytes`, if it applies.
     pub retention_bytes: Option<u64>,
-    /// Retention keeps the records from this offset on, because they are not in the topic's table yet.
+    /// Retention keeps the records from this offset on, because they have not been written to the topic's Iceberg table
+    /// yet.
     pub table_hold: Option<Offset>,
     /// Why nothing can be uploaded now.
     pub obstacle: Option<String>,

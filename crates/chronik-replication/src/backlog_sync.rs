@@ -5,17 +5,19 @@
 //! clean ───────────────────────────────────────────► backlog ─────────────► syncing ──► clean
 //!                                                       └── a new leader, or a truncation ──┘
 //! ```
-//! `quorum-memory` risks only the newest records in a power failure. A replica that has just caught up
-//! holds old records in its page cache too, and other replicas may be deleted as soon as it is in the
-//! ISR. So the leader keeps it out of the ISR until they are synced (I1).
+//! With `quorum-memory`, a power failure should risk only the newest records. A replica that has just
+//! caught up also has old records that are only in its page cache, and other replicas may be deleted as
+//! soon as it joins the ISR. So the leader keeps the replica out of the ISR until it has synced those
+//! records (I1).
 //! Out of scope: the log and the clock.
 
 use std::time::Duration;
 
 use chronik_types::{Instant, Offset};
 
-/// For this long after a sync, arriving records do not count as backlog. Under load, a follower outside the ISR is
-/// often just behind the high watermark, and would otherwise sync for ever.
+/// For this long after a sync, arriving records do not count as backlog, so that the follower has time to join the ISR.
+/// Under load, a follower outside the ISR is often just behind the high watermark. Every append would otherwise require
+/// another sync, and the follower would never join.
 const JOIN_TIME: Duration = Duration::from_secs(5);
 
 /// Records that a follower has appended.
@@ -59,8 +61,9 @@ impl BacklogSync {
         self.start_sync()
     }
 
-    /// Called after a leader change or a truncation, when no further records may arrive. Returns whether to start a
-    /// sync. Set `may_have_backlog` if the log may hold a backlog that an earlier process appended.
+    /// Called after a leader change or a truncation. Returns whether to start a sync, which is needed for any backlog
+    /// because no further append may come to trigger one. Set `may_have_backlog` if the log may hold a backlog that an
+    /// earlier process appended.
     #[must_use]
     pub fn on_restart(&mut self, may_have_backlog: bool) -> bool {
         self.has_caught_up = false;

@@ -7,9 +7,10 @@
 //!    └─► continue, adopt the offset (an empty log), or rebuild (a stale log)
 //! ```
 //!
-//! The follower checks each notice before it appends the records that came with it. Safety depends on that check alone.
-//! The leader waits for its followers to compact only so that the check rarely fails. Upholds invariants I8 and I11.
-//! Out of scope: compaction, and the old log that is kept during a rebuild (`chronik-log`).
+//! The follower checks each notice before it appends the records that came with the notice. That check alone guarantees
+//! safety. The leader also waits for its followers to compact before it removes tombstones, but only to make failed
+//! checks rare. Upholds invariants I8 and I11. Out of scope: compaction, and the old log that is kept during a rebuild
+//! (`chronik-log`).
 
 use chronik_types::Offset;
 use chronik_variants::BrokenVariant;
@@ -40,13 +41,14 @@ impl Compacted {
     }
 }
 
-/// What a follower reports with its offsets. The default is that of a log that was never compacted.
+/// The compaction state that a follower reports along with its offsets. The default describes a log that was never
+/// compacted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CleanupReport {
     /// See [`Compacted::cleaned`].
     pub cleaned: Offset,
-    /// Whether the follower is rebuilding its log. It must not join the ISR meanwhile, because it still has its old log
-    /// and would use that as the leader.
+    /// Whether the follower is rebuilding its log. It must not join the ISR meanwhile, because if it were elected
+    /// leader it would fall back to its old log.
     pub is_rebuilding: bool,
 }
 
@@ -70,7 +72,7 @@ pub enum CleanupStep {
     Continue,
     /// The log is empty: store the leader's removal offset, then fetch again.
     Adopt,
-    /// Keep the current log as the old log, and replicate the partition again from its start.
+    /// Keep the current log as a fallback (the "old log"), and replicate the partition again from its start.
     Rebuild,
 }
 
@@ -85,8 +87,8 @@ impl CleanupNotice {
                 CleanupStep::Adopt
             };
         }
-        // A stale log is rebuilt even if it has all its tombstones, because it could not be repaired from other
-        // replicas.
+        // If the leader reports this log as stale, compare the logs from offset 0. The log is then rebuilt even if it
+        // has all its tombstones, because damage to it could not be repaired from the other replicas.
         let from = if self.is_stale && own.cleaned < leader.removal {
             Offset::ZERO
         } else {

@@ -23,11 +23,12 @@ use chronik_variants::BrokenVariant;
 use self::response_check::ResponseCheck;
 pub use self::response_check::{Checked, FetchedBatches};
 
-/// The longest backoff after an error. It is shorter than Kafka's `replica.fetch.backoff.ms` of one second, because a
-/// new leader may be the last to learn of its election, and commits nothing while its followers back off.
+/// The longest backoff after an error. It is much shorter than Kafka's `replica.fetch.backoff.ms` of one second. A new
+/// leader may learn of its election after its followers do, and reject their first fetches. It then cannot commit
+/// anything until their backoff ends.
 const BACKOFF_MAX: Duration = Duration::from_millis(25);
-/// The first backoff in a leader epoch, which then doubles. It is short because the leader usually applies the same
-/// metadata a moment later.
+/// The backoff after the first error in a leader epoch. It doubles with each further error. It starts short because the
+/// usual cause is that the leader has not applied the new metadata yet, which takes only a moment.
 const FIRST_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The follower's own log at one moment.
@@ -58,8 +59,8 @@ pub struct FetchPosition {
     pub log_start: Offset,
     /// The exclusive end of the synced records.
     pub durable_offset: Option<Offset>,
-    /// The follower's high watermark. The leader responds whenever its own is higher, which makes up for a lost or
-    /// ignored response.
+    /// The follower's high watermark. The leader responds whenever its own high watermark is higher, so the follower
+    /// gets the update even if an earlier response was lost or ignored.
     pub high_watermark: Offset,
 }
 
@@ -81,7 +82,8 @@ pub struct LeaderFetchResponse {
     pub diverging: Option<Diverging>,
     /// The leader's high watermark.
     pub high_watermark: Option<Offset>,
-    /// The leader's log start offset, which OFFSET_OUT_OF_RANGE also needs.
+    /// The leader's log start offset. It is also set with OFFSET_OUT_OF_RANGE, so that the follower knows where to
+    /// restart its log.
     pub log_start: Option<Offset>,
     /// Whether the response carries records.
     pub has_records: bool,
@@ -117,7 +119,7 @@ pub enum FollowerEffect {
     ResetTo(Offset),
     /// Fetch again at this time.
     Pause(Instant),
-    /// The leader epoch is fenced. Wait for the next registration.
+    /// The follower's leader epoch is fenced. Wait for metadata with a newer leader epoch.
     AwaitMetadata,
     /// The leader lacks committed records, and there was no unclean election. Log an error, and keep the log for the
     /// operator.
@@ -208,14 +210,14 @@ impl Follower {
     /// Lowers the high watermark to `log_start`, because the log is about to be rebuilt from there.
     pub fn forget_committed(&mut self, log_start: Offset) {
         self.high_watermark = self.high_watermark.min(log_start);
-        // If the rebuild does not happen, the log must be compared with the leader's again before any record counts as
-        // committed.
+        // Forget the leader's high watermark too. If the rebuild is called off, the log must be compared with the
+        // leader's again before any record counts as committed.
         self.leader_high_watermark = Offset::ZERO;
     }
 
-    /// Returns the next fetch, or `None` while the log is changing, during a backoff, and while new metadata is needed.
-    /// Call it after every effect, backoff and sync. Send the result even if a fetch is parked at the leader, because
-    /// the leader needs the synced offset to commit.
+    /// Returns the next fetch. Returns `None` while the log is changing, during a backoff, and while new metadata is
+    /// needed. Call this after every effect, backoff and sync. Send the fetch even if an earlier one is still waiting
+    /// at the leader, because the leader needs the new synced offset to commit.
     pub fn next_fetch(&self, now: Instant, log: &FollowerLog<'_>) -> Option<FetchPosition> {
         let may_fetch = match self.activity {
             Activity::Ready => true,
@@ -364,8 +366,8 @@ impl Follower {
         })
     }
 
-    /// Truncates the diverging records. If this log lacks the leader's epoch, the end of the next smaller epoch is
-    /// used, and the next fetch shows whether more must be truncated.
+    /// Truncates the records that diverge from the leader's log. If this log lacks the epoch that the leader reported,
+    /// the end of the next smaller epoch is used. The next fetch then shows whether more must be truncated.
     fn truncate_diverging(
         &mut self,
         now: Instant,
@@ -375,7 +377,8 @@ impl Follower {
         let own_end = (log.epoch_end)(diverging.epoch).map_or(log.log_end, |(_, end)| end);
         let to = diverging.end_offset.min(own_end);
         if to >= log.log_end {
-            // A correct leader never sends this. Without a pause, the same fetch would repeat in a busy loop.
+            // A correct leader never reports a divergence that leaves nothing to truncate. Pause, because the same
+            // fetch would otherwise repeat in a busy loop.
             return self.pause(now);
         }
         if to < log.log_start {
@@ -384,9 +387,9 @@ impl Follower {
         self.change(FollowerEffect::TruncateTo(to), to, log)
     }
 
-    /// Handles OFFSET_OUT_OF_RANGE. If the log has records, it must end below the leader's log start offset, because a
-    /// log that is too long is reported as diverging instead. An empty log can restart at that offset without losing
-    /// anything.
+    /// Handles OFFSET_OUT_OF_RANGE by restarting the log at the leader's log start offset. A log with records is reset
+    /// only if it ends below that offset, because a correct leader reports a log that is too long as diverging instead.
+    /// An empty log can be reset without losing anything.
     fn on_out_of_range(
         &mut self,
         now: Instant,
@@ -395,8 +398,9 @@ impl Follower {
     ) -> FollowerEffect {
         match leader_start {
             Some(start) if start > log.log_end => {
-                // The leader deletes only committed records. The high watermark advances only after the reset, because
-                // the old records were never compared with the leader's.
+                // Everything below `start` is committed, because the leader deletes only committed records. The
+                // follower's own high watermark advances only after the reset, because its old records were never
+                // compared with the leader's.
                 self.leader_high_watermark = self.leader_high_watermark.max(start);
                 self.change(FollowerEffect::ResetTo(start), start, log)
             }
@@ -414,7 +418,8 @@ impl Follower {
         log: &FollowerLog<'_>,
     ) -> FollowerEffect {
         if log.last_epoch.is_none() {
-            // The log is empty, so nothing is lost. After an unclean election, new records may reuse committed offsets.
+            // The log is empty, so the change loses nothing. After an unclean election, lower the high watermark,
+            // because new records may reuse offsets that were committed.
             if self.unclean_epoch.is_some() {
                 self.high_watermark = self.high_watermark.min(to);
             }

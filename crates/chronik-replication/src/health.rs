@@ -45,8 +45,8 @@ pub struct NodeHealth {
 pub struct PeerWaits {
     /// Set once the probes to the peer have failed for longer than a broker session.
     pub failure: Option<LinkFailure>,
-    /// Whether only new connections fail, while the existing ones still carry all traffic. Moving leaderships would
-    /// need new connections.
+    /// Whether only new connections to the peer fail, while the existing ones still carry all traffic. Leaderships are
+    /// not moved in that case, because moving them would require new connections.
     pub is_dormant: bool,
     /// The waits for a probe to succeed.
     pub link: Waits,
@@ -114,8 +114,8 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    /// Returns this view without the fenced brokers that no node can reach. They delay no commit, and do not count
-    /// toward the minority that may be aside.
+    /// Returns this view without the brokers that are fenced and that no node can reach. Such brokers delay no commit,
+    /// so they do not count against the limit that only a minority of brokers may step aside.
     fn without_dead_brokers(&self) -> Self {
         let mut running = self.clone();
         running.brokers.retain(|node, broker| {
@@ -135,7 +135,8 @@ impl ClusterView {
         self.brokers.len().saturating_sub(1) / 2
     }
 
-    /// Whether a node sends its clients enough to fill a narrow link, and twice as much as any other node.
+    /// Whether a node sends its clients enough data to saturate a slow link, and more than twice as much as any other
+    /// node.
     fn is_busiest(&self, node: NodeId) -> bool {
         // 6 Mbit/s.
         const CLIENT_LOAD_MIN: u64 = 750_000;
@@ -167,11 +168,12 @@ pub struct Assessment {
     pub aside: BTreeMap<NodeId, Aside>,
     /// For each broker that should be aside, the leaders whose commits it delays.
     pub holdups: BTreeMap<NodeId, Holdups>,
-    /// The brokers that stall under their clients' load, and keep their leaderships.
+    /// The brokers that stall because of their clients' load. They keep their leaderships.
     pub overloaded: BTreeSet<NodeId>,
     /// The brokers whose clients fill their link or disk, or could do so. They should get no further leaderships.
     pub busy: BTreeSet<NodeId>,
-    /// The brokers that get their leaderships back immediately, because the stall has moved along with the leaderships.
+    /// The brokers that get their leaderships back immediately. Stepping aside did not help: the stall moved to the new
+    /// leaders.
     pub restored: BTreeSet<NodeId>,
     /// The disk faults that the nodes report, whether or not they have stepped aside for them.
     pub disk_faults: BTreeMap<NodeId, DiskFault>,

@@ -15,8 +15,8 @@
 //! sends the proposal to the controller.
 //!
 //! Upholds invariants I2, I3 and I6. Only the controller changes the ISR; the leader proposes one change at a time
-//! (`leader/isr.rs`). The maximal ISR is the ISR plus the proposed members. Out of scope: the log, the network, the
-//! clock.
+//! (`leader/isr.rs`). The maximal ISR is the committed ISR plus the members of a pending proposal. Out of scope: the
+//! log, the network, the clock.
 
 mod isr;
 mod removal;
@@ -51,7 +51,8 @@ pub enum EpochRefused {
 /// Settings that a leader follows; they may change while it leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderSettings {
-    /// Whether a replica counts with its synced offset or with its fetch offset.
+    /// The topic's durability. It determines whether a replica's progress is measured by its synced offset or by its
+    /// fetch offset.
     pub durability: Durability,
     /// The effective `min.insync.replicas`.
     pub min_isr: MinIsr,
@@ -150,9 +151,9 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Becomes the leader in a new leader epoch. The registration must be newer than this process's broker
-    /// registration. Truncations requested by [`crate::Follower`] must have finished, and the log must record the
-    /// epoch's start before the first fetch or append.
+    /// Becomes the leader in a new leader epoch. The partition's `registration` must be newer than this process's
+    /// broker registration. Any truncation that [`crate::Follower`] requested must have finished. The log must record
+    /// the start of the new epoch before the first fetch or append.
     ///
     /// `known` is this node's last high watermark, from [`crate::Follower`] or the checkpoint. It is at least the log
     /// start offset, because only committed records are deleted. If this node alone is in sync and
@@ -288,7 +289,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Records the new log end offset. The caller must still hold the lock of the append.
+    /// Records the new log end offset. The caller must still hold the lock under which it appended the records.
     pub fn on_append(&mut self, now: Instant, log_end: Offset) {
         if log_end > self.log.log_end {
             self.log.log_end = log_end;
@@ -306,7 +307,8 @@ impl Leader {
     }
 
     /// Records a follower's offsets. Call it for every partition in a fetch, after [`Self::check_epoch`] and before
-    /// reading. The follower's log must not diverge, or its fetch offset would count records that are not the leader's.
+    /// reading. Do not call it if the follower's log diverges from the leader's, because the fetch offset would then
+    /// acknowledge records that the follower does not have.
     pub fn on_fetch(
         &mut self,
         now: Instant,
@@ -361,8 +363,9 @@ impl Leader {
     /// settings never commit records with the old ISR.
     pub fn stage_settings(&mut self, settings: LeaderSettings) {
         self.settings = settings;
-        // A follower may have applied the new durability before the leader did. On an idle partition it does not report
-        // again, so it would otherwise count as lagging for ever (I12).
+        // Recheck which followers are caught up. A follower may have applied the new durability, and reported its
+        // offsets, before the leader applied it. On an idle partition the follower does not report again, so it would
+        // otherwise count as lagging for ever (I12).
         for follower in &mut self.followers {
             follower.mark_if_caught_up(self.log.log_end, settings.durability);
         }
@@ -396,8 +399,8 @@ impl Leader {
     }
 
     /// Advances the high watermark to the lowest offset among the maximal ISR and the followers that are about to join.
-    /// It does not advance while the ISR is below `min.insync.replicas`, which is why the ELR has all committed
-    /// records.
+    /// It does not advance while the ISR is smaller than `min.insync.replicas`, which guarantees that the ELR members
+    /// have all committed records.
     fn advance(&mut self) -> Option<Offset> {
         if self.isr.len() < self.settings.min_isr.0 || self.yields_until.is_some() {
             return None;

@@ -9,9 +9,9 @@
 //!                                                           └─► Leader::on_registration
 //! ```
 //!
-//! This crate has no logs, sockets or clocks: it returns effects, which the server applies. A replica is a [`Leader`]
-//! or a [`Follower`], and gets a new one in every leader epoch. The server makes these calls under the partition's
-//! lock:
+//! This crate has no logs, sockets or clocks: it returns effects, which the server applies. Each replica is represented
+//! by a [`Leader`] or a [`Follower`], which is created anew in every leader epoch. The server makes these calls under
+//! the partition's lock:
 //!
 //! | when | [`Leader`] | [`Follower`] |
 //! |---|---|---|

@@ -52,7 +52,8 @@ fn divide(input: &Input<'_>, all: &[Partition], members: &[usize], assigned: &mu
         }
     }
     for (partition, mut free) in free {
-        // A slot stays free only if every member below its quota has the partition already.
+        // Offer the partition to each member that is below its quota. It ends up with fewer than `sharing` members only
+        // if all members below their quota already have it.
         for _ in 0..below_quota.len() {
             if free == 0 {
                 break;

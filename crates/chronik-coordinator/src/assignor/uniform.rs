@@ -4,9 +4,9 @@
 //! 2. Each other partition goes to the least loaded subscriber, topics with few subscribers first.
 //! 3. The most loaded member gives partitions to subscribers that have at least two fewer.
 //!
-//! With equal subscriptions, the partition counts then differ by at most one, and no equally balanced assignment moves
-//! fewer partitions. The cost of a pass is the number of partitions times the number of distinct subscriptions of their
-//! topic.
+//! If all members have the same subscription, their partition counts end up differing by at most one, and the fewest
+//! possible partitions move to achieve that. In each pass of step 3, the cost per partition is proportional to the
+//! number of distinct subscriptions that include its topic.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,8 @@ struct Balancer<'a> {
     /// The first entry of each of `loads`.
     lightest: Vec<Load>,
     counts: Vec<usize>,
-    /// For each member, the topic and index of its partitions. The last ones move first.
+    /// For each member, the topic and index of its partitions. Balancing takes partitions from the end of the list
+    /// first.
     held: Vec<Vec<(usize, usize)>>,
 }
 
@@ -74,7 +75,8 @@ fn keep_previous(input: &Input<'_>, is_taken: &mut [Vec<bool>]) -> Vec<Vec<(usiz
             let was_taken = std::mem::replace(is_taken[topic].get_mut(index)?, true);
             (!was_taken).then_some((topic, index))
         });
-        // Sorted by index, so that a member gives away some partitions of each topic.
+        // Sort by partition index rather than by topic, so that a member that must give up partitions gives up some of
+        // each topic.
         let mut kept: Vec<_> = kept.collect();
         kept.sort_unstable_by_key(|&(topic, index)| (index, topic));
         kept

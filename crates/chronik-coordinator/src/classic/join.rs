@@ -40,8 +40,8 @@ pub(crate) struct Replacement {
 }
 
 impl ClassicGroup {
-    /// Handles JoinGroup. Returns the replacement of a static member if its record was added to the decision and must
-    /// be appended before the response.
+    /// Handles JoinGroup. Returns a [`Replacement`] if a restarted static member replaces its old member without a
+    /// rebalance. The group's new record is then queued, and the caller must append it before the response is sent.
     pub(crate) fn join(
         &mut self,
         shared: &mut Shared,
@@ -50,7 +50,7 @@ impl ClassicGroup {
         ticket: Ticket,
     ) -> Option<Replacement> {
         if let Err(error) = self.admit(shared, now, &join) {
-            // A full group removes the member that it refuses, so the response has no member id.
+            // Omit the member id from the response if the group is full, because the refused member has been removed.
             let member = join.member.as_ref();
             let member = member.filter(|_| error != ErrorCode::GroupMaxSizeReached);
             let refused = join_error(error, member);
@@ -252,7 +252,8 @@ impl ClassicGroup {
         };
         let earlier = member.join.replace(parked);
         self.joining += usize::from(earlier.is_none());
-        // A second JoinGroup means that the client has abandoned the first.
+        // Fail the member's earlier JoinGroup, if any. A second JoinGroup means that the client has abandoned the
+        // first.
         let reply = join_error(ErrorCode::RebalanceInProgress, Some(id));
         respond_to_join(shared, earlier, reply);
     }
@@ -371,8 +372,9 @@ impl ClassicGroup {
         let mut reply = self.join_response(new, skip);
         reply.skip_assignment = skip;
         if is_leader && !skip {
-            // Before v9 a leader cannot be made to skip the assignment, and a stable group would not distribute a new
-            // one. So the response names the old leader's id, which makes the member act as a follower.
+            // Before JoinGroup v9, a leader cannot be instructed to skip the assignment, and a stable group would not
+            // distribute a new assignment. So the response names the old member id as the leader, which makes the
+            // restarted member act as a follower.
             reply.leader = leader_before.unwrap_or_default();
         }
         shared.answer(*ticket, Reply::JoinGroup(reply), After::Commit);

@@ -35,7 +35,8 @@ impl ClassicGroup {
             let reason = format!("members left: {}", gone.join(", "));
             self.rebalance_or_complete(shared, now, super::truncated(&reason, 1024));
         } else {
-            // The join phase may have been waiting only for a pending id.
+            // No full member has left, but a pending member id may have been removed. The join phase may have been
+            // waiting only for that id.
             self.maybe_complete_join(shared, now);
         }
         LeaveGroupResponse {
@@ -85,8 +86,8 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(id) else {
             return;
         };
-        // A member with a pending JoinGroup or SyncGroup does not time out. The exception is its first JoinGroup, whose
-        // client may be gone.
+        // Extend the session of a member that is waiting in JoinGroup or SyncGroup. A new member's first JoinGroup is
+        // an exception and can time out, because its client may be gone.
         if member.is_parked() && !member.is_new {
             member.session_ends = member
                 .session_ends

@@ -163,7 +163,8 @@ pub(crate) fn protocols_weight(protocols: &[Protocol]) -> usize {
         .sum()
 }
 
-/// Copies the protocols without duplicate names, so that the request's frame can be freed.
+/// Copies the protocols, so that the request's frame can be freed. If a name occurs more than once, only its first
+/// protocol is kept.
 pub(crate) fn detached(protocols: &[Protocol]) -> Vec<Protocol> {
     let mut names = BTreeSet::new();
     let each = protocols.iter().filter(|p| names.insert(p.name.clone()));

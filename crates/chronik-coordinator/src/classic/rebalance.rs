@@ -125,8 +125,8 @@ impl ClassicGroup {
             );
         }
         if !self.members.is_empty() && !self.elect_leader() {
-            // Only static members are left, and none has joined. Wait until they join or their sessions expire. Their
-            // rebalance timeout may be zero.
+            // Only static members are left, and none has joined. Wait until they join or their sessions expire. The
+            // wait has a minimum, because their rebalance timeout may be zero.
             let wait = self.rebalance_timeout().max(STATIC_JOIN_WAIT_MIN);
             self.wait_for_joins(shared, now, wait, None);
             return;

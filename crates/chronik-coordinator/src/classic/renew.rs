@@ -1,7 +1,8 @@
 //! Applies a group record to a member that already exists.
 //!
-//! During a load, a member's last record wins. When a record is replayed right after its append, the member keeps the
-//! state that is not stored: its other protocols, its session and its parked requests.
+//! While the shard loads, the last record of a member wins. A record is also replayed right after it was appended. In
+//! that case the member keeps the state that the record does not contain: its other protocols, its session and its
+//! parked requests.
 
 use bytes::Bytes;
 use chronik_protocol::Str;
@@ -31,8 +32,8 @@ impl ClassicGroup {
         }
     }
 
-    /// If the record's subscription differs from the member's, the record is newer, and replaces all of the member's
-    /// protocols.
+    /// Replaces all of the member's protocols with the one in the record if the two subscriptions differ, because the
+    /// record is then newer.
     fn renew_protocols(&mut self, record: &MemberMetadata) {
         let Some(chosen) = &self.protocol else { return };
         let Some(member) = self.members.get_mut(&record.member_id) else {

@@ -17,8 +17,8 @@ use crate::group::request::{Heartbeat, SyncGroup};
 use crate::group::shared::Shared;
 
 impl ClassicGroup {
-    /// Handles SyncGroup. Returns true for the leader, whose assignment was added to the decision and must be appended
-    /// before the response.
+    /// Handles SyncGroup. Returns true if the request carries the leader's assignment for a rebalance. The caller must
+    /// then append the queued group record before any response is sent.
     pub(crate) fn sync(
         &mut self,
         shared: &mut Shared,

@@ -44,7 +44,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group without its offsets and events.
+    /// Returns a view of the group, with its offsets and events left empty.
     pub(crate) fn view(&self) -> GroupView {
         let members = self.members.values().map(|member| MemberView {
             id: member.id.clone(),

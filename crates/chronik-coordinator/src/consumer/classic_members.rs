@@ -1,4 +1,5 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group, during a migration.
+//! Serves classic members that belong to a consumer group during a migration between the two protocols: JoinGroup,
+//! SyncGroup, Heartbeat and LeaveGroup.
 //!
 //! The generation of a classic member is its member epoch. JoinGroup reconciles the member and returns immediately,
 //! without a leader. SyncGroup returns the coordinator's assignment. Heartbeat returns REBALANCE_IN_PROGRESS when
@@ -101,8 +102,8 @@ impl ConsumerGroup {
         self.restart_session(shared, now, &id);
         let have_topics_changed = self.have_topics_changed(&*shared.cluster);
         let current = self.state.current(&id);
-        // Trigger a rejoin only once the next assignment can be computed. Rejoining earlier would make the member
-        // revoke its partitions for nothing.
+        // If the target assignment is stale, trigger a rejoin only once the next one can be computed. Rejoining earlier
+        // would make the member revoke its partitions for nothing.
         let interval = shared
             .cluster
             .timing(GroupProtocol::Consumer, &self.id)
@@ -119,8 +120,8 @@ impl ConsumerGroup {
         ErrorCode::None
     }
 
-    /// Whether the subscribed topics have changed. The coordinator must check this, because the group has no leader
-    /// that would notice new partitions.
+    /// Whether the subscribed topics have changed. In a classic group, the leader notices new partitions. A consumer
+    /// group has no leader, so the coordinator must check.
     fn have_topics_changed(&mut self, cluster: &dyn ClusterMetadata) -> bool {
         let stored = self.state.inputs();
         let version = Some(cluster.version());
@@ -211,8 +212,9 @@ impl Draft<'_> {
         })
     }
 
-    /// Returns the preferred protocol and the subscription of a classic consumer, or `None` if it may not join. It
-    /// needs a protocol in common with the other classic members, so that the group can become classic again.
+    /// Returns the preferred protocol and the subscription of a classic consumer, or `None` if it may not join. The
+    /// consumer must have a protocol in common with the other classic members, so that the group can be converted back
+    /// to a classic group.
     fn check_protocols(
         &self,
         id: &Str,
@@ -304,7 +306,8 @@ pub(super) fn subscriber(subscription: ConsumerProtocolSubscription) -> Member {
     }
 }
 
-/// The partitions of existing topics that a cooperative consumer keeps while it joins.
+/// Returns the partitions that a cooperative consumer reports as still owned while it rejoins. Partitions of unknown
+/// topics are omitted.
 pub(super) fn owned_partitions(
     cluster: &dyn ClusterMetadata,
     subscription: &ConsumerProtocolSubscription,

@@ -1,4 +1,5 @@
-//! The steps of a decision that members of the consumer and the classic protocol share.
+//! Changes to the draft of a consumer group's state that are common to members of the consumer protocol and of the
+//! classic protocol.
 
 use chronik_protocol::Str;
 use chronik_types::{ErrorCode, GroupProtocol};
@@ -119,7 +120,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes a member, which releases its partitions. `what` completes "member X ...".
+    /// Removes a member, which releases its partitions. `what` gives the reason for the group's event, and completes
+    /// the sentence "member X ...".
     pub(super) fn remove_member(&mut self, id: &Str, what: &str) {
         let pattern = self
             .state

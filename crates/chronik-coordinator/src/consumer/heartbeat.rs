@@ -24,13 +24,13 @@ use crate::membership::current::STATIC_LEAVE_EPOCH;
 
 /// The minimum interval at which a regular expression is matched again after topics or ACLs have changed.
 const MATCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The maximum interval at which a regular expression is matched again. It is matched even without a change, because
-/// the next member that triggers the match may have different ACLs.
+/// A regular expression is matched again after this long even if no topics or ACLs have changed. The result depends on
+/// the ACLs of the member that triggers the match, and the next such member may have different ones.
 const MATCH_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 impl ConsumerGroup {
-    /// Decides a heartbeat. For the group's first heartbeat, `replaced` is the classic group with the same id, if there
-    /// is one.
+    /// Handles a heartbeat. If this is the group's first heartbeat and a classic group with the same id exists,
+    /// `replaced` is that group, which is then converted.
     pub(crate) fn heartbeat(
         &mut self,
         shared: &mut Shared,
@@ -53,7 +53,8 @@ impl ConsumerGroup {
                 });
                 let response = response.unwrap_or_else(Response::from);
                 if response.error_code == ErrorCode::CoordinatorNotAvailable.code() {
-                    // A member that is refused for lack of memory keeps its session.
+                    // Renew the member's session even though the heartbeat was refused, because the cause is the
+                    // coordinator's lack of memory.
                     outcome.member = Some(beat.member.clone());
                 }
                 (Reply::ConsumerHeartbeat(response), outcome)
@@ -63,8 +64,8 @@ impl ConsumerGroup {
         outcome
     }
 
-    /// A `MatchPattern` reply if the member's regular expression is due to be matched. The handler matches it, and
-    /// submits the heartbeat again.
+    /// Returns a `MatchPattern` reply if the member's regular expression is due to be matched against the topics. The
+    /// server then does the matching, and submits the heartbeat again.
     fn pattern_to_match(
         &mut self,
         shared: &Shared,
@@ -128,8 +129,9 @@ impl Draft<'_> {
         }
         self.advance_epoch();
         self.update_target();
-        // A request with the previous epoch may be a late duplicate, whose owned partitions are outdated. It only gets
-        // the last response again, so that a member is never more than one epoch behind.
+        // Do not reconcile if the request has the member's previous epoch. It may be a late duplicate whose owned
+        // partitions are outdated. The member just gets its current assignment again, so that it is never more than one
+        // epoch behind.
         let mut has_changed = false;
         let next = if missed_response {
             None
@@ -188,7 +190,8 @@ fn owns_subset(current: &Current, beat: &ConsumerHeartbeat) -> bool {
 
 fn updated(mut member: Member, beat: &ConsumerHeartbeat) -> Member {
     if beat.is_join() {
-        // A join carries the member's full metadata, so a restarted instance does not inherit its old subscription.
+        // Start from the defaults, because a join carries the member's full metadata. A restarted static member must
+        // not inherit its old subscription.
         member = Member {
             instance: member.instance,
             ..Member::default()

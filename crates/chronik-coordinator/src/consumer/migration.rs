@@ -70,7 +70,8 @@ impl Draft<'_> {
                 previous_epoch: epoch,
                 is_waiting: false,
                 assigned,
-                // During a rebalance, a cooperative consumer owns partitions that no assignment lists.
+                // During a rebalance, a cooperative consumer may still own partitions that are in no assignment. Record
+                // them as being revoked, so that no other member gets them yet.
                 revoking: take(&mut taken, &owned, epoch),
             };
             self.write(Change::Target(id.clone(), Some(target)));
@@ -116,8 +117,8 @@ impl Draft<'_> {
     ) -> Result<ByTopic, &'static str> {
         let assignment = decode_assignment(&member.assignment, Limits::default());
         let assignment = assignment.map_err(|_| MALFORMED)?;
-        // For this assignor, librdkafka only copies the user data from the subscription and never reads it back, so it
-        // can be dropped.
+        // User data prevents the upgrade, except with the `cooperative-sticky` assignor. There, librdkafka only copies
+        // the user data from the subscription and never reads it back, so it can be dropped.
         let is_echo = group.protocol.as_deref() == Some("cooperative-sticky");
         if !is_echo && assignment.user_data.is_some_and(|data| !data.is_empty()) {
             return Err("an unsupported custom assignor is in use: an assignment has user data");
@@ -134,7 +135,7 @@ const MALFORMED: &str = "the embedded consumer protocol is malformed";
 
 type ByTopic = Vec<(TopicId, Vec<i32>)>;
 
-/// Takes the partitions that no earlier member has taken.
+/// Returns the partitions of `topics` that are not in `taken` yet, and adds them to `taken`.
 fn take(taken: &mut Partitions, topics: &ByTopic, epoch: i32) -> Held {
     let partitions = topics
         .iter()
@@ -158,8 +159,8 @@ impl ConsumerGroup {
         {
             return None;
         }
-        // All members need the same epoch, because a member with a different generation could not commit before it
-        // revokes its partitions.
+        // Downgrade only if all members have the same epoch, which becomes the generation. A member with a different
+        // epoch would be in the wrong generation, and could not commit its offsets before it revokes its partitions.
         let mut epochs = self
             .state
             .members

@@ -171,7 +171,8 @@ pub(super) fn write(group: &Str, change: &Change) -> Result<Record, EncodeError>
 
 fn read_member(value: MemberValue) -> Member {
     let text = |text: Option<Str>| text.and_then(not_empty).map(|text| text.detached());
-    // If the tagged field is absent, the decoder returns metadata without protocols.
+    // Treat classic metadata without protocols as absent, because that is what the decoder returns when the tagged
+    // field is missing.
     let classic = value.classic_member_metadata;
     let classic = classic.filter(|classic| !classic.supported_protocols.is_empty());
     Member {
@@ -227,7 +228,7 @@ fn write_member(member: &Member) -> MemberValue {
 fn read_current(value: CurrentValue) -> Current {
     let held = |topics: &[TopicPartitions]| -> Held {
         let partitions = topics.iter().flat_map(|topic| {
-            // Kafka before 4.3 wrote no epochs.
+            // Kafka before 4.3 did not store assignment epochs, so use the member epoch where they are missing.
             let epochs = topic.assignment_epochs.iter().flatten().copied();
             let epochs = epochs.chain(std::iter::repeat(value.member_epoch.max(0)));
             of_topic(TopicId::new(topic.topic_id), &topic.partitions).zip(epochs)

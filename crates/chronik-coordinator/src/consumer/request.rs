@@ -59,7 +59,8 @@ impl From<Refusal> for ConsumerGroupHeartbeatResponse {
 }
 
 impl ConsumerHeartbeat {
-    /// Validates a request. `new_member` is random, for a member that joins without an id (v0).
+    /// Validates a request. `new_member` is a random UUID, which becomes the member id if the member joins without one
+    /// (v0).
     pub fn from_wire(
         request: ConsumerGroupHeartbeatRequest,
         version: i16,

@@ -46,7 +46,8 @@ impl Draft<'_> {
 impl State {
     /// Whether the minimum interval between two assignments has passed.
     pub(super) fn may_assign(&self, now: Timestamp, interval: Duration) -> bool {
-        // Use the absolute difference, because the wall clock of another coordinator may have been ahead.
+        // Use the absolute difference, because the stored time may be in the future if the previous coordinator's wall
+        // clock was ahead.
         let has_passed = |target: TargetEpoch| {
             u128::from(now.as_millis().abs_diff(target.at.as_millis())) >= interval.as_millis()
         };
@@ -66,8 +67,8 @@ impl State {
         winner.unwrap_or(Assignor::Uniform)
     }
 
-    /// FNV-1a over the ids and partition counts of the subscribed topics. The hash is stored, so a coordinator that
-    /// computes it differently causes one rebalance.
+    /// Returns an FNV-1a hash of the ids and partition counts of the subscribed topics. The hash is stored in the log.
+    /// If a coordinator that computes it differently loads the group, the group rebalances once.
     pub(super) fn topics_hash(&self, cluster: &dyn ClusterMetadata) -> i64 {
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
         for (id, partitions) in self
@@ -98,7 +99,8 @@ impl State {
         let mut subscriptions: Vec<Vec<Topic>> = Vec::new();
         let mut subscribers = Vec::new();
         for ((.., id), member) in &members {
-            // Equal lists share one allocation, so their addresses identify them.
+            // Use the address of the topic list as the key. Equal lists share one allocation, so they have the same
+            // address.
             let key = (member.topics.as_ptr(), member.pattern.as_ref());
             let subscription = *index_of.entry(key).or_insert_with(|| {
                 let names = member.topics.iter().chain(self.matches_of(member));

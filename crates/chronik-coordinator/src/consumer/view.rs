@@ -14,7 +14,7 @@ impl ConsumerGroup {
     pub(crate) fn describe(&self, shared: &Shared) -> DescribedGroup {
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current(id);
-            // A member still reads the partitions that it is revoking (KAFKA-20431).
+            // Include the partitions that the member is revoking, because it still reads them (KAFKA-20431).
             let held: Partitions = current
                 .held()
                 .map(|(partition, _)| *partition)

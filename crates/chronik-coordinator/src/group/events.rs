@@ -53,7 +53,8 @@ impl GroupEvent {
     }
 }
 
-/// The event of a new group epoch. Members that start together count as one rebalance, as in a classic group.
+/// Returns the event text for a new group epoch. An epoch that begins during a rebalance is reported as a continuation,
+/// so that members that start together count as one rebalance, as in a classic group.
 pub(crate) fn rebalance(is_under_way: bool, reason: &str) -> String {
     if is_under_way {
         format!("rebalance continues: {reason}")
@@ -95,8 +96,8 @@ impl Events {
         self.0.push_back(event);
     }
 
-    /// The index of the event to evict, normally the oldest. The latest rebalance starts are kept longer, because a
-    /// large group has one other event per member, which would push them out.
+    /// Returns the index of the event to evict, normally the oldest. The most recent "rebalance started" events are
+    /// skipped. A large group produces one event per member in each rebalance, which would otherwise push them out.
     fn first_to_evict(&self) -> usize {
         const STARTS_KEPT: usize = 10;
         let is_start = |event: &GroupEvent| event.what.starts_with(REBALANCE_STARTED);

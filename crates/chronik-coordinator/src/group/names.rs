@@ -19,8 +19,8 @@ impl BuildHasher for Seeded {
     }
 }
 
-/// The minimum number of names at which unused ones are dropped. It is small, because each of a node's shards may keep
-/// this many names of deleted topics.
+/// Unused names are not dropped until the set has at least this many names. The value is small, because each of a
+/// node's shards may retain this many names of deleted topics.
 const SWEEP_AT_MIN: usize = 16;
 
 /// Interned topic names. Each is stored once, however many groups commit to the topic.

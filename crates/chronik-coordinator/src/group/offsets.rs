@@ -1,7 +1,7 @@
 //! The committed offsets of one group, in a compact form because a coordinator holds millions.
 //!
-//! Rare fields (metadata, an expiry, a different topic id) are boxed. Each topic name has one topic id, that of its
-//! first committed offset.
+//! Rare fields (metadata, an expiry time, a differing topic id) are boxed. The topic id is stored once per topic name,
+//! and is taken from the first offset committed for that name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,8 @@ impl Committed {
         }
     }
 
-    /// Whether the offset was committed for another topic with the same name.
+    /// Whether the offset was committed for a different topic that had the same name, as happens when a topic is
+    /// deleted and recreated.
     pub(crate) fn is_for_other_topic(&self, topic: Option<TopicId>) -> bool {
         matches!((self.topic_id, topic), (Some(ours), Some(theirs)) if ours != theirs)
     }

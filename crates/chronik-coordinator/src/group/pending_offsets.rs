@@ -1,8 +1,8 @@
 //! Offsets that open transactions have written. They are pending until the transaction's marker.
 //!
-//! Upholds invariant I9: of all committed records of a key, the last in the log wins. Compaction keeps that record, so
-//! a replay gives the same offsets before and after compaction. A pending offset is therefore dropped as soon as a
-//! later record of its key is committed.
+//! Upholds invariant I9: among the committed records with the same key, the last one in the log wins. Compaction keeps
+//! that same record, so a replay gives the same offsets before and after compaction. To follow this rule, a pending
+//! offset is dropped as soon as a later record with its key is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
 //! The requests to a group coordinator shard, without the protocol's sentinel values and versions.
 //!
-//! `-1` and `""` become `None`. Where versions behave differently, a field states the difference.
+//! The sentinel values `-1` and `""` become `None`. Where request versions behave differently, an explicit field
+//! selects the behaviour.
 
 use std::time::Duration;
 
@@ -157,7 +158,7 @@ pub struct TxnOffsetCommit {
     pub producer_id: ProducerId,
     /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The offsets, and from v3 the consumer that read up to them (KIP-447).
+    /// The offsets to commit. From v3 on, it also identifies the consumer that has read up to them (KIP-447).
     pub commit: OffsetCommit,
 }
 

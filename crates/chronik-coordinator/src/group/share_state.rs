@@ -31,14 +31,14 @@ impl ShareOwner {
     }
 }
 
-/// The whole state, so that a later snapshot replaces all earlier ones.
+/// A partition's complete delivery state for one share group. Each snapshot replaces all earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareSnapshot {
     /// The owner that wrote the snapshot.
     pub owner: ShareOwner,
     /// The sequence number that orders the snapshots of one owner. It wraps around.
     pub sequence: i32,
-    /// The start offset. All records before it are finished.
+    /// The start offset. All records before it are finished (acknowledged or archived).
     pub start: Offset,
     /// The ranges in ascending order. A record that is in no range has not been delivered.
     pub ranges: Vec<StoredRange>,
@@ -91,7 +91,7 @@ pub enum StoredState {
     Acknowledged = 2,
     /// To be written to the dead-letter topic.
     Archiving = 3,
-    /// Rejected, delivered too often, or not a record.
+    /// Never delivered again: it was rejected or delivered too often, or the offset holds no record to deliver.
     Archived = 4,
 }
 
@@ -131,7 +131,7 @@ pub struct ShareOffset {
     pub topic: TopicId,
     /// The partition.
     pub partition: PartitionId,
-    /// The start offset. All records before it are finished.
+    /// The start offset. All records before it are finished (acknowledged or archived).
     pub start: Offset,
     /// How many records from the start offset on are finished too.
     pub finished: i64,

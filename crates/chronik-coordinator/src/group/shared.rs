@@ -87,11 +87,13 @@ impl Shared {
                 return;
             }
         }
-        // The batch is appended whole or not at all.
+        // This record cannot be encoded or does not fit. Discard all records, because a decision is appended whole or
+        // not at all.
         self.refuse_records();
     }
 
-    /// Adds a record that could also be appended later, and returns whether it fit into the batch.
+    /// Adds a record only if it fits into the batch, and returns whether it did. Use it for records that a later batch
+    /// can carry instead.
     pub(crate) fn record_if_it_fits(&mut self, record: Result<Record, EncodeError>) -> bool {
         let bytes = self.record_bytes + record.as_ref().map_or(0, |r| self.size_as_next(r));
         let fits = BatchHeader::SIZE + bytes <= self.settings.batch_bytes_max;
@@ -134,8 +136,9 @@ impl Shared {
         self.charge.change(before, after);
     }
 
-    /// Refuses growth of members beyond the memory budget (I14). Existing members get a higher limit than new ones. For
-    /// a new member, `admission` is the additional memory that its group needs.
+    /// Checks that the members' memory may grow by `growth` bytes within the memory budget (I14). Existing members have
+    /// a higher limit than new ones. `admission` is `Some` for a new member, and holds the additional memory that its
+    /// group needs.
     pub(crate) fn check_growth(
         &self,
         growth: usize,
@@ -167,7 +170,8 @@ impl Shared {
         self.deadlines.arm(Timer { group, kind }, at);
     }
 
-    /// Unlike [`Self::arm`], this also postpones a deadline.
+    /// Arms a timer for `at`. Unlike [`Self::arm`], this also postpones a timer that is already armed for an earlier
+    /// time.
     pub(crate) fn rearm(&mut self, group: &Str, kind: Kind, at: Instant) {
         self.disarm(group, kind.clone());
         self.arm(group, kind, at);

@@ -1,4 +1,4 @@
-//! A group as plain data, for metrics and the node's pages.
+//! A snapshot of a group as plain data, for metrics and the node's web pages.
 
 use bytes::Bytes;
 use chronik_protocol::Str;

@@ -54,8 +54,8 @@ impl<U: Clone + Ord + 'static, G: Grant> Current<U, G> {
         self.epoch == target_epoch && !self.is_waiting && self.revoking.is_empty()
     }
 
-    /// The assignment of a static member while it restarts. It is backdated to epoch 0, so that the next process may
-    /// commit for all of it whatever its epoch.
+    /// Returns the assignment that is kept for a static member while it restarts. Its partitions or tasks are backdated
+    /// to epoch 0, so that the restarted member may commit offsets for all of them, whatever its member epoch.
     pub(crate) fn released(&self, epoch: i32) -> Self {
         let assigned = self.assigned.iter();
         let assigned = assigned.map(|(unit, grant)| (unit.clone(), grant.backdated()));

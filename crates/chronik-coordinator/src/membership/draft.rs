@@ -1,4 +1,5 @@
-//! A decision in progress, and the steps that all types of groups share.
+//! A draft of a group's state, on which a request or timer makes its changes. It includes the steps that all group
+//! types share.
 //!
 //! Each write adds a record and changes the state immediately, so that the next step sees it. At the end all changes
 //! are undone, because the state may only reflect records that were appended (I9).
@@ -144,7 +145,8 @@ impl<T: GroupType> Draft<'_, T> {
         self.has_new_member = true;
     }
 
-    /// Stores the next assignment of the outcome's member. Its rebalance timer runs while it revokes.
+    /// Stores the next assignment of the member whose request is being handled. The member's rebalance timer is
+    /// restarted if it must revoke anything, and stopped otherwise.
     pub(crate) fn reconcile_to(&mut self, id: &Str, next: CurrentOf<T>) {
         self.outcome.has_new_assignment = true;
         self.outcome.rebalance_timer = if next.revoking.is_empty() {
@@ -164,7 +166,8 @@ impl<T: GroupType> Draft<'_, T> {
         self.outcome.events.push(event);
     }
 
-    /// Deletes a member's keys, and returns whether it had any. `what` completes "member X ...".
+    /// Writes tombstones for a member's records, and returns whether it had any. `what` gives the reason for the
+    /// group's event, and completes the sentence "member X ...".
     pub(crate) fn delete_member(&mut self, id: &Str, what: &str) -> bool {
         let written = self.undo.len();
         self.write_tombstones(id);
@@ -210,7 +213,8 @@ impl<T: GroupType> Draft<'_, T> {
         self.write(Change::GroupEpoch(Some(GroupEpoch { epoch, inputs })));
         self.outcome.is_rebalancing = Some(!self.state.members.is_empty());
         if self.state.members.is_empty() {
-            // The retention of the offsets counts from this time.
+            // Store the target epoch, whose timestamp records when the group became empty. Offset retention counts from
+            // that time.
             self.write_target_epoch();
             self.outcome.events.push("the group is empty".to_owned());
         } else {
@@ -219,9 +223,9 @@ impl<T: GroupType> Draft<'_, T> {
         }
     }
 
-    /// Stores the targets that fit into half a batch, and returns whether all did. If not, the target epoch stays stale
-    /// and a later decision writes the rest. Until then two targets may overlap, which is safe because a member takes
-    /// only what no other member holds.
+    /// Stores as many target assignments as fit into half a batch, and returns whether all of them did. If not, the
+    /// target epoch stays stale and a later decision writes the rest. Until then, two members' targets may overlap.
+    /// That is safe, because a member never gets a partition or task that another member still holds.
     pub(crate) fn write_targets(&mut self, targets: Vec<(Str, T::Target)>) -> bool {
         for (written, (id, target)) in targets.into_iter().enumerate() {
             if written > 0 && self.shared.is_batch_half_full() {

@@ -1,7 +1,7 @@
 //! The stored state of a group's members: the latest value of each of its keys, and indexes over them.
 //!
-//! The state depends only on the last value of each key, and not on the order of the keys. So a
-//! compacted log gives the same state, even if a partition has two holders while it is replayed.
+//! The state depends only on the last value of each key, and not on the order of the keys. So replaying a compacted log
+//! gives the same final state, even though a partition may temporarily have two holders during the replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -253,7 +253,7 @@ impl<T: GroupType> State<T> {
 }
 
 /// Replaces a value, and returns the stored key with the old value. A new key is copied with `copy`, because `key` may
-/// share a large buffer.
+/// point into a large buffer that it would otherwise keep in memory.
 fn swap<K: Ord + Clone, V>(
     map: &mut BTreeMap<K, V>,
     key: &K,

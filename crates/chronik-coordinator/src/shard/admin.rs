@@ -20,14 +20,14 @@ use crate::group::view::GroupState;
 use crate::{classic, encoding};
 
 impl GroupShard {
-    /// Queues the deletion of offsets whose topic id is not `known`. They remain if the previous coordinator failed
-    /// before it cleaned up after a topic deletion. Offsets without a topic id are kept.
+    /// Queues the deletion of offsets whose topic id is not `known`. Such offsets are left behind if the previous
+    /// coordinator failed before it had cleaned up after a topic deletion. Offsets without a topic id are kept.
     pub(super) fn expunge_unknown(&mut self, known: impl Fn(TopicId) -> bool) {
         for group in self.groups.values() {
             for topic in group.offsets.topics() {
                 let ids = group.offsets.of(topic).filter_map(|(_, c)| c.topic_id);
-                // Skip consecutive duplicates, because the ids are nearly always all the same and clients are waiting
-                // for this scan.
+                // Skip consecutive duplicates before building the set. The ids are nearly always all the same, and the
+                // scan must be fast because it blocks client requests.
                 let mut last = None;
                 let ids: BTreeSet<_> = ids
                     .filter(|id| last.replace(*id) != Some(*id))
@@ -54,8 +54,9 @@ impl GroupShard {
             }));
     }
 
-    /// The partitions that have an offset of the deleted topic, in two lists. A tombstone may remove those in the
-    /// first. Those in the second also have an offset of a newer topic of the same name.
+    /// Returns the partitions that have an offset of the deleted topic, in two lists. The offsets in the first list can
+    /// be removed with a tombstone. The partitions in the second list also have an offset of a newer topic with the
+    /// same name, which a tombstone would remove too.
     fn partitions_to_expunge(
         &self,
         group: &Group,

@@ -1,5 +1,5 @@
-//! A replacement uploads a compacted log again from its start, while the regular manifests continue to add its new
-//! records.
+//! Replaces the stored chunks of a log that has been compacted. A replacement uploads the log again from its start.
+//! Meanwhile, the regular upload rounds continue to back up new records.
 //!
 //! ```text
 //! draft        ├─ old chunks ──────────────┼─ chunks of the rounds meanwhile ─┤
@@ -18,8 +18,9 @@ use crate::draft::Draft;
 use crate::manifest::Entry;
 use crate::view::{PartitionView, TieringState};
 
-/// After this many consecutive failures, which take about an hour, a replacement is abandoned and not restarted for an
-/// interval. It would otherwise prevent the removal of tombstones for ever.
+/// After this many consecutive failures, which take about an hour, a replacement is abandoned and not restarted for one
+/// upload interval. A replacement holds back the removal of tombstones, so one that keeps failing would otherwise do so
+/// for ever.
 const FAILURES_MAX: u32 = 120;
 
 #[derive(Debug)]
@@ -82,7 +83,8 @@ impl Upload {
             return;
         }
         let last = draft.manifest().entries().next_back().copied();
-        // A log that fits into one chunk needs no replacement, because uploading it again does not delay a round.
+        // If the log fits into one chunk, restart the draft instead of starting a replacement. Uploading so little
+        // again does not delay the upload round.
         let Some(last) = last.filter(|_| log.bytes > self.settings.sizes.chunk_bytes) else {
             draft.restart(log);
             self.progress = Progress::default();
@@ -103,7 +105,7 @@ impl Upload {
         self.replacement.is_some()
     }
 
-    /// The backup needs the tombstones and markers from this offset on.
+    /// Returns the offset from which compaction must keep tombstones and markers, because the backup still needs them.
     pub(super) fn removal_hold(&self) -> Offset {
         let replacing = self
             .replacement

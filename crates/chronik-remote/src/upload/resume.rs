@@ -11,8 +11,9 @@ use crate::object::Version;
 use crate::view::PartitionView;
 
 impl Upload {
-    /// Returns the step that must run before there is a draft, if any. If the log is shorter than the stored manifest,
-    /// the two are compared again until the log has new records.
+    /// Creates the draft from the newest stored manifest. Returns the step that must run first, if any. If the log ends
+    /// before the stored manifest does, no draft is created yet, and the two are compared again once the log has
+    /// changed.
     pub(super) fn resume(
         &mut self,
         view: &PartitionView,
@@ -73,8 +74,8 @@ impl Upload {
         };
     }
 
-    /// Performs a pending cut of the draft. If the cut falls inside a page that has not been read, returns the step
-    /// that reads the page.
+    /// Truncates the draft if a truncation is pending. If the truncation offset lies inside a page that has not been
+    /// read, returns the step that reads the page instead.
     pub(super) fn cut(&mut self, page: Option<Page>) -> Option<Step> {
         let State::Cutting(draft, offset) = &mut self.state else {
             return None;
@@ -87,8 +88,8 @@ impl Upload {
         None
     }
 
-    /// Handles the result of reading the newest manifest. A corrupt manifest is superseded by the newest intact one, so
-    /// that the intact one's chunks and generations are kept.
+    /// Handles the result of reading the newest manifest. If that manifest is corrupt, the newest intact manifest is
+    /// published again under a higher version, so that its chunks and generations are kept.
     pub(super) fn on_manifest_read(
         &mut self,
         view: &PartitionView,
@@ -110,8 +111,8 @@ impl Upload {
         Ok(())
     }
 
-    /// Returns the version for the next manifest. Each attempt gets a new sequence, because a failed write may reach
-    /// the store after its retry.
+    /// Returns the version for the next manifest. Each attempt gets a new sequence number, because a write that was
+    /// reported as failed may still reach the store, even after its retry.
     pub(super) fn next_version(&mut self, view: &PartitionView) -> Version {
         let epoch = u32::try_from(view.leader_epoch.get()).unwrap_or(0);
         let version = Version::after(self.newest.max(self.attempted), epoch, view.wall, u64::MAX);

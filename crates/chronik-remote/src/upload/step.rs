@@ -109,8 +109,8 @@ pub enum Outcome {
 /// Why a step has failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The log or its leader has changed, or the step was canceled for more urgent work. The next step is planned from
-    /// the new state.
+    /// The step is obsolete: the log or its leader has changed, or the step was canceled for more urgent work. The next
+    /// step is planned from the new state.
     Overtaken,
     /// [`Publication::previous`] is missing.
     ManifestGone,
@@ -129,7 +129,8 @@ pub enum Effect {
     Newest(Arc<Manifest>),
     /// The backup has made progress, and needs the tombstones and markers from this offset on.
     HoldRemoval(Offset),
-    /// Like [`Self::HoldRemoval`], but the backup has made no progress.
+    /// The backup needs the tombstones and markers from this offset on. Unlike [`Self::HoldRemoval`], this does not
+    /// mean that the backup has made progress.
     LowerRemovalHold(Offset),
     /// The node's index should be written again.
     IndexChanged,

@@ -143,7 +143,8 @@ impl Leader {
         text
     }
 
-    /// Runs one check, and returns the transcript of its steps on the main track.
+    /// Lets the upload observe the partition, and runs all steps that are then due on the main track. Returns a
+    /// transcript of those steps.
     pub(crate) fn check(&mut self, is_round: bool) -> String {
         self.upload.observe(&self.view, is_round);
         let mut steps = Vec::new();
@@ -169,7 +170,7 @@ impl Leader {
         manifest.chunks.iter().map(|chunk| chunk.suffix).collect()
     }
 
-    /// Simulates a compaction of the first `end` offsets, after which the log has the size of `left` offsets.
+    /// Simulates a compaction of the first `end` offsets, which shrinks the log to the size of `remaining` offsets.
     pub(crate) fn compact(&mut self, end: i64, left: u64) {
         let log = &mut self.view.log;
         log.cleaned = Offset::new(end);

@@ -1,13 +1,14 @@
-//! What the upload does differently for a tiered partition, whose manifest may have the only copy of records.
+//! The parts of the upload that are specific to tiered partitions. For such a partition, the store may hold the only
+//! copy of some records.
 //!
-//! Upholds invariant I20: the manifest extends to the log start offset, and only retention and DeleteRecords advance
-//! the manifest's own start. The manifest permits eviction only once its chunks have no record that compaction has
-//! removed from the log. If the store has lost evicted records, the upload stops, so that an operator can put them
-//! back.
+//! Upholds invariant I20: the manifest covers the records up to the local log start offset, and only retention and
+//! DeleteRecords advance the start of the manifest. The manifest permits eviction only once its chunks contain no
+//! records that compaction has removed from the log. If the store has lost evicted records, the upload stops, so that
+//! an operator can restore the missing objects.
 //!
-//! Limit: one replica may have deleted records just before the topic got its store, while the other replicas kept them.
-//! If that replica becomes the leader before the manifest extends to its log start offset, it reports these records as
-//! lost and recommends a trim.
+//! Limit: one replica may have deleted records just before the topic was assigned its store, while the other replicas
+//! kept them. If that replica becomes the leader before the manifest reaches the replica's log start offset, it
+//! mistakes the deleted records for evicted ones. It then reports them as lost and recommends a trim.
 
 use chronik_types::Offset;
 
@@ -17,8 +18,9 @@ use crate::manifest::Manifest;
 use crate::object::Version;
 use crate::view::{PartitionView, TieringState};
 
-/// Returns the first draft of a partition for which no manifest was found. An actively tiered partition must have had a
-/// manifest, unless it started at offset 0 after its topic got the store.
+/// Returns the first draft of a partition for which no manifest was found. If the partition is actively tiered, the
+/// draft starts at offset 0, so that any evicted records are detected as missing. Such a partition legitimately lacks a
+/// manifest only if it started at offset 0 after its topic was assigned the store.
 pub(super) fn first_draft(view: &PartitionView) -> Draft {
     if view.tiering != TieringState::Active {
         return Draft::new(&view.log);
@@ -53,8 +55,8 @@ fn remedy(log_start: Offset) -> String {
 }
 
 impl Upload {
-    /// Whether a deletion, the eviction or a change of the topic's tiering state is waiting for a manifest. If so, the
-    /// manifest is stored immediately, with the chunks uploaded so far.
+    /// Whether a record deletion, an eviction or a change of the topic's tiering state cannot proceed until a new
+    /// manifest is stored. If so, the manifest is stored immediately, with the chunks uploaded so far.
     pub(super) fn is_awaited(&self, view: &PartitionView) -> bool {
         let draft = match &self.state {
             State::Drafting(draft) => draft,
@@ -78,8 +80,8 @@ impl Upload {
         }
     }
 
-    /// Whether a decision now would permit eviction, or would begin or end the chunk replacement that must precede
-    /// eviction.
+    /// Whether the upload can move toward eviction now, either by permitting it, or by starting or finishing the chunk
+    /// replacement that must precede it.
     fn can_progress_to_tiering(&self, view: &PartitionView) -> bool {
         match &self.replacement {
             Some(replacement) => replacement.is_complete(),

@@ -1,7 +1,7 @@
 //! Checks a leader's response against the follower's log, before it changes that log.
 //!
-//! Frames between nodes have checksums, unless one node runs release 0.6.0 or older. These rules do not depend on
-//! checksums:
+//! Frames between nodes have checksums, unless one node runs release 0.6.0 or older. The following rules catch corrupt
+//! responses even without checksums:
 //!
 //! | the response | is |
 //! |---|---|
@@ -12,10 +12,10 @@
 //! | leaves a gap in a log that was never compacted, or a large gap beyond the high watermark | applied once the leader
 //! has repeated it |
 //!
-//! A gap cannot be rejected permanently, because an import also leaves gaps and no replica records that a log was
-//! imported. A repeated response is trusted because the leader verifies its log on the first read of a stream, and a
-//! bit flip in transit does not recur. Out of scope: detecting a wrong log start offset or high watermark that lies
-//! within the follower's log, which takes a checksum.
+//! A gap cannot be rejected permanently, because an imported log can have legitimate gaps, and no replica knows whether
+//! its log was imported. A repeated response is trusted for two reasons: the leader verifies its log on the first read
+//! of a new stream, and a bit flip in transit does not recur. Out of scope: detecting a wrong log start offset or high
+//! watermark that lies within the follower's log, which requires a checksum.
 
 use std::ops::Range;
 
@@ -23,8 +23,9 @@ use chronik_types::{ErrorCode, Offset};
 
 use super::LeaderFetchResponse;
 
-/// A gap of this size beyond the high watermark always needs confirmation. That costs little, because compaction leaves
-/// no gap there and an import leaves few this large.
+/// A gap of at least this many offsets beyond the high watermark must always be confirmed by the leader. That costs
+/// little, because legitimate gaps of this kind are rare: compaction leaves no gaps beyond the high watermark, and an
+/// import leaves few this large.
 const LARGE_GAP: i64 = 1 << 16;
 
 /// A summary of the batch headers in a response.

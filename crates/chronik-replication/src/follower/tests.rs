@@ -147,7 +147,7 @@ fn a_diverging_log_is_truncated_to_the_lower_end_of_the_common_epoch() {
         log.fetch_with(&mut Follower::new(epoch(9), None, at(known)), &response)
     };
     let log = || Log(0, &[(1, 0), (3, 10)], 20);
-    // Epoch 3, and then epoch 1, ends earlier in the leader's log.
+    // The common epoch (3 in the first case, 1 in the second) ends earlier in the leader's log.
     assert_eq!(
         cut(log(), 0, diverging(3, 15)),
         FollowerEffect::TruncateTo(at(15))

@@ -1,4 +1,4 @@
-//! A duration that doubles each time it begins again soon after it ended.
+//! An exponential backoff that doubles whenever it is restarted soon after it ended.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ pub(super) struct Backoff {
 impl Backoff {
     const FACTOR_MAX: u32 = 64;
 
-    /// Begins a backoff twice as long as the last. The length resets to `min` if the maximum length has passed since
-    /// the last backoff ended.
+    /// Begins a backoff twice as long as the previous one, up to the maximum length. If the previous backoff ended at
+    /// least that maximum length ago, starts over at `min`.
     pub(super) fn begin(&mut self, now: Instant, min: Duration) {
         let max = min * Self::FACTOR_MAX;
         let is_relapse = self.ended_at.is_some_and(|at| now.since(at) < max);

@@ -14,8 +14,8 @@ use chronik_types::{DiskFault, Instant};
 
 /// The number of samples that are compared, which covers six seconds.
 const SAMPLES: usize = 12;
-/// Latencies below these are never a fault, whatever the peers measure. The limit for reads is higher, because
-/// consumers load only the leader's disk.
+/// Latencies below these limits are never a fault, whatever the peers measure. The limit for reads is higher, because
+/// consumers read only from the leader, whose disk is therefore normally busier than its peers' disks.
 const HARMLESS: DiskLatency = DiskLatency {
     sync: Duration::from_millis(100),
     read: Duration::from_secs(1),
@@ -68,13 +68,14 @@ impl DiskMonitor {
         self.fault.map(|(fault, _)| fault)
     }
 
-    /// The latency that the peers compare their disks with. Returns `None` just after startup, until there are enough
-    /// samples.
+    /// Returns the latency that this node reports to its peers, which compare their own disks with it. Returns `None`
+    /// just after startup, until there are enough samples.
     pub fn reported(&self) -> Option<DiskLatency> {
         (self.samples.len() == SAMPLES).then(|| ranked(self.samples.iter(), SAMPLES * 3 / 4))
     }
 
-    /// Whether the disk is slow enough for the peers' latencies to matter.
+    /// Whether the disk is slow enough that it may be faulty, so that the caller must collect the peers' latencies for
+    /// a comparison.
     pub fn needs_peers(&self) -> bool {
         self.slowness(&[DiskLatency::default()]).is_some()
     }
@@ -106,8 +107,8 @@ impl DiskMonitor {
         {
             return None;
         }
-        // Compare with the slowest peer, because the replicas of a busy topic are slow together. With four or more
-        // peers use the second slowest, because one of them may be faulty too.
+        // Compare with the slowest peer, because all replicas of a busy topic slow down together, which is not a fault.
+        // With four or more peers, use the second slowest, because the slowest may be faulty too.
         let peer = ranked(
             peers.iter(),
             peers.len() - 1 - usize::from(peers.len() >= 4),

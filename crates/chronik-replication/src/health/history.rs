@@ -1,4 +1,5 @@
-//! The health history of one broker, within one broker epoch.
+//! The health history of one broker, within one broker epoch. It tracks when the broker stepped aside (gave up its
+//! leaderships), whether that helped, and when the broker may lead again.
 //!
 //! ```text
 //! serving ── steps aside ──► on trial ── its fault shows without leaderships, or 40 s pass ──► on probation
@@ -17,30 +18,33 @@ use chronik_variants::BrokenVariant;
 use super::backoff::Backoff;
 use super::{Aside, BrokerState};
 
-/// After a broker was fenced, or this node had no controller, health reports that cover that period keep arriving for
-/// this long.
+/// How long the health reports take to reflect a change. After a broker was fenced, or this node had no controller,
+/// reports that describe that period keep arriving for this long.
 pub(super) const SETTLING: Duration = Duration::from_secs(6);
 const PROBATION_MIN: Duration = Duration::from_secs(10);
 /// A broker that stops serving this many times within [`FLAPPING_SPAN`] is flapping.
 const FLAPS: usize = 3;
 const FLAPPING_SPAN: Duration = Duration::from_secs(180);
-/// A broker that is fenced and unfenced within this time after its probation is flapping too.
+/// A broker also counts as flapping if it is fenced and unfenced within this time after its probation has ended.
 const RELAPSE_SPAN: Duration = Duration::from_secs(30);
-/// For this long after a broker has stepped aside, leaderships do not return to it. The first probation alone is
-/// shorter than the pauses of many intermittent faults.
+/// For this long after a broker has stepped aside, leaderships do not return to it. The first probation would not be
+/// enough, because many intermittent faults pause for longer than it lasts.
 const ASIDE_SPAN: Duration = Duration::from_secs(30);
 /// For this long after a broker has stepped aside, a new stall on another node may be caused by the load that moved
 /// there.
 const TRIAL: Duration = Duration::from_secs(40);
-/// If a fault persists this long after the broker's leaderships have moved away, their load is not its cause.
+/// If a fault persists this long after the broker's leaderships have moved away, the fault was not caused by the load
+/// of those leaderships.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
-/// How long a broker is kept from stepping aside after its move was undone for the first time.
+/// The length of the first hold. When moving a broker's leaderships did not help and was undone, the broker is held: it
+/// must not step aside again for a while.
 const HOLD_MIN: Duration = Duration::from_secs(300);
 
 /// The state of a recent leadership move, which may have only shifted the load to another broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Trial {
-    /// The fault is still reported, perhaps only because of the samples of the last seconds.
+    /// The fault is still reported. It may have ended already, because reports cover the samples of the last few
+    /// seconds.
     Pending,
     FaultHasEnded,
 }
@@ -66,7 +70,7 @@ pub(super) struct History {
     pub(super) held_up: Holdups,
     stepped_aside_at: Option<Instant>,
     on_trial_since: Option<Instant>,
-    /// When the broker last had a fault, or could not prove that it is healthy.
+    /// When the broker last had a fault, or was inactive so that its health was unknown.
     suspected_at: Instant,
     /// When the broker last had a fault that load cannot cause.
     failed_at: Option<Instant>,
@@ -114,8 +118,8 @@ impl History {
         self.suspected_at = now;
         let is_slow = aside.cause == Some(AsideCause::SlowReplication);
         self.narrow_since = is_slow.then_some(now);
-        // A slow link on which probes succeed reveals its limit only under a leader's traffic, so waiting without
-        // leaderships would prove nothing.
+        // Do not apply `ASIDE_SPAN` for slow replication. A low-bandwidth link passes probes and shows its limit only
+        // under a leader's traffic, so a period without leaderships would not show whether it has recovered.
         self.stepped_aside_at = aside.cause.filter(|_| !is_slow).map(|_| now);
         let may_be_load = has_served
             && aside.cause != Some(AsideCause::Flapping)
@@ -156,8 +160,9 @@ impl History {
         self.dropouts.clear();
     }
 
-    /// Ends the hold if the stall has stayed on the other node, and so was not caused by this broker's load. Only
-    /// a first hold ends early, because a load that cannot be moved back would otherwise keep moving for ever.
+    /// Ends the hold early. Called when the other node still stalls after the leaderships have moved back, which shows
+    /// that this broker's load did not cause that stall. Only a first hold can end early, because the leaderships could
+    /// otherwise keep moving between brokers for ever.
     pub(super) fn release(&mut self) {
         let has_stalled_again =
             |undone_at: Instant| self.overloaded_at > Some(undone_at + SETTLING);
@@ -182,7 +187,8 @@ impl History {
             && !is_recent(self.overloaded_since, now, HOLD_MIN)
     }
 
-    /// Whether the broker must not step aside, because a move was recently undone. An outright failure ends the hold.
+    /// Whether the broker must not step aside, because an earlier move of its leaderships did not help and was recently
+    /// undone. A failure that load cannot cause ends this hold.
     pub(super) fn is_held(&self, now: Instant) -> bool {
         is_recent(self.undone_at, now, self.hold.length()) && self.failed_at < self.undone_at
     }
@@ -223,9 +229,9 @@ impl History {
             && is_recent(self.inactive_at, now, SETTLING * 2)
     }
 
-    /// Whether the broker is likely to drop out again. That is so if it still has the slow link for which it stepped
-    /// aside. It is also so if it stopped serving within `span`, and either had done so before or has just stepped
-    /// aside.
+    /// Whether the broker is likely to stop serving again. That is the case if:
+    /// - it still has the slow link for which it stepped aside, or
+    /// - it stopped serving within `span`, and either had also stopped before or has just stepped aside.
     pub(super) fn is_relapsing(&self, now: Instant, span: Duration) -> bool {
         let was_aside = is_recent(self.stepped_aside_at, now, ASIDE_SPAN);
         self.narrow_since.is_some()

@@ -1,4 +1,5 @@
-//! Finds the partitions that a node delays, by their leaders and followers. The node keeps its place in all others.
+//! Determines which partitions are delayed by a node that has stepped aside. The partitions are identified by their
+//! leaders and followers. In all other partitions, the node keeps its role.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ fn has_failed_link(cluster: &ClusterView, one: NodeId, other: NodeId) -> bool {
     cluster.waits(one, other).has_failed() || cluster.waits(other, one).has_failed()
 }
 
-/// Whether the fault is in the node's links. Any other fault affects all of its partitions.
+/// Whether the fault is confined to the node's network links, and so affects only the partitions that use those links.
+/// Any other fault affects all of the node's partitions.
 fn is_link_fault(aside: Aside) -> bool {
     aside.disk_fault.is_none()
         && matches!(
@@ -66,9 +68,9 @@ fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTree
         .collect_btree()
 }
 
-/// Updates `holdups`, the commits that `node` has delayed since it stepped aside. Failed probes alone do not prove that
-/// replication has stopped, because the replication connection may still work. Once replication has stopped, it counts
-/// as stopped until the link recovers.
+/// Updates `holdups`, which records the leaders and followers that `node` has delayed since it stepped aside. On a
+/// failed link, replication counts as stopped only if commits are waiting too, because the existing replication
+/// connection may still work when probes fail. It then counts as stopped until the link recovers.
 pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups: &mut Holdups) {
     for leader in held_up_leaders(cluster, node, aside) {
         holdups.leaders.entry(leader).or_insert(Holdup::Slow);

@@ -1,10 +1,10 @@
 //! Decides how a node that is cut off from the cluster steers a client to another node.
 //!
-//! The node cannot know whether it was replaced or is the last survivor, so it serves what it can, and never sends a
-//! response that it knows to be false. A client that makes no progress gets a retriable error. The client would then
-//! look up the leader or the coordinator on this same node, so its connection is closed at that lookup, and it connects
-//! to another node. The Java client would reconnect to this node before repeating the lookup, so its error carries a
-//! throttle time, during which it sends the lookup to another node.
+//! The node cannot know whether it was replaced or is the last survivor. So it serves what it can, and never sends a
+//! response that it knows to be false. A client that makes no progress gets a retriable error, after which it looks up
+//! the leader or the coordinator again. It would send that lookup to this same node, so the node closes the connection
+//! instead of responding, and the client connects to another node. The Java client would just reconnect to this node.
+//! Its error therefore carries a throttle time, which makes it send the lookup to another node.
 //!
 //! | the client | gets |
 //! |---|---|
@@ -25,21 +25,25 @@ use crate::Acks;
 /// How long a client waits on this node before it gets its first error.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// The minimum age of a connection before it is closed, and the minimum time that a request waits for the controller.
+/// A connection is not closed before it is this old. A request also waits at least this long for the controller before
+/// it fails.
 const CONNECTION_MIN: Duration = Duration::from_secs(3);
-/// Long enough for librdkafka to give up a Metadata request, which it retries twice on new connections.
+/// After closing a client's connection, the node may also close that client's new connections for this long. This
+/// outlasts librdkafka's two retries of a Metadata request, each on a new connection.
 const RETRY_SPAN: Duration = Duration::from_millis(1500);
-/// Longer than the Java client backs off between two Metadata requests.
+/// The throttle time that is sent with an error. It is longer than the Java client's backoff between two Metadata
+/// requests, so that the next one goes to another node.
 const THROTTLE: Duration = Duration::from_secs(2);
-/// For a library that backs off, periods with and without closing its connections alternate, each of this length.
-/// librdkafka resets its backoff after 10 s.
+/// If a library reconnects with a growing backoff, the node alternates between closing its connections and leaving them
+/// open, each for this long. The pause lets librdkafka reset its backoff, which takes 10 s.
 const ROUND: Duration = Duration::from_secs(12);
 
 /// How a client library reacts to errors and closed connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Library {
-    /// Whether the library tries another node only when it has no connection left. Once all its connections have
-    /// failed, it reports an error that makes kcat exit. It also reconnects with a growing backoff.
+    /// Whether the library behaves like librdkafka, which switches to another node only when it has no connection left.
+    /// When all its connections have failed, librdkafka reports an error that makes kcat exit. It also reconnects with
+    /// a growing backoff.
     needs_connection: bool,
     /// Whether the library avoids sending lookups to a node that throttles it.
     avoids_throttle: bool,
@@ -153,7 +157,7 @@ pub struct Steering {
     throttled_at: Option<Instant>,
 }
 
-/// Intervals that double.
+/// A timer whose interval doubles each time it elapses.
 #[derive(Debug, Default)]
 struct Intervals {
     next: Option<Instant>,
@@ -161,8 +165,8 @@ struct Intervals {
 }
 
 impl Intervals {
-    /// Whether the current interval has elapsed. It is never true at the first call or twice in a row, so that a
-    /// returning client is served before it is rejected again.
+    /// Whether the current interval has elapsed. Never returns true on the first call or twice in a row, so that a
+    /// client that comes back to this node is served before it is rejected again.
     fn is_due(&mut self, now: Instant) -> bool {
         let interval = (PATIENCE * (1 << self.count.min(8))).min(INTERVAL_MAX);
         let is_due = now >= *self.next.get_or_insert(now + interval);
@@ -241,8 +245,8 @@ impl Steering {
     /// Called when the client looks up a leader or a coordinator. Returns whether to close the connection instead of
     /// responding.
     ///
-    /// Clients do a lookup after an error, which may have arrived on another connection or from another node that is
-    /// cut off.
+    /// Any connection may be closed, even one that has had no error. Clients send a lookup after an error, but that
+    /// error may have arrived on another connection, or from another node that is cut off.
     pub fn on_lookup(
         &mut self,
         now: Instant,
@@ -264,8 +268,8 @@ impl Steering {
             closes.add(client, now);
             return true;
         }
-        // Also close the connections of the library's retries. Otherwise it would alternate between two nodes that are
-        // both cut off.
+        // Also close the new connections on which librdkafka retries the lookup. Otherwise the client would alternate
+        // between two nodes that are both cut off.
         !is_spared
             && self.library.needs_connection
             && cut_off.others == Others::SomeRespond

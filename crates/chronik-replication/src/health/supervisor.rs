@@ -1,8 +1,9 @@
-//! Turns verdicts into the set of brokers that are aside, and undoes a move that has not helped.
+//! Decides from the verdicts which brokers step aside (give up their leaderships). If moving a broker's leaderships has
+//! not helped, the move is undone.
 //!
-//! Only a minority may be aside, and the worst faults have priority regardless of which came first: the culprits of the
-//! verdict, then slow disks, and then brokers on probation. Every node runs a supervisor and feeds it the metadata, so
-//! that a new controller already knows the brokers' histories.
+//! Only a minority of the brokers may be aside. The worst faults have priority, regardless of which came first: the
+//! brokers that the verdict blames, then brokers with slow disks, and then brokers on probation. Every node runs a
+//! supervisor and feeds it the metadata, so that a new controller already knows the brokers' histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,17 +16,18 @@ use super::verdict::{Severity, Verdict};
 use super::waits::WAITING_MS;
 use super::{Aside, Assessment, BrokerState, ClusterView, holdups};
 
-/// A link counts as narrow (of low bandwidth) while a probe's size delays the probe by this much, as happens below 3
-/// Mbit/s or with packet loss.
+/// A link counts as narrow (low in bandwidth) if transferring a probe's payload takes at least this long. That happens
+/// below 3 Mbit/s, or with packet loss.
 const NARROW_MS: u16 = 25;
-/// The longest time that a narrow link keeps leaderships off a broker, because the link may suffice once the traffic
-/// has changed.
+/// The longest time that a broker is denied leaderships because of a narrow link. The time is limited because the
+/// traffic may have changed so that the link is now sufficient.
 const NARROW_SPAN: Duration = Duration::from_secs(3600);
 /// The time allowed for leaderships to return after a move was undone. No other move is made meanwhile.
 const UNDO_SPAN: Duration = Duration::from_secs(30);
 /// How long a broker keeps counting as overloaded, so that the finding does not flap.
 const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
-/// The mean wait of a link whose probes have failed for 8 s. A shorter failure of a busy broker's link does not count.
+/// A failed link of a busy broker is ignored until its mean wait reaches this value, which happens once its probes have
+/// failed for 8 s.
 const BUSY_FAILURE_MS: u16 = 2400;
 
 /// The history of all brokers.
@@ -45,7 +47,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The minimum time needed to detect the candidate's fault. A more recent move cannot have caused the fault.
+    /// The minimum time needed to detect the candidate's fault. A leadership move that happened less than this long ago
+    /// cannot have caused the fault.
     fn min_detection_time(&self) -> Duration {
         Duration::from_secs(if self.severity == Severity::Intermittent {
             15
@@ -97,7 +100,8 @@ impl Supervisor {
         assessment
     }
 
-    /// The brokers whose stalls have come from their load, and the one that serves by far the most clients.
+    /// Returns the brokers whose recent stalls were caused by their load, and the broker that sends by far the most
+    /// data to clients.
     fn busy(&self, now: Instant, cluster: &ClusterView) -> BTreeSet<NodeId> {
         let busy = self.brokers.iter().filter(|(node, history)| {
             !history.state.aside.is_some()
@@ -108,8 +112,8 @@ impl Supervisor {
         busy.map(|(node, _)| *node).collect_btree()
     }
 
-    /// Returns the view from which the verdict is computed. A broker that was fenced a moment ago leads nothing yet, so
-    /// it counts as inactive.
+    /// Returns the cluster view from which the verdict is computed. A broker that was unfenced only a moment ago still
+    /// counts as inactive, because it does not lead any partitions yet.
     fn running_brokers(&mut self, now: Instant, cluster: &ClusterView) -> ClusterView {
         let mut running = cluster.without_dead_brokers();
         for (node, history) in &mut self.brokers {
@@ -127,7 +131,8 @@ impl Supervisor {
                 }
             }
         }
-        // A full link loses probes too, and moving its load would slow down other partitions.
+        // Ignore short failures on the links of busy brokers. A saturated link also loses probes, and moving its load
+        // to another broker would slow down other partitions.
         let busy = self.busy(now, cluster);
         for (from, report) in &mut running.reports {
             let links = report
@@ -174,13 +179,14 @@ impl Supervisor {
                 now,
                 SETTLING,
             ) && verdict.stalls.iter().any(|(ends, _)| ends.contains(&node));
-            // A faulty disk explains every symptom except failed links.
+            // If the disk is faulty, record another cause only for failed links, because a faulty disk explains every
+            // other symptom.
             let new_cause = culprit
                 .filter(|culprit| disk_fault.is_none() || culprit.severity == Severity::Failed)
                 .filter(|_| is_settled || known.is_some())
                 .map(|culprit| culprit.cause);
             let cause = match (known.cause, new_cause) {
-                // The cause only becomes more specific, so that it does not change with each sample.
+                // Replace the cause only with a more specific one, so that it does not change with each sample.
                 (Some(known), Some(new)) => Some(known.min(new)),
                 (known, new) => known.or(new),
             };
@@ -292,7 +298,8 @@ impl Supervisor {
             .chain(flapping)
             .chain(slow.iter().map(entry));
         let mut chosen = BTreeMap::new();
-        // A cluster of two nodes has no minority, but a node with a slow disk still hands over its leaderships.
+        // In a cluster of two, a minority is zero nodes. As an exception, one node may still step aside for a slow
+        // disk.
         let is_pair = cluster.brokers.len() == 2;
         let mut slots = cluster.minority() + usize::from(is_pair);
         for (node, aside) in faulty
@@ -347,8 +354,8 @@ impl Supervisor {
         }
     }
 
-    /// Computes [`Assessment::partly_reachable`]. The nodes notice a failure at different times, so once one link has
-    /// failed, links with long waits count too.
+    /// Computes [`Assessment::partly_reachable`]. Once one link has failed, links that only have long waits count as
+    /// failed too, because their nodes may not have detected the failure yet.
     fn partly_reachable(
         &self,
         now: Instant,
@@ -392,8 +399,8 @@ fn serves_most_clients(cluster: &ClusterView, candidate: &Candidate) -> bool {
         && !BrokenVariant::ConsumerLoadIgnored.is_active()
 }
 
-/// Whether no other node can open a new connection to `node`, or `node` cannot open one to any other. Moving
-/// leaderships would then cut it off.
+/// Whether new connections fail between `node` and all other nodes, in at least one direction. Moving leaderships needs
+/// new connections, so it would cut `node` off.
 fn cannot_be_dialled(cluster: &ClusterView, node: NodeId) -> bool {
     let others = || {
         cluster

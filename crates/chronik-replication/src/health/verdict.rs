@@ -1,8 +1,10 @@
-//! Finds the smallest set of nodes whose removal ends all waiting: a minimum vertex cover of the graph of waits.
+//! Finds the smallest set of nodes that accounts for all stalls. Nodes are the vertices of a graph, and each wait of
+//! one node for another is an edge. The result is a minimum vertex cover of that graph.
 //!
-//! Failed links are covered first, then lasting stalls, then intermittent stalls. For stalls, the cover must also
-//! include every wait that is nearly as long, so a cluster that is slow as a whole has no cover. The only exception is
-//! a wait that involves a known slow disk, which may stay uncovered if the stall is twice as long.
+//! Failed links are covered first, then lasting stalls, then intermittent stalls. A cover for a stall must also cover
+//! every wait that is nearly as long as the stall. As a result, no node is blamed if the whole cluster is slow. There
+//! is one exception: a wait that involves a known slow disk may stay uncovered if the stall is at least twice as long
+//! as that wait.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -39,8 +41,8 @@ pub(super) struct Culprit {
 pub(super) struct Verdict {
     /// The nodes that should step aside, which are at most a minority.
     pub(super) culprits: BTreeMap<NodeId, Culprit>,
-    /// The ends of the failed links that no minority of nodes covers. Slow nodes that are not covered are omitted,
-    /// because they are no worse than the others.
+    /// The nodes at the ends of failed links that no minority of nodes can cover. Nodes with uncovered stalls are not
+    /// listed, because they are no slower than the other nodes.
     pub(super) unresolved: BTreeMap<NodeId, Severity>,
     /// The two ends of each stall.
     pub(super) stalls: Vec<([NodeId; 2], Severity)>,
@@ -103,7 +105,7 @@ const STEPS: [fn(&Edge) -> Window; 3] = [
 impl Verdict {
     pub(super) fn of(cluster: &ClusterView) -> Self {
         let all = edges(cluster);
-        // A node whose disk fails steps aside in any case.
+        // Ignore the edges of a node whose disk has failed, because that node steps aside in any case.
         let has_working_disk =
             |node: &NodeId| cluster.disk_fault(*node).is_none_or(DiskFault::is_slowness);
         let edges: Vec<_> = all
@@ -128,8 +130,8 @@ impl Verdict {
                 .iter()
                 .filter(|edge| window(edge).mean_ms > longest / FACTOR);
             let mut graph: Vec<_> = stalls.iter().chain(similar).copied().collect();
-            // A node that is already aside for a worse fault stays in the cover. Otherwise, load that moves with the
-            // leaderships would make the two ends of a link step aside in turn.
+            // Keep a node in the cover if it is already aside for a worse fault. Otherwise the two ends of a link could
+            // step aside in turn, because the load moves along with the leaderships.
             let kept: Vec<_> = cover
                 .iter()
                 .copied()
@@ -221,8 +223,8 @@ fn edges(cluster: &ClusterView) -> Vec<Edge> {
     edges
 }
 
-/// Returns the best of the smallest covers. It prefers the cover that moves the fewest nodes, then one without the
-/// busiest node, and then the one with the most waiting.
+/// Returns the best of the smallest covers. The criteria, in order: the fewest serving nodes must step aside, the
+/// busiest node is not included, and the cover accounts for the most waiting time.
 fn best_cover(
     cluster: &ClusterView,
     graph: &[Edge],

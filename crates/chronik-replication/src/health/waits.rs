@@ -7,7 +7,8 @@ use chronik_types::Instant;
 
 /// The time between two samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// A longer wait is a stall. TCP's first retransmission comes sooner.
+/// A wait of at least this length is a stall. A single lost packet does not cause one, because TCP retransmits it
+/// sooner.
 const STALL_MIN: Duration = Duration::from_millis(500);
 /// A stall counts as ongoing for this long after it was last seen, so that its report can reach the controller.
 const CURRENT: Duration = Duration::from_secs(2);
@@ -16,8 +17,8 @@ pub(super) const WAITING_MS: u16 = 90;
 const MINUTE: Duration = Duration::from_secs(60);
 /// This much stalled time within a minute counts as an intermittent fault.
 const STALLED_PER_MINUTE: Duration = Duration::from_secs(9);
-/// The most that one stall adds to the stalled time per minute, and that one sample adds to a mean, so that a single
-/// outage is not an intermittent fault.
+/// Caps how much one stall adds to the stalled time per minute, and how much one sample adds to a mean. The cap keeps a
+/// single long outage from counting as an intermittent fault.
 const COUNTED_MAX: Duration = Duration::from_secs(3);
 
 /// The waits in one span of time.
@@ -110,7 +111,7 @@ impl WaitHistory {
     /// The time within `span` that stalls cover. Waits that overlap are one stall.
     fn stalled(&self, now: Instant, span: Duration, each_max: Duration) -> Duration {
         let mut total = Duration::ZERO;
-        // The range is in time before `now`.
+        // The bounds of this range are ages: durations measured back from `now`.
         let mut stall = Duration::ZERO..Duration::ZERO;
         for (age, wait) in self
             .within(now, span)

@@ -11,8 +11,8 @@
 //!    unknown: the same proposal again, after a pause ◄──────────────────────┘
 //! ```
 //!
-//! While the outcome is unknown, the high watermark waits for both the old and the proposed members (the maximal ISR).
-//! It is then correct whether or not the controller has committed the change (I6).
+//! While the outcome of a proposal is unknown, the high watermark waits for both the old and the proposed members (the
+//! maximal ISR). That keeps the high watermark correct whether or not the controller has committed the change (I6).
 
 use std::time::Duration;
 
@@ -23,8 +23,9 @@ use super::replica::Replica;
 use super::{Leader, LeaderEffects};
 use crate::registration::{Brokers, Registration};
 
-/// The high watermark waits for a follower outside the ISR that was caught up this recently. A healthy follower needs
-/// only a round trip and a sync.
+/// The high watermark also waits for a follower outside the ISR if that follower was caught up within this time, so
+/// that it can reach the high watermark and join. This is ample, because a healthy follower needs only a round trip and
+/// a sync.
 const JOIN_WAIT: Duration = Duration::from_secs(1);
 
 /// The backoff after a failed proposal.
@@ -37,8 +38,8 @@ pub struct IsrProposal {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The members, each with the broker epoch of its fetches; `None` for the leader and for members that have not
-    /// fetched. If the leader is not in the list, the controller elects one of the members.
+    /// The proposed members, each with the broker epoch from its fetches. The epoch is `None` for the leader and for
+    /// members that have not fetched. If the leader is not in the list, the controller elects one of the members.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
 }
 
@@ -66,7 +67,8 @@ impl Leader {
             let is_awaited = !self.may_be_in_sync(follower.node) && awaited(follower);
             self.followers[at].is_awaited = is_awaited;
         }
-        // Propose first, so that the high watermark cannot pass a follower that has just reached it.
+        // Propose before advancing the high watermark. Otherwise the high watermark could move past a follower that has
+        // just reached it, and the follower could not join.
         let proposal = self.propose(now, brokers);
         LeaderEffects {
             high_watermark: self.advance(),
@@ -74,7 +76,8 @@ impl Leader {
         }
     }
 
-    /// The deadline of the next [`Self::check`], which every event can change. An idle partition usually has none.
+    /// Returns when [`Self::check`] must be called next. Any event can change this deadline. An idle partition usually
+    /// has no deadline.
     pub fn next_check(&self) -> Option<Instant> {
         let proposes = self.pending.is_none();
         let expiries = self.followers.iter().filter_map(|f| {
@@ -92,8 +95,9 @@ impl Leader {
             .min()
     }
 
-    /// Proposes an ISR without this damaged replica, so that another member is elected. Does nothing while there is no
-    /// other member or a proposal is pending, so repeat the call while this node leads.
+    /// Resigns the leadership because this replica is damaged. It proposes an ISR without this replica, so that the
+    /// controller elects another member. Does nothing if there is no other member or a proposal is pending, so repeat
+    /// the call for as long as this node leads.
     pub fn resign(&mut self) -> LeaderEffects {
         let others = self.followers.iter().filter(|f| self.isr.contains(&f.node));
         let isr: Vec<_> = others.map(|f| (f.node, f.broker_epoch)).collect();
@@ -132,7 +136,8 @@ impl Leader {
                 self.pending = None;
                 self.backoff_until = Some(now + RETRY);
             }
-            // The controller has a newer registration, perhaps the proposed one. It arrives with the metadata.
+            // The controller has a newer state of the partition, which may be the proposed one. Keep the proposal
+            // pending until that state arrives with the metadata.
             ErrorCode::FencedLeaderEpoch
             | ErrorCode::InvalidUpdateVersion
             | ErrorCode::InvalidRequest
@@ -162,8 +167,8 @@ impl Leader {
             let again = std::mem::take(&mut pending.is_unsent);
             return again.then(|| pending.proposal.clone());
         }
-        // A joining follower must pass the lag check too. A follower that was just removed for its lag is still at the
-        // high watermark, because the high watermark waited for it, and would otherwise rejoin at once.
+        // Apply the lag check to joining followers too. A follower that was just removed for lagging is still at the
+        // high watermark, because the high watermark waited for it. Without the check, it would rejoin at once.
         let belongs = |f: &&Replica| {
             f.is_within(self.settings.lag_max, now)
                 && (self.isr.contains(&f.node) || self.may_join(f, brokers))
@@ -201,8 +206,9 @@ impl Leader {
         proposal
     }
 
-    /// Whether the follower may join the ISR. It must have all committed records, even if this leader's high watermark
-    /// is still behind the previous leader's, and must have fetched with its current broker epoch.
+    /// Whether the follower may join the ISR. It must have all committed records, so it must have reached both the high
+    /// watermark and the start of this epoch: a new leader's high watermark may still be behind the previous leader's.
+    /// It must also have fetched with its current broker epoch.
     fn may_join(&self, follower: &Replica, brokers: Brokers<'_>) -> bool {
         let needed = self.high_watermark.max(self.epoch_start);
         follower.position(self.settings.durability) >= Some(needed)

@@ -1,7 +1,8 @@
-//! Computes the leader's removal offset: the lowest cleaned offset of the leader and its followers (decision 0032).
+//! Computes the leader's removal offset, below which tombstones and transaction markers may be removed. It is the
+//! lowest offset up to which the leader and all its followers have compacted (decision 0032).
 //!
-//! A follower outside the ISR and the ELR is included until it has been absent for too long. A follower is absent while
-//! its broker is down or its log does not grow.
+//! A follower outside the ISR and the ELR also holds the removal offset back, until it has been absent for too long. A
+//! follower is absent while its broker is down or its log does not grow.
 
 use std::time::Duration;
 

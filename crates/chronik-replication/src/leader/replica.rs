@@ -25,17 +25,18 @@ pub(super) struct Replica {
     fetch_offset: Option<Offset>,
     durable_offset: Option<Offset>,
     progress: Progress,
-    /// Whether the follower's log start offset has reached the leader's. Records below the leader's could diverge
-    /// unnoticed, because the leader has no epochs for them.
+    /// Whether the follower's log start offset has reached the leader's. If not, the follower's older records cannot be
+    /// checked for divergence, because the leader has no epochs for offsets below its own log start.
     pub(super) is_comparable: bool,
-    /// Whether the high watermark waits for this follower although it is not in the ISR. Under load a follower is
-    /// always a round trip behind, and could otherwise never join.
+    /// Whether the high watermark waits for this follower although it is not in the ISR. Under load, a follower is
+    /// always a round trip behind, so it could never reach a high watermark that does not wait for it.
     pub(super) is_awaited: bool,
     pub(super) cleanup: CleanupReport,
     /// When the follower was last in the ISR or the ELR, or its log end offset last changed. Initially, when this
     /// struct was created.
     pub(super) active_at: Instant,
-    /// Whether the last review of the removal offset has excluded this follower.
+    /// Whether the leader has stopped waiting for this follower to compact, as decided by the last review of the
+    /// removal offset.
     pub(super) is_given_up: bool,
 }
 
@@ -46,8 +47,9 @@ enum Progress {
     Behind {
         /// When the follower was last caught up (Kafka's `lastCaughtUpTimeMs`).
         caught_up_at: Option<Instant>,
-        /// The leader's log end offset at `target_at`. It stays fixed until the follower reaches it, because a follower
-        /// whose syncs take longer than its fetches would never reach a target that moves with each fetch.
+        /// The leader's log end offset at `target_at`. Once the follower reaches this offset, it counts as having been
+        /// caught up at `target_at`. The target stays fixed until then. If it moved with each fetch, a follower whose
+        /// syncs take longer than its fetches would never reach it.
         target: Offset,
         target_at: Instant,
     },
@@ -76,8 +78,8 @@ impl Replica {
         }
     }
 
-    /// The offset that counts for the high watermark. In `quorum-fsync` there is none until the follower reports a
-    /// synced offset.
+    /// Returns the follower's offset that limits the high watermark. In `quorum-fsync`, returns `None` until the
+    /// follower reports a synced offset.
     pub(super) fn position(&self, durability: Durability) -> Option<Offset> {
         match durability {
             Durability::QuorumFsync => self.durable_offset,
@@ -111,7 +113,8 @@ impl Replica {
         if self.fetch_offset.replace(fetch.fetch_offset) != Some(fetch.fetch_offset) {
             self.active_at = now;
         }
-        // Records above the fetch offset may diverge from the leader's.
+        // Cap the synced offset at the fetch offset, because records above the fetch offset may diverge from the
+        // leader's.
         self.durable_offset = fetch.durable_offset.map(|end| end.min(fetch.fetch_offset));
         if self.mark_if_caught_up(log_end, durability) {
             return;
@@ -140,7 +143,8 @@ impl Replica {
         is_complete
     }
 
-    /// A follower that had the whole log was caught up until this append, however long ago it fetched.
+    /// Notes an append to the leader's log. A follower that had the whole log counts as caught up until now, however
+    /// long ago it last fetched.
     pub(super) fn on_append(&mut self, now: Instant, log_end: Offset) {
         if let Progress::Complete = self.progress {
             self.progress = Progress::Behind {
@@ -169,7 +173,8 @@ impl Replica {
         else {
             return None;
         };
-        // The first target is the leader's log end when this follower became known.
+        // If the follower has not reported an offset, use the initial target, which is the leader's log end offset when
+        // it began to track this follower.
         let records = log_end.get() - self.position(durability).unwrap_or(target).get();
         (records > 0).then_some((records, caught_up_at.unwrap_or(target_at)))
     }

@@ -1,8 +1,8 @@
 //! A leader whose disk has lost records hands the partition to a follower that still has them.
 //!
-//! Upholds invariants I1 and I2: the follower must also have every record that this leader may have committed. Out of
-//! scope: merging two logs that each have committed records that the other lacks. In that case the follower keeps its
-//! log, and logs an error.
+//! Upholds invariants I1 and I2: the follower takes over only if it also has every record that this leader may have
+//! committed. Out of scope: merging the two logs if each has committed records that are missing from the other. In that
+//! case the follower keeps its log, and logs an error.
 
 use std::time::Duration;
 

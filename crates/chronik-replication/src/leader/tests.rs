@@ -387,8 +387,8 @@ fn the_low_watermark_is_the_lowest_log_start_offset_of_the_live_replicas() {
     assert_eq!(leader.low_watermark(at(5), &all), at(0));
     let without_three = |node| all(node).filter(|_| node != THREE);
     assert_eq!(leader.low_watermark(at(5), &without_three), at(4));
-    // An empty follower does not count. It waits for the batch that contains the leader's log start offset, and may
-    // lack the disk space for it.
+    // A follower with an empty log does not hold back the low watermark. Its log start offset only advances once it
+    // gets the batch that contains the leader's log start offset, and it may lack the disk space for that batch.
     let mut empty = fetch(THREE, 3);
     empty.log_start = at(3);
     let _ = leader.on_fetch(seconds(1), &empty, at(5), &all);

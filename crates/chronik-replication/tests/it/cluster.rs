@@ -246,7 +246,8 @@ impl Cluster {
         };
         node.seen += 1;
         if metadata.brokers_by_id[&node.id].0 != broker_epoch {
-            // This metadata is about an earlier broker epoch of the node, so the node takes no role from it.
+            // This metadata predates the node's current broker epoch, so it must not make the node a leader or a
+            // follower.
             return;
         }
         let registration = &metadata.registration;
@@ -481,8 +482,8 @@ impl Cluster {
 
     fn check(&mut self) {
         if self.settings.durability == Durability::QuorumMemory {
-            // `quorum-memory` only promises to survive a killed process, which loses nothing that it has written. So
-            // every write counts as synced.
+            // Treat every write as synced. `quorum-memory` only promises to survive a killed process, and a killed
+            // process loses nothing that it has written.
             self.nodes.iter_mut().for_each(Node::sync_all);
         }
         for node in &self.nodes {
