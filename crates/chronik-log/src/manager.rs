@@ -123,8 +123,8 @@ pub struct RecoveryReport {
     pub hole: Option<JournalHole>,
     /// The partition directories that the journal does not know. They are left alone.
     pub strays: Vec<String>,
-    /// The logs that were recovered from their own files alone, each with the start offset that the journal had; see
-    /// [`LogManagerOptions::salvages`].
+    /// The logs that were recovered from their own files alone, each with the log start offset that was recorded in the
+    /// journal; see [`LogManagerOptions::salvages`].
     pub salvaged: BTreeMap<PartitionKey, Offset>,
     /// Whether the filesystem is case-insensitive.
     pub ignores_case: bool,
@@ -149,7 +149,7 @@ struct Logs {
 struct Tasks {
     writer: Mutex<Option<JoinHandle<()>>>,
     housekeeper: Mutex<Option<JoinHandle<()>>>,
-    /// Stopped by `stop_cleaning`.
+    /// The task that removes deleted files. It ends when `stop_cleaning` is set.
     remover: Mutex<Option<JoinHandle<()>>>,
     cleaner: Mutex<Option<JoinHandle<()>>>,
     bursts: Mutex<Option<JoinHandle<()>>>,
@@ -307,7 +307,8 @@ impl LogManager {
     pub async fn delete(&self, topic_id: TopicId, partition: PartitionId) -> Result<(), LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         log.end_use()?;
-        // An old log that is left over becomes a stray directory at the next start.
+        // An error is ignored, because an old log that is left over from a rebuild becomes a stray directory at the
+        // next start.
         let _ = log.finish_rebuild().await;
         self.forget(&log).await
     }
@@ -321,11 +322,12 @@ impl LogManager {
         partition: PartitionId,
     ) -> Result<Option<String>, LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
-        // Records that are only in the journal would be missing from the stray directory.
+        // Checkpoint first, or records that are only in the journal would be missing from the stray directory.
         self.checkpoint().await?;
         log.keep_old_log_as_stray().await?;
         let renamed = log.leave_directory().await?;
-        // The rename must be durable first: recovery removes a deleted log's directory if it still has its old name.
+        // The rename must be durable before the deletion is journaled, because recovery removes a deleted log's
+        // directory if it still has its old name.
         let root = &self.shared.layout.root;
         let synced = self.shared.env.disk.sync_dir(root).await;
         synced.map_err(|e| FileError::new("sync", root, e))?;
@@ -346,7 +348,8 @@ impl LogManager {
         done.await.map_err(|_| LogError::Closed)
     }
 
-    /// Sets or replaces the listener for changes of durable end offsets. It is weak, because it may own the logs.
+    /// Sets or replaces the listener for changes of durable end offsets. The reference is weak to avoid a cycle,
+    /// because the listener may own the logs.
     pub fn set_listener(&self, listener: Weak<dyn DurableListener>) {
         self.callbacks.set_listener(listener);
     }
@@ -441,7 +444,8 @@ impl LogManager {
             let _ = task.await;
         }
         let logs = self.all();
-        // A checkpoint may have been deferred for lack of file descriptors.
+        // Store the broker epoch only if every log is fully synced. A checkpoint may have been deferred for lack of
+        // file descriptors.
         let broker_epoch = broker_epoch.filter(|_| logs.iter().all(|log| log.outlives_power_cut()));
         checkpoint_files::write(&self.shared, &self.callbacks, &logs, broker_epoch).await?;
         Ok(())
@@ -464,7 +468,8 @@ impl LogManager {
         }
     }
 
-    /// The duration so far of the journal's current write. A hung disk returns no error, so this is how it is detected.
+    /// How long the journal's current write has been running. This is used to detect a hung disk, which returns no
+    /// error.
     #[must_use]
     pub fn writing_for(&self) -> Option<Duration> {
         let began = self.shared.stats.oldest_commit_began()?;

@@ -23,7 +23,8 @@ use super::{Gate, LogRead, PartitionLog, State};
 use crate::batch::headers;
 use crate::error::{FileError, LogError, ReadError};
 
-/// The most corrupt ranges that a log remembers. Further ones are found again once these are repaired.
+/// The maximum number of corrupt ranges that a log remembers. Further ranges are detected again after these have been
+/// repaired.
 const FINDINGS_MAX: usize = 1024;
 
 /// A corrupt range that is not repaired yet.
@@ -39,8 +40,8 @@ pub struct Finding {
     pub is_lost: bool,
     /// The target of a truncation that waits for the repair; it lies inside the range.
     truncation: Option<Offset>,
-    /// The replica that supplied the repair has no records from `from` up to this offset, because compaction removed
-    /// them.
+    /// The end of a gap that starts at `from`. The replica that supplied the repair has no records in this gap, because
+    /// compaction removed them.
     gap_end: Offset,
 }
 
@@ -73,9 +74,9 @@ impl PartitionLog {
         self.lock().repair_end(damage)
     }
 
-    /// Fails if the batches just below the truncation target `to` are corrupt. A corrupt header hides the batches after
-    /// it, which the truncation would then remove unnoticed. Truncating at the start of the damage instead would remove
-    /// committed offsets from a replica that may be elected.
+    /// Fails if the batches just below the truncation target `to` are corrupt, so that they are repaired first. A
+    /// corrupt header hides the batches after it, and the truncation would remove those unnoticed. Truncating at the
+    /// start of the damage is not safe either: it would remove committed records from a replica that may become leader.
     pub(super) fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
         // A read error is ignored here, because the truncation itself fails if the log cannot be read at `to`.
         let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
@@ -179,9 +180,9 @@ impl PartitionLog {
             || (read.checksums_fit() && self.lock().are_in_place(from, batches))
     }
 
-    /// Corrects a leader epoch that is later than the partition's `current` one, which no batch can have. If exactly
-    /// one batch has such an epoch, its header is corrupt and recovery took the epoch from it. The epoch is then
-    /// removed, and a scrub of the segment is requested.
+    /// Removes the log's latest leader epoch if it is above the partition's `current` epoch, which is impossible for a
+    /// valid batch. This is done only if exactly one batch has that epoch, which means that recovery read it from a
+    /// corrupt header. A scrub of that batch's segment is then requested.
     pub fn reject_later_epoch(&self, current: LeaderEpoch) -> Result<(), FileError> {
         let state = &mut *self.lock();
         let latest = state.epochs.entries().last().copied();
@@ -191,8 +192,8 @@ impl PartitionLog {
         let Some(at) = state.segment_of(start) else {
             return Ok(());
         };
-        // Recovery may have appended journaled batches after the corrupt one. The wrong epoch has hidden their epochs,
-        // so they are read again.
+        // Rebuild the epochs of the batches after the corrupt one. Recovery may have appended such batches from the
+        // journal, and ignored their epochs because they were lower than the wrong epoch.
         let mut epochs = state.epochs.clone();
         let mut claims = 0;
         epochs.truncate_end(start);
@@ -287,7 +288,8 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Checks the base offsets and leader epochs, which no CRC covers, of consecutive batches that were read at `from`.
+    /// Whether consecutive batches that were read at `from` have the expected base offsets and leader epochs. The batch
+    /// CRC does not cover these fields.
     pub(super) fn are_in_place(
         &self,
         from: Offset,
@@ -329,7 +331,8 @@ impl State {
     }
 }
 
-/// The first run of intact batches in `wanted`; `None` if the segment has no record from there on.
+/// Reads the first consecutive intact batches in `wanted`. Returns `None` if the segment has no record at or after the
+/// start of `wanted`.
 fn read_intact(
     verifier: &mut Verifier,
     found: &mut Vec<Damage>,

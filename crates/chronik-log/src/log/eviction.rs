@@ -13,8 +13,9 @@ use super::segment::Segment;
 use super::{Gate, PartitionLog};
 use crate::error::LogError;
 
-/// The active segment stays until nothing has been appended for `local.retention.ms`, within these bounds. Records with
-/// old timestamps would otherwise be evicted as they arrive.
+/// The bounds of the time without appends after which the active segment may be evicted. That time is
+/// `local.retention.ms`, clamped to this range. Without the wait, records with old timestamps would be evicted as they
+/// arrive.
 const QUIET_MS: RangeInclusive<u64> = 1_000..=10_000;
 
 /// `local.retention.ms` and `local.retention.bytes`; `None` is unlimited.
@@ -48,7 +49,8 @@ impl PartitionLog {
             let since = |time| u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
             let age = since(newest(segment).min(segment.written_at));
             let rest = total.saturating_sub(bytes + segment.size);
-            // Without a trusted clock, `now` is 0 and only sizes count.
+            // Without a trusted clock, `now` is 0. The active segment is then treated as closed, and only the size
+            // limits apply.
             let is_closed = at + 1 < state.segments.len() || now == Timestamp::default();
             let is_quiet = |ms: u64| {
                 is_closed
@@ -87,8 +89,8 @@ impl PartitionLog {
         segments.map(share).map(Result::unwrap_or_default).sum()
     }
 
-    /// Closes the active segment if the log starts inside it, as on a follower whose segments end at other offsets
-    /// than its leader's. The next eviction can then free it.
+    /// Rolls the active segment if the log start offset lies inside it, so that the next eviction can free it. This
+    /// happens on a follower whose segment boundaries differ from its leader's.
     pub fn roll_if_partly_evicted(self: &Arc<Self>, now: Timestamp) -> Result<(), LogError> {
         let mut state = self.lock();
         let start = state.log_start;

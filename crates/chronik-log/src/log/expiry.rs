@@ -1,8 +1,8 @@
 //! Expires the producers that have not written for `producer.id.expiration.ms`.
 //!
-//! The time of a producer's last write survives a restart in the snapshot, and the node's downtime counts towards the
-//! expiration. Upholds invariant I7: after a start, a producer has one `producer.id.expiration.check.interval.ms` to
-//! retry, whatever the snapshot says.
+//! The time of a producer's last write is stored in the producer snapshot, so it survives a restart, and the node's
+//! downtime counts towards the expiration. Upholds invariant I7: no producer expires during the first
+//! `producer.id.expiration.check.interval.ms` after a start, which gives it time to retry.
 
 use std::sync::Arc;
 
@@ -10,16 +10,16 @@ use chronik_types::{Durability, Instant};
 
 use super::{Gate, PartitionLog, State};
 
-/// A restart may delay an expiry by the expiration divided by this number, because of appends that are in no snapshot
-/// yet.
+/// Limits how much a restart can delay a producer's expiry: by at most the expiration divided by this number. The delay
+/// arises because appends that are in no snapshot yet look recent after recovery.
 const DELAY_FRACTION: i64 = 8;
 
 /// The time after a start in which no producer expires.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Grace {
-    /// This process has created the log.
+    /// There is no grace period, because this process created the log.
     NotNeeded,
-    /// The log was recovered, and the server has not applied its settings yet.
+    /// The grace period has not begun: the log was recovered, and the server has not applied its settings yet.
     NotBegun,
     Since(Instant),
 }
@@ -43,19 +43,19 @@ impl PartitionLog {
         if !self.drop_expired_producers(&mut state, expiration_ms) {
             return false;
         }
-        // Only journaled logs need a checkpoint here. Other logs write snapshots only at a roll or a stop, and recovery
-        // preserves the modification times of their files.
+        // Only journaled logs need a checkpoint to keep producers' ages accurate across a restart. Other logs write
+        // snapshots only at a roll or a stop, and recovery preserves the modification times of their files.
         let is_journaled = state.class == Durability::QuorumFsync;
         let (now, expiration) = self.now_and_expiration(self.configured_expiration_ms());
         let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
         let needs_checkpoint = if !is_journaled {
             false
         } else if !state.producers.is_empty() {
-            // An old snapshot is renewed, because recovery writes journaled appends again, which makes their
-            // producers look recent.
+            // Request a new snapshot if the last one is old. Recovery replays the journaled appends that the snapshot
+            // lacks, which makes their producers look recent.
             state.snapshots.require_if_older(oldest)
         } else if was_large {
-            // Without an empty snapshot, every start would load the expired producers again.
+            // Request an empty snapshot, or every start would load the expired producers again.
             state.require_empty_snapshot();
             true
         } else {

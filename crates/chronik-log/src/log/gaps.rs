@@ -1,22 +1,20 @@
 //! Distinguishes a gap that compaction has left between two segments from a segment that is missing or cut short (I13).
 //!
 //! A new segment begins at the log end offset, so the last batch of a closed segment ends at the next segment's base
-//! offset. Only a rewrite changes that, and it first lists the rewritten segment in the partition's `segment-gaps`:
+//! offset. Only rewriting a segment can leave a gap there. Before the rewritten segment is installed, it is listed in
+//! the partition's `segment-gaps` file:
 //!
 //! ```text
 //! 0                                            the version
 //! <base offset> <bytes> <next base offset>     a segment that may end in a gap; outdated lines do no harm
 //! <CRC-32C of the lines above, in hexadecimal>
 //! ```
-//! Any other gap is a corrupt range, which another replica fills. That includes all gaps of a log whose file is missing
-//! or
-//! empty, because whatever removed the file may have removed segments too. Below feature level 21, the log may have
-//! been
-//! compacted before the file existed, so a start lists its gaps as valid. Out of scope: the gaps are also accepted if the
-//! file is
-//! corrupt, as a crash can leave it. A truncation into a gap, followed by a roll, counts as a corrupt range until
-//! another
-//! replica has confirmed the gap.
+//! Any unlisted gap is a corrupt range, which is repaired from another replica. If the file is missing or empty, all
+//! gaps
+//! count as corrupt, because whatever removed the file may have removed segments too. Below feature level 21, the log
+//! may have been compacted before the file existed, so startup lists its gaps as valid. Out of scope: if the file is
+//! corrupt, as it can be after a crash, all gaps are accepted as valid. A truncation into a gap, followed by a roll,
+//! counts as a corrupt range until another replica has confirmed the gap.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -37,11 +35,11 @@ use crate::batch::checksum;
 use crate::error::FileError;
 
 pub(crate) const FILE_NAME: &str = "segment-gaps";
-/// The log may start inside a batch, so the placeholder for a missing first segment begins this many offsets before the
-/// log start offset.
+/// The placeholder for a missing first segment begins this many offsets before the log start offset, because the log
+/// start offset may lie inside a batch.
 const BATCH_OFFSETS_MAX: i64 = 1 << 26;
 
-/// A closed segment and its successor.
+/// The base offset and size of a closed segment, and the base offset of the next segment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct SegmentBounds {
     pub(crate) base: Offset,
@@ -54,7 +52,8 @@ pub(crate) struct SegmentBounds {
 pub(super) struct Gaps {
     /// The segments that may end in a gap, if that is known.
     listed: Option<BTreeSet<SegmentBounds>>,
-    /// Whether the file exists. Without a valid list it still shows that the log was rewritten.
+    /// Whether the `segment-gaps` file exists. Even if it holds no valid list, its existence shows that the log was
+    /// rewritten.
     has_file: bool,
     /// Whether the file has bytes, but no valid list.
     is_corrupt: bool,
@@ -64,7 +63,8 @@ pub(super) struct Gaps {
     pub(super) is_unsynced: bool,
     /// The gaps that recovery has seen. They are checked once the log has its topic's settings.
     unchecked: Vec<Range<Offset>>,
-    /// Whether transactions were derived from the batches, and so may lack the markers in a gap.
+    /// Whether recovery rebuilt the transaction state from the batches. That state may then lack the markers that were
+    /// in a gap.
     pub(super) has_replayed_transactions: bool,
 }
 
@@ -94,7 +94,8 @@ impl State {
             .listed
             .as_ref()
             .is_some_and(|listed| listed.contains(&bounds));
-        // A new segment is also started after a gap that is too long for the previous segment's index.
+        // A very long gap is valid without being listed: the log rolls when an offset is too far from the base offset
+        // for the segment's index.
         let is_out_of_reach = !self.segments[at].can_hold(bounds.next.plus(BATCH_OFFSETS_MAX));
         let is_required =
             self.knows_its_gaps() && !is_listed && !is_out_of_reach && bounds.next > self.log_start;
@@ -221,7 +222,8 @@ impl PartitionLog {
     /// segments yet.
     pub(super) fn begin_gaps(&self, state: &mut State) {
         if state.may_have_gaps() && self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
-            // This allocates the file's block now, so that compaction can write the list on a full disk.
+            // The write allocates the file's disk block now, so that compaction can later write the list even if the
+            // disk is full.
             let _ = self.store_gaps(state, BTreeSet::new());
         }
     }
@@ -250,13 +252,15 @@ impl PartitionLog {
         synced.map_err(|e| FileError::new("sync", &self.dir, e))
     }
 
-    /// Writes in place, so that neither a crash nor a full disk leaves the file empty.
+    /// Writes the `segment-gaps` file. It is overwritten in place, so that neither a crash nor a full disk leaves it
+    /// empty.
     fn store_gaps(
         &self,
         state: &mut State,
         listed: BTreeSet<SegmentBounds>,
     ) -> Result<Written, FileError> {
-        // An older release would not update the list, so the file holds no list until the feature level enables it.
+        // Write a placeholder instead of the list until the feature level enables the list, because an older release
+        // would not keep it up to date.
         let is_enabled = self.shared.integrity.stores_gaps.load(Ordering::Relaxed);
         let text = if is_enabled {
             encode(&listed)

@@ -1,8 +1,9 @@
 //! Appends batches of another cluster at their own offsets, as the partition's leader.
 //!
-//! The batches may leave gaps. An empty batch is written at the start of two kinds of gap: a gap that begins an import,
-//! because a follower learns where a leader epoch starts from the batches alone, and a gap that is too long for a
-//! segment's index. Out of scope: checks of the records and of their producers, which the caller makes.
+//! The batches may leave gaps in the offsets. In two cases, an empty batch is written at the start of a gap. The first
+//! is a gap before the first batch of an import: a follower learns where a leader epoch starts only from batches, so it
+//! needs a batch there. The second is a gap that is too long for a segment's index. Out of scope: the caller validates
+//! the records and their producers.
 
 use std::sync::Arc;
 
@@ -37,8 +38,9 @@ pub struct AppendImported {
 }
 
 impl PartitionLog {
-    /// Appends the batches. The returned range ends at the new log end offset, and spans as many offsets as records
-    /// were appended. If only some of the batches could be written, it ends before the last batch does.
+    /// Appends the batches at their own offsets. The returned range ends at the new log end offset, and its length is
+    /// the number of appended records, not counting gaps. If a write fails after some batches, this still succeeds, and
+    /// the range ends after the last batch that was written.
     pub fn append_imported(
         self: &Arc<Self>,
         mut import: AppendImported,
@@ -84,8 +86,8 @@ impl PartitionLog {
         batches: &Bytes,
         placed: &[(usize, Header)],
     ) -> Result<(), AppendError> {
-        // For a source whose records were all deleted, a single empty batch represents the last deleted offset. An
-        // abort marker may need that offset instead.
+        // If all records of the source were deleted, the import is a single empty batch at the last deleted offset.
+        // Abort the open transactions first, and omit the empty batch if an abort marker has taken its offset.
         if let [(_, filler)] = placed
             && (filler.count, filler.last_offset_delta) == (0, 0)
             && filler.next_offset() <= import.source_start
@@ -125,7 +127,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Writes abort markers at offsets below `end`, which the log start is about to pass.
+    /// Aborts the open transactions, as long as offsets below `end` are free for their markers. The log start offset is
+    /// about to advance past these offsets.
     fn abort_open_transactions(
         self: &Arc<Self>,
         state: &mut State,

@@ -11,7 +11,7 @@ use crate::index::{OffsetEntry, TimeEntry};
 /// added.
 const MISSING_MAX: usize = 2;
 
-/// The indexes that appending the same batches would have made.
+/// Builds the same index entries that appending the batches would have created.
 #[derive(Debug)]
 pub(super) struct IndexBuilder {
     base: Offset,

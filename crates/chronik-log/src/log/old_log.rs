@@ -6,9 +6,9 @@
 //! restore:  sync the new log ─► rename it to `-stray` ─► old recovery point in the journal ─► rename back ─► load
 //! ```
 //!
-//! Each step is durable before the next. After a crash, a `-stale` directory with `log-end` is an old log. If the
-//! partition's own directory is missing at that point, its log is empty, whatever the journal says. `log-end` holds the
-//! state that the journal would hold for the old log:
+//! Each step is durable before the next begins. After a crash, a `-stale` directory that contains `log-end` is an old
+//! log. If an old log exists and the partition's own directory is missing, recovery treats the partition's log as empty
+//! and ignores its journaled state. `log-end` holds the state that the journal would hold for the old log:
 //!
 //! ```text
 //! 0                                                  the format's version
@@ -16,8 +16,8 @@
 //! <checksum>                                         the CRC-32C of the lines above, in hexadecimal
 //! ```
 //!
-//! Upholds invariant I1: either log may turn out to be the last replica of its records. Out of scope: when to rebuild
-//! (`chronik-replication`).
+//! Upholds invariant I1: both logs are kept, because either may turn out to hold the only remaining replica of its
+//! records. Out of scope: when to rebuild (`chronik-replication`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -62,11 +62,12 @@ enum KeptAs {
 }
 
 impl PartitionLog {
-    /// Empties the log, and keeps its files as the old log. If there already is an old log, that one
-    /// stays. The caller appends nothing meanwhile.
+    /// Empties the log, and keeps its files as the old log. If an old log already exists, it is kept and the current
+    /// records are discarded. The caller must not append meanwhile.
     pub async fn begin_rebuild(self: &Arc<Self>) -> Result<(), LogError> {
         let log = Arc::clone(self);
-        // This runs detached, because the gate must open again even if the caller is cancelled.
+        // This runs detached, because the log is marked busy meanwhile and must be reopened even if the caller is
+        // cancelled.
         detached(async move {
             if !log.cleanup_offsets().has_old_log {
                 log.empty_and_keep(KeptAs::OldLog).await?;
@@ -83,7 +84,7 @@ impl PartitionLog {
         }
         let disk = &self.shared.env.disk;
         let dir = self.old_dir();
-        // An operator may have deleted the directory to free space.
+        // A missing directory is not an error, because an operator may have deleted it to free space.
         let missing_is_fine = |result: std::io::Result<()>, action| match result {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(FileError::new(action, &dir, e)),
             _ => Ok(()),
@@ -136,7 +137,8 @@ impl PartitionLog {
         } else {
             None
         };
-        // If all records were deleted, the last record's epoch is stored as starting at the log end offset.
+        // Look up the epoch of the last record, but not below the log start offset. If all records were deleted, that
+        // epoch is stored as starting at the log end offset.
         let last = |epochs: &LeaderEpochs, start: Offset, end: Offset| {
             let offset = Offset::new(end.get() - 1).max(start);
             (epochs.epoch_at(offset).filter(|_| end > Offset::ZERO), end)
@@ -179,8 +181,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether the new log is further along than the old one. A new log that ends below its removal offset lacks too
-    /// many keys to be preferred.
+    /// Whether the new log is further along than the old one. It must also have reached its removal offset, because
+    /// until then it lacks too many keys to be preferred.
     fn has_overtaken(&self, old: Extent) -> bool {
         let start = self.offsets().log_start;
         let end = self.offsets().log_end;
@@ -289,8 +291,8 @@ impl PartitionLog {
         }
     }
 
-    /// Recovers the directory as a start would, and continues with that state. Returns false if the node lacks a file
-    /// descriptor for that.
+    /// Recovers the log's directory as at startup, and replaces the in-memory state with the result. Returns false if
+    /// the node is out of file descriptors.
     fn load(self: &Arc<Self>, journaled: JournalState) -> Result<bool, String> {
         let mut traced = JournaledPartition::new(journaled.name.clone(), journaled.class);
         traced.state = Some(journaled);
@@ -316,7 +318,7 @@ impl PartitionLog {
         state.changes.lowest_cut = Some(Offset::ZERO);
         self.list_dirty(&mut state);
         state.check_invariants();
-        // `log-end` has no meaning in the partition's own directory.
+        // Remove `log-end`, which has a meaning only in an old log's directory.
         let _ = self.remove_if_exists(FILE);
         self.shared.cleaner.add_candidate(self.id(), self);
         Ok(true)
@@ -369,7 +371,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Fails if the log was deleted since the caller closed the gate.
+    /// Fails if the log was deleted or taken offline since the caller marked it busy with `close_gate`.
     fn check_busy(&self) -> Result<(), LogError> {
         match self.gate {
             Gate::Busy => Ok(()),

@@ -62,7 +62,7 @@ impl LogRead {
     }
 }
 
-/// Where a read ended: the next one may begin there.
+/// The file position at which a read ended. The next sequential read can start there without an index lookup.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     next: Offset,
@@ -110,7 +110,8 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// Whether a read from the offset `from` starts with this batch or an earlier one.
+    /// Whether a read from the offset `from` could start with this batch: it ends after `from`, and is not an empty
+    /// batch that the read omits.
     fn starts_by(self, header: &Header, from: Offset) -> bool {
         let is_omitted =
             self.omits_empty_batches && header.count == 0 && header.next_offset() < self.upto;
@@ -141,10 +142,10 @@ impl From<FileError> for ReadMiss {
 type SegmentRead = (LogRead, u64);
 
 impl PartitionLog {
-    /// Reads whole batches from the one that holds `from` on: at most `bytes_max` bytes and only
-    /// batches that end below `upto` (exclusive). With `at_least_one` the first batch is returned
-    /// whatever its size. An empty range is no error; an offset below the log's start or above
-    /// its end is. May wait for the disk.
+    /// Reads whole batches, starting with the batch that contains `from`. Returns at most `bytes_max` bytes, and only
+    /// batches that end below `upto` (exclusive). With `at_least_one`, the first batch is returned whatever its size.
+    /// An empty range is not an error. Fails if `from` is below the log start offset or above the log end offset. May
+    /// wait for the disk.
     pub fn read(
         &self,
         from: Offset,
@@ -359,8 +360,9 @@ impl PartitionLog {
                     size: segment.size,
                 };
                 let position = scan.position_of(segment.base, entry)?;
-                // A rejected index entry causes a scrub, unless the log has a known corrupt range: then the batch may
-                // be wrong rather than the entry.
+                // Position 0 means that the index entry did not match its batch, so request a scrub to rebuild the
+                // index. Skip this if the log has a known corrupt range, because the batch may then be wrong rather
+                // than the entry.
                 if entry.is_some() && position == 0 && self.lock().findings.is_empty() {
                     self.request_scrub(segment.base);
                 }
@@ -376,7 +378,8 @@ impl PartitionLog {
             let mut at = 0;
             let first = loop {
                 match Header::parse(&bytes[at..]) {
-                    // No CRC covers the base offset, and a corrupt lower one would make the read skip the batch.
+                    // Report a base offset that goes backwards as corruption. No CRC covers this field, and the read
+                    // would otherwise skip the batch silently.
                     Some(header) if Some(header.base_offset) < reached => {
                         return Err(segment.corrupt(position + at as u64));
                     }
@@ -403,7 +406,8 @@ impl PartitionLog {
                 continue;
             };
             position += at as u64;
-            // A corrupt header must not be trusted, or it would hide all later batches.
+            // Report a batch that claims to end beyond its segment as corrupt. Trusting its header would hide all later
+            // batches.
             if first.next_offset() > segment.end || first.size as u64 > segment.size - position {
                 return Err(segment.corrupt(position));
             }
@@ -464,7 +468,8 @@ impl ReadPosition {
 }
 
 impl State {
-    /// Replaces the mark at which this read began, or else the oldest one.
+    /// Remembers where a read ended. The new mark replaces the mark at which the read began, or the oldest mark if the
+    /// list is full.
     fn mark(&mut self, from: Offset, mark: Mark) {
         self.marks
             .retain(|old| old.next != from && old.next != mark.next);
@@ -486,7 +491,8 @@ fn whole_batches(bytes: Bytes, bytes_max: usize, from: Offset, upto: Offset) -> 
     let mut end = 0;
     let mut next_offset = from;
     for (at, header) in headers(&bytes) {
-        // The CRC does not cover the base offset, and a corrupt one must not move the reader backwards.
+        // Stop at a batch whose offsets go backwards. The CRC does not cover the base offset, and a corrupt value must
+        // not move the reader back.
         let goes_back = header.next_offset() <= next_offset;
         if at + header.size > bytes_max || header.next_offset() > upto || goes_back {
             break;

@@ -1,9 +1,10 @@
 //! Recovers a log after a stop: truncates it at its recovery point, then replays the journal.
 //!
-//! The journal's operations are first applied in order to offsets alone; a truncation cancels the appends before it.
-//! This yields where to truncate and which appends survive, and only those appends are read and written. The surviving
-//! operations go into the new journal under new numbers. Recovery reads a bounded amount: the tail of one segment after
-//! its last index entry, and the batches since the last producer snapshot.
+//! Recovery first plans the replay: it goes through the journal's operations in order and tracks only offsets, so that
+//! a truncation cancels the earlier appends that it removed. The plan says where to truncate the files and which
+//! appends survive. Only those appends are then read and written. The surviving operations go into the new journal
+//! under new numbers. Recovery reads a bounded amount of each log: the tail of one segment after its last index entry,
+//! and the batches since the last producer snapshot.
 
 mod compacted;
 mod leader_epochs;
@@ -34,7 +35,7 @@ use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{JournalRange, JournaledPartition, Operation};
 use crate::producers::Producers;
 
-/// A smaller segment has no index entry with the default `index.interval.bytes`.
+/// The segment size from which an offset index entry is expected, with the default `index.interval.bytes`.
 const INDEXED_BYTES_MIN: u64 = 4096;
 
 /// Whether a name has the form of a partition directory's name.
@@ -71,7 +72,7 @@ pub enum Loss {
         /// Where the batch begins.
         base_offset: Offset,
     },
-    /// The filesystem ignores case, and its directory belongs to the partition with this name.
+    /// The filesystem ignores case, and this log's directory belongs to another partition, whose name is given.
     SharedDirectory(String),
     /// The log was already offline at an earlier start.
     Before,
@@ -129,8 +130,8 @@ pub(crate) struct RecoveryPlan {
     pub(crate) log_start: Offset,
     pub(crate) appends: Vec<Surviving>,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// In a salvage, the offset at which the synced records ended. A wrong checksum below it is a corrupt range, not
-    /// the end of the log.
+    /// Set when the log is salvaged from its own files: the offset at which the synced records ended. A checksum
+    /// mismatch below this offset is treated as a corrupt range, rather than as the end of the log.
     salvaged_from: Option<Offset>,
 }
 
@@ -296,7 +297,7 @@ impl PartitionLog {
             log.load_epochs(&mut state)?;
         }
         if state.directory.is_own {
-            // If the log was reset, its cleaner offset file may be stale.
+            // If the log was reset, limit the cleaner offset to 0, because its file may date from before the reset.
             let cut = if found.empty { Offset::ZERO } else { found.cut };
             log.load_cleaned(&mut state, cut)?;
         }
@@ -304,8 +305,8 @@ impl PartitionLog {
             log.keep_unjournaled_tail(&mut state, found)?;
         }
         log.rebuild_producers(&mut state)?;
-        // The checkpoint that took a snapshot at the log end has also written the indexes, so an empty index must be
-        // corrupt.
+        // Request a scrub if the active segment has an empty index despite a snapshot at the log end. The checkpoint
+        // that took that snapshot also wrote the indexes, so an empty index is corrupt.
         if state.snapshot_files.newest == Some(state.log_end)
             && let Some(active) = state.segments.back()
             && active.size > INDEXED_BYTES_MIN
@@ -421,7 +422,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether files of a `quorum-memory` log may hold more than the journal knows of.
+    /// Whether recovery keeps the data after the recovery point. It does so for a `quorum-memory` log, whose appends
+    /// are in its files but not in the journal.
     fn keeps_tail(&self, found: &RecoveryPlan) -> Result<bool, FileError> {
         let point = found.state.recovery_point;
         let may = found.state.class == Durability::QuorumMemory
@@ -460,7 +462,8 @@ impl PartitionLog {
             }));
         }
         let size = segment.size.min(point.position);
-        // Index entries beyond the recovery point were never synced, and some before it may not have been either.
+        // Drop the index entries beyond the recovery point, which were never synced. The earlier entries are checked,
+        // because some of those may not have been synced either.
         let disk = &*shared.env.disk;
         let end = point.offset.get() - segment.base.get();
         segment.offsets.retain_checked(disk, |entry| {
@@ -472,7 +475,8 @@ impl PartitionLog {
         if keeps_tail {
             segment.size = size;
         } else if size < segment.size {
-            // The sockets of a killed process outlive it, and may still be sending these pages from a zero-copy read.
+            // Treat the tail as sent by a zero-copy read, so that the truncation protects its pages. The sockets of a
+            // killed process outlive it, and may still be sending those pages.
             if segment.size - size >= REGION_TAIL_BYTES_MIN
                 && segment.file_to_write(shared)?.is_resident(size, 1)
             {
@@ -501,8 +505,8 @@ impl PartitionLog {
         state.log_end = point.offset;
         for at in first..state.segments.len() {
             let base = state.segments[at].base;
-            // If the first segment holds no recovery point, its directory entry may be lost while that of a later
-            // segment has survived.
+            // Even the first segment must start at the expected offset. If it holds no recovery point, a crash may have
+            // lost the directory entry of the real first segment but kept that of a later one.
             let is_start = at == first
                 && (base <= state.log_end.max(found.log_start) || found.salvaged_from.is_some());
             let follows = is_start || base == state.log_end;
@@ -592,14 +596,16 @@ impl PartitionLog {
             .times
             .last()
             .map(|last| (last.timestamp, segment.base.plus(i64::from(last.relative))));
-        // The two indexes of an unsynced tail may have survived to different lengths.
+        // Scan the whole unsynced tail of the active segment, because a crash may have left its offset index and time
+        // index with different lengths.
         let trusted_size = if is_active {
             segment.size.saturating_sub(shared.options.index_sync_bytes)
         } else {
             u64::MAX
         };
         let scan = segment.scan(shared)?;
-        // After a crash every log's tail is read at once, so the disk's bandwidth is the limit.
+        // Keep the read-through limit low, so that larger batches are skipped rather than read. After a crash, the
+        // tails of all logs are scanned at once, and disk bandwidth is the bottleneck.
         let read_through_max = 64 << 10;
         let mut end = Some(segment.base);
         let mut greatest_from = |position, mut greatest: Option<(i64, Offset)>| {
@@ -621,7 +627,8 @@ impl PartitionLog {
         if let Some(last) = segment.times.last() {
             let position = segment.seek(shared, |entry| entry.relative <= last.relative)?;
             is_intact &= scan.confirms(segment.base, last, position)?;
-            // Entries are missing between the time index's last one and the batches that were read.
+            // If the scan found a greater timestamp and began after the last time index entry, the index lacks entries
+            // in between.
             is_intact &= position >= from || greatest == segment.max_timestamp;
         } else {
             is_intact &= from == 0;

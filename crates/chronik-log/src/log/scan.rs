@@ -23,7 +23,8 @@ pub(super) struct SegmentScan {
 }
 
 impl SegmentScan {
-    /// The position of an offset index entry if its batch is there, else the segment's start.
+    /// Returns the file position of an offset index entry, after checking that its batch is really there. Otherwise
+    /// returns 0, the start of the segment.
     pub(super) fn position_of(
         &self,
         base: Offset,
@@ -64,7 +65,8 @@ impl SegmentScan {
         position: u64,
         visit: impl FnMut(&Header, &[u8]) -> bool,
     ) -> Result<u64, FileError> {
-        /// On a busy disk, reading through a batch up to this size costs less than a separate read of the next header.
+        /// Batches up to this size are read ahead whole rather than skipped. On a busy disk, that costs less than a
+        /// separate read of the next header.
         const READ_THROUGH_MAX: usize = 256 << 10;
         self.headers_reading_through(READ_THROUGH_MAX, position, visit)
     }
@@ -86,8 +88,8 @@ impl SegmentScan {
         let mut read_ahead = ReadAhead::default();
         let mut small_since = position;
         let mut want = BLOCK;
-        // The bytes read without a gap. Reads grow with this count, because small batches would otherwise cost one disk
-        // wait per block.
+        // The number of bytes read sequentially so far. The read size grows with it, because small batches would
+        // otherwise cost one disk wait per block.
         let mut contiguous = 0;
         while position < self.size {
             let at = usize::try_from(position - read_at).unwrap_or(usize::MAX);

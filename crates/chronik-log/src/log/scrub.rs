@@ -24,7 +24,8 @@ pub struct SegmentScrub {
     indexes: Option<IndexCheck>,
     /// The greatest timestamp that the log has recorded for the scrubbed bytes.
     max_timestamp: Option<(i64, Offset)>,
-    /// Whether an index is unreadable, or the segment is closed and its time index does not end with that timestamp.
+    /// Whether an index is already known to be wrong: it is unreadable, or the segment is closed and its time index
+    /// does not end with `max_timestamp`.
     has_wrong_index: bool,
 }
 
@@ -148,7 +149,8 @@ impl SegmentScrub {
     fn rebuild(&self, mut built: IndexBuilder) -> Result<bool, FileError> {
         let log = &self.log;
         let shared = &*self.log.shared;
-        // Most of what was appended during the scrub is read without the lock.
+        // Index the batches that were appended during the scrub in two steps: most of them without the lock, and then
+        // the rest under the lock.
         let appended = {
             let mut state = log.lock();
             let Some(at) = self.find_segment(&state) else {

@@ -1,7 +1,7 @@
 //! One segment of a log: the file of batches and its indexes.
 //!
-//! Invariant: a file that was written stays open until its sync has succeeded. Files are opened lazily. A descriptor
-//! that is only read is kept while at most half of the descriptor limit is in use.
+//! Invariant: a file that was written stays open until its sync has succeeded. Files are opened lazily. A file that is
+//! only being read stays open only if at most half of the allowed file descriptors are in use.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,7 +51,8 @@ pub(super) struct Segment {
     pub(super) max_timestamp: Option<(i64, Offset)>,
     /// The greatest timestamp of the first batch, from which the segment's age is measured.
     pub(super) first_timestamp: Option<i64>,
-    /// When the segment was created or, if it was recovered, last written before the start, in wall-clock ms.
+    /// The segment's creation time, in wall-clock ms. For a recovered segment, this is the modification time that its
+    /// file had at startup.
     pub(super) begun: i64,
     /// The time of the last append in wall-clock ms, or `begun` if there was none since the start. It gives the age of
     /// records without timestamps.
@@ -66,8 +67,8 @@ pub(super) struct Segment {
     is_invalidated: Option<Arc<AtomicBool>>,
 }
 
-/// The bytes that are written back at a time while a segment grows. A checkpoint would otherwise write everything at
-/// once, and the journal's syncs would wait behind it.
+/// While a segment grows, writeback is started each time this many bytes have accumulated. A checkpoint would otherwise
+/// write everything at once, and delay the journal's syncs.
 const WRITEBACK_BYTES: u64 = 256 << 10;
 
 /// A writeback that has begun.
@@ -181,8 +182,9 @@ impl Segment {
         }
     }
 
-    /// Writes whole batches at the end of the file, into the page cache. After an error the file is unchanged, unless
-    /// truncating it back has failed too; [`FileError::is_full`] is false in that case.
+    /// Writes whole batches at the end of the file, into the page cache. If the write fails, the file is truncated back
+    /// to its previous size. If that fails too, the truncation's error is returned, for which [`FileError::is_full`] is
+    /// false.
     pub(super) fn write(&mut self, shared: &Shared, batches: &Batches) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
         self.dirty = true;
@@ -223,8 +225,8 @@ impl Segment {
         self.written_back = self.whole_pages();
     }
 
-    /// The size in whole pages. The partial last page is not written back, because the next append would have to wait
-    /// for that.
+    /// The segment's size in bytes, rounded down to whole pages. The partial last page is left out of writeback,
+    /// because the next append to it would have to wait for the write.
     fn whole_pages(&self) -> u64 {
         self.size / page_bytes() * page_bytes()
     }
@@ -329,7 +331,9 @@ impl Segment {
     pub(super) fn cut(&mut self, shared: &Shared, size: u64, end: Offset) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
         self.tail = Tail::default();
-        // Regions hold only committed records, so only an unclean election or a recovery truncates into one.
+        // If the truncation reaches into a zero-copy region, invalidate the regions and preserve the pages that sockets
+        // still refer to. Regions hold only committed records, so this happens only after an unclean election or during
+        // recovery.
         let cut = if size < self.regions_end {
             self.regions_end = size;
             if let Some(is_invalidated) = self.is_invalidated.take() {
@@ -372,7 +376,8 @@ impl Segment {
             .len()
             .map_err(|e| FileError::new("get the size of", &segment.path, e))?;
         segment.written_back = segment.whole_pages();
-        // Records without timestamps age from when they were written.
+        // Use the file's modification time, because the age of records without timestamps is measured from when they
+        // were written.
         segment.begun = file.modified().map_or(begun, |time| time.as_millis());
         segment.written_at = segment.begun;
         Ok(segment)

@@ -1,10 +1,10 @@
 //! When a log writes producer snapshots, and which of them it keeps. Upholds invariant I7.
 //!
-//! A small snapshot is written under the log's lock: at each roll, and with the indexes at checkpoints. A large one is
-//! written only by the housekeeper's checkpoints, without the lock (`large`), and only once [`AMORTIZATION`] times its
-//! size was appended. No acknowledgement waits for a snapshot. Instead, a closed segment is neither deleted nor
-//! compacted until a snapshot covers its producers. That snapshot must be at a committed offset, because a truncation
-//! removes the snapshots above its target.
+//! A small snapshot is written under the log's lock: at each roll, and with the indexes at checkpoints. A large
+//! snapshot is written only by the housekeeper's checkpoints, without the lock (see the `large` module), and only once
+//! [`AMORTIZATION`] times its size was appended. Acknowledgements never wait for a snapshot. What waits is deletion and
+//! compaction: a closed segment stays unchanged until a snapshot contains the state of its producers. That snapshot
+//! must be at a committed offset, because a truncation removes the snapshots above its target.
 //!
 //! The first snapshot of each segment is kept as long as the segment, so a truncation replays about one segment. Of the
 //! other snapshots, only the newest two are kept.
@@ -44,8 +44,9 @@ pub(super) struct Snapshots {
     is_required: bool,
     /// Snapshots below this offset may have wrong transactions, so they are not kept with their segments.
     pub(super) outdated_below: Offset,
-    /// The offset up to which a snapshot covers the producers, tracked only once a roll has skipped its snapshot. A
-    /// restart or a truncation finds a snapshot at this offset, unless the disk was too full for it.
+    /// The batches below this offset are no longer needed for the producer state, because a snapshot covers them. A
+    /// restart or a truncation finds a snapshot at this offset, unless the disk was too full to write it. `None` as
+    /// long as no roll has skipped its snapshot.
     covered_upto: Option<Offset>,
     /// The durable snapshots above `covered_upto`, which are not known to be committed.
     uncommitted: BTreeSet<Offset>,
@@ -143,10 +144,11 @@ pub(super) enum SnapshotPlan {
 }
 
 impl PartitionLog {
-    /// Decides whether a checkpoint writes a snapshot. If one is due that this checkpoint must skip, requests another
-    /// checkpoint.
+    /// Decides whether a checkpoint writes a snapshot. A large snapshot is never written with `Scope::Commit`; if one
+    /// is due then, this requests another checkpoint for it.
     pub(super) fn plan_snapshot(&self, state: &State, scope: Scope) -> SnapshotPlan {
-        // A snapshot of a `quorum-memory` log costs a sync of its active segment.
+        // For a `quorum-memory` log, skip the snapshot unless everything is being synced or a roll has skipped its
+        // snapshot. Writing one would cost an extra sync of the active segment.
         let is_synced = scope == Scope::Everything || state.class == Durability::QuorumFsync;
         if !is_synced && !state.lacks_roll_snapshot() {
             return SnapshotPlan::Skip;
@@ -169,7 +171,8 @@ impl PartitionLog {
         }
     }
 
-    /// Called when the active segment is closed.
+    /// Writes a snapshot when the active segment is rolled. A large snapshot is skipped, and the closed segment is then
+    /// kept until a checkpoint has written one.
     pub(super) fn snapshot_for_roll(&self, state: &mut State) -> Result<(), FileError> {
         if self.is_large_snapshot(state.snapshot_size()) {
             let base = state.segments.back().map(|closed| closed.base);
@@ -181,7 +184,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Called after the producer state was rebuilt, because earlier rolls may have written no snapshot.
+    /// Keeps segments from being deleted until a snapshot covers them, if the log's snapshots are or were large. Called
+    /// after the producer state was rebuilt, because earlier rolls may have skipped their snapshots.
     pub(super) fn limit_deletion_to_snapshot(&self, state: &mut State) {
         if state.snapshots.covered_upto.is_some() || self.is_large_snapshot(state.snapshot_size()) {
             state.snapshots.covered_upto = Some(Offset::ZERO);
@@ -190,8 +194,9 @@ impl PartitionLog {
         }
     }
 
-    /// Lets retention delete the segments that wait for a snapshot up to `high_watermark`. A follower needs this,
-    /// because it applies retention with a lower offset than its high watermark.
+    /// Reports the high watermark, so that the snapshots up to it count as committed and retention can delete the
+    /// segments that they cover. A follower needs this call, because it applies retention with an offset below its high
+    /// watermark.
     pub fn note_committed(&self, high_watermark: Offset) {
         self.lock().snapshots.note_committed(high_watermark);
     }
@@ -200,7 +205,7 @@ impl PartitionLog {
         size > (self.shared.options.index_sync_bytes / SMALL_FRACTION).max(SMALL_BYTES)
     }
 
-    /// Whether the log has producers, and a start would load many of them.
+    /// Whether the log has producers, and so many that their snapshot counts as large.
     pub(super) fn has_large_producer_state(&self, state: &State) -> bool {
         !state.producers.is_empty() && self.is_large_snapshot(state.snapshot_size())
     }
@@ -212,7 +217,8 @@ impl PartitionLog {
         if state.snapshot_files.newest == Some(end)
             && let Some(file) = open_if_exists(&*self.shared.env.disk, &path, OpenMode::ReadWrite)?
         {
-            // The existing file may already be synced, and rewriting it would make it unsynced again.
+            // Reuse the existing snapshot at this offset. It may already be synced, and rewriting it would make it
+            // unsynced again.
             return Ok((path, file, 0));
         }
         self.drop_expired_producers(state, self.configured_expiration_ms());
@@ -231,8 +237,8 @@ impl PartitionLog {
         Ok(written)
     }
 
-    /// Removes the snapshots that are older than both the newest synced one and the one that covers the closed
-    /// segments. Snapshots that are kept with a segment are exempt.
+    /// Removes old snapshots. The newest synced snapshot, the snapshot that covers the closed segments, and all later
+    /// ones are kept. So are the snapshots that stay with a segment.
     fn prune_snapshots(&self, state: &mut State) -> Result<(), FileError> {
         // The newest synced snapshot is kept as a fallback, in case a crash tears the later ones. Pruning waits until
         // the journal has the recovery point, because recovery discards the snapshots beyond the journaled one.
@@ -279,7 +285,7 @@ impl PartitionLog {
         }
         let [snapshots] = self.list_offsets([".snapshot"])?;
         let state = self.lock();
-        // If the log was deleted, a directory of this name may already belong to another topic.
+        // Stop unless the log is open. If it was deleted, a directory of this name may already belong to another topic.
         let Some(first) = state.segments.front().filter(|_| state.gate == Gate::Open) else {
             return Ok(());
         };
@@ -291,7 +297,7 @@ impl PartitionLog {
     /// of transactions that are open in those snapshots, and a replay from them would then never end the transactions.
     pub(super) fn remove_snapshots_to_compact(&self, upto: Offset) -> Result<(), FileError> {
         let state = self.lock();
-        // If the log was deleted, a directory of this name may already belong to another topic.
+        // Stop if the log was deleted, because a directory of this name may already belong to another topic.
         if state.gate == Gate::Deleted {
             return Ok(());
         }
@@ -302,7 +308,8 @@ impl PartitionLog {
         self.remove_snapshots(Offset::ZERO, below)
     }
 
-    /// Removes snapshots taken above `from` (or at it, if it is 0) and below `below`.
+    /// Removes the snapshots whose offsets lie strictly between `from` and `below`. If `from` is 0, a snapshot at
+    /// offset 0 is removed too.
     pub(super) fn remove_snapshots(&self, from: Offset, below: Offset) -> Result<(), FileError> {
         let [snapshots] = self.list_offsets([".snapshot"])?;
         for taken_at in snapshots {

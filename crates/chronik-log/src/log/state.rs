@@ -47,7 +47,7 @@ pub(super) struct State {
     pub(super) grace: Grace,
     pub(super) journal: JournalPositions,
     pub(super) changes: Changes,
-    /// This log's share of `segment.jitter.ms`, in units of 1/2^16. It is chosen at random once.
+    /// The fraction of `segment.jitter.ms` that applies to this log, in units of 1/2^16. It is chosen at random once.
     pub(super) jitter: u16,
 
     pub(super) directory: Directory,
@@ -55,8 +55,8 @@ pub(super) struct State {
     pub(super) segments: VecDeque<Segment>,
     pub(super) closed: ClosedSegments,
     pub(super) log_start: Offset,
-    /// The log start offset that is durable in the journal. It never takes effect before the operations that precede it
-    /// there.
+    /// The log start offset that is durable in the journal. It is updated only after the operations that precede it in
+    /// the journal have been applied.
     pub(super) journaled_start: Offset,
     pub(super) durable_end: Offset,
     pub(super) log_end: Offset,
@@ -74,23 +74,23 @@ pub(super) struct State {
     pub(super) cleaning: Cleaning,
     /// The corrupt ranges that are not repaired, by their first offsets.
     pub(super) findings: BTreeMap<Offset, Finding>,
-    /// Periodic samples of the log end offset and the node's total appended bytes, which show which offsets were
-    /// appended recently.
+    /// Periodic samples, each with the log end offset and the total bytes appended on the node. They are used to
+    /// estimate which offsets were appended recently.
     pub(super) recent: VecDeque<(Offset, u64)>,
     /// The positions at which recent reads ended, oldest first.
     pub(super) marks: VecDeque<Mark>,
 }
 
-/// The log's operations in the journal, by their numbers.
+/// Tracks which of the log's operations are in the journal and which are checkpointed, by operation number.
 #[derive(Debug, Default)]
 pub(super) struct JournalPositions {
     /// Whether the journal knows of the log.
     pub(super) is_created: bool,
     /// The highest operation number assigned so far.
     pub(super) assigned: u64,
-    /// A truncation or reset whose record is not durable yet.
+    /// The operation number of a truncation or reset whose journal record is not durable yet.
     pub(super) pending: Option<u64>,
-    /// Operations up to this one need no redo.
+    /// A checkpoint covers the operations up to this number, so recovery does not need to replay them.
     pub(super) covered: u64,
     /// The value of `covered` in the newest durable state record.
     pub(super) journaled_covered: u64,
@@ -129,7 +129,7 @@ pub(super) struct Directory {
 /// How far the files are synced.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// A full disk made the last checkpoint leave out a derived file.
+    /// Whether the last checkpoint omitted a derived file, such as an index or a snapshot, because the disk was full.
     pub(super) is_partial: bool,
     pub(super) recovery_point: RecoveryPoint,
     /// The recovery point that the journal is known to have.

@@ -44,7 +44,8 @@ impl PartitionLog {
             let Some((timestamp, last_offset)) = search.greatest(upto)? else {
                 return Ok(None);
             };
-            // A batch's header may have the timestamp although none of its readable records does.
+            // Fall back to the batch's last offset, because a batch header may have the timestamp although none of its
+            // readable records does.
             let first = search.first_record(timestamp, upto)?;
             let offset = first.map_or(last_offset, |(offset, ..)| offset);
             Ok(Some((offset, Timestamp::from_millis(timestamp))))
@@ -148,8 +149,8 @@ impl Search<'_> {
         let readable = self.log_start..upto;
         let mut from = Offset::ZERO;
         while let Some(segment_view) = self.segment_view(from..upto, |max| max.0 >= wanted)? {
-            // A separate pool avoids a deadlock: the jobs that hold codec memory may need a worker that waits for this
-            // log's lock.
+            // While the log's lock is held, use a separate codec pool to avoid a deadlock. A job that holds memory of
+            // the shared pool may need a worker thread that is waiting for this lock.
             let codecs = match self.held {
                 Some(_) => self.log.shared.codecs.separate(),
                 None => self.log.shared.codecs.clone(),
@@ -254,8 +255,9 @@ impl SegmentView {
 
 /// The first record of a batch with a timestamp of at least `wanted`, whatever the batch's codec.
 ///
-/// A batch whose records cannot be read was stored unvalidated by an earlier release. It is skipped, unless it uses
-/// `LogAppendTime`: then all its records have the batch's timestamp, and its first offset is returned.
+/// A batch's records can be unreadable if an earlier release stored the batch without validation. Such a batch is
+/// skipped, unless it uses `LogAppendTime`. In that case all its records have the batch's timestamp, and its first
+/// offset is returned.
 fn record_at_or_after(
     codecs: &CodecPool,
     header: &Header,

@@ -46,12 +46,12 @@ impl StableView {
 /// What a log keeps about its transaction indexes as a whole.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
-    /// No aborted transaction reaches this offset.
+    /// All aborted transactions, including their markers, lie below this offset.
     aborted_end: Offset,
     /// Changes whenever index entries are removed or replaced.
     version: u64,
-    /// The outcomes of transactions in this range are unknown, because it had corrupt batches when
-    /// it was last replayed. `read_committed` reads of it fail until a repair.
+    /// A range in which the outcomes of transactions are unknown, because it contained corrupt batches when it was last
+    /// replayed. `read_committed` reads of this range fail until it is repaired.
     unverified: Option<Range<Offset>>,
     is_rebuilding: bool,
     /// Whether a repair has replaced transactional batches since the last rebuild.
@@ -193,7 +193,7 @@ impl PartitionLog {
         }
         let first = state.segment_of(offsets.start).unwrap_or(0);
         let mut search = AbortedSearch::new(offsets);
-        // A transaction is indexed in the segment of its marker, which may be any later one.
+        // Search the later segments too, because a transaction is indexed in the segment that holds its marker.
         for segment in state.segments.range(first..) {
             let index = segment.aborted.as_ref();
             let is_complete = index.is_some_and(|index| index.search(&mut search));

@@ -25,13 +25,13 @@ use crate::index::{Index, OffsetEntry};
 pub(super) const WINDOW_BYTES: usize = 256 << 10;
 /// The unit in which a device fails to read.
 const PAGE_BYTES: u64 = 4096;
-/// Index entries tried before a search starts at the beginning of the segment.
+/// The number of index entries that a seek tries before it falls back to the start of the segment.
 const SEEK_ATTEMPTS: usize = 16;
 
 /// A range of a segment without an intact batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The offsets between the intact batches on both sides, from the log start offset on.
+    /// The offsets between the intact batches on both sides. The range never begins below the log start offset.
     pub offsets: Range<Offset>,
     /// The offset after the preceding intact batch, which may be below the log start offset.
     pub(super) after: Offset,
@@ -70,7 +70,8 @@ pub(super) struct Verifier {
     /// The offset after the last checked batch or corrupt range.
     pub(super) next: Offset,
     previous: Option<Header>,
-    /// The last offset in the segment's indexes. It is set only for a log that was never compacted.
+    /// The last offset in the segment's indexes, used to detect a file that was cut short. It is set only for a log
+    /// that was never compacted.
     indexed_last: Option<Offset>,
     /// Whether the last batch must end at `end`.
     pub(super) must_reach_end: bool,
@@ -99,8 +100,8 @@ impl PartitionLog {
         };
         // The verifier opens its own descriptor, so that a scrub does not leave every segment open.
         let open = |mode| self.shared.env.disk.open(&segment.path, mode);
-        // Page cache reads use the segment's descriptor if it is open, because it tracks what reads bring into the page
-        // cache.
+        // A read from the page cache reuses the segment's file handle if it is open, because that handle tracks which
+        // pages were loaded by reads.
         let shared_file = segment.open_file().filter(|_| medium == Medium::PageCache);
         let file = match shared_file.map_or_else(|| open(OpenMode::Read), Ok) {
             // A missing file is created empty. It then reads as one corrupt range, which a repair fills.
@@ -223,7 +224,8 @@ impl Verifier {
         if let Some(header) = self.header_at(damaged)? {
             let after = damaged + header.size as u64;
             if let Some(offset) = self.resumes_at(after)? {
-                // Of two batches that overlap after a gap, either may have the wrong base offset.
+                // If the damaged batch has a valid CRC, follows a gap and overlaps the next batch, either of the two
+                // may have the corrupt base offset. The next batch is then skipped too.
                 let unshifted = self.next.plus(i64::from(header.last_offset_delta) + 1);
                 let is_ambiguous = offset != unshifted
                     && offset < header.next_offset()
@@ -281,7 +283,8 @@ impl Verifier {
         Ok(header.filter(|header| header.size as u64 <= left))
     }
 
-    /// Computes the checksum piece by piece, because a corrupt length may span the rest of the segment.
+    /// Whether the batch matches its CRC. The CRC is computed piece by piece, because a corrupt length field may span
+    /// the rest of the segment.
     fn checksum_matches(&mut self, position: u64, header: &Header) -> Result<bool, FileError> {
         let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
         let mut done = ATTRIBUTES_AT;

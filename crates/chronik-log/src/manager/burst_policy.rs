@@ -7,10 +7,10 @@
 //!            pause: the backlog is written back at once
 //! ```
 //!
-//! While writeback is deferred, appends start no writeback, large appends bypass the journal only on a saturated
-//! device, and the journal's size triggers no checkpoint, because each of these would force the writeback. After a load
-//! has outlasted the deferral, writeback is deferred again only once that load has paused for a second. A checkpoint
-//! that is needed for another reason is never delayed. Out of scope: I/O, which is in `bursts`.
+//! While writeback is deferred, anything that would force it is suspended: appends start no writeback, large appends
+//! bypass the journal only on a saturated device, and the journal's size triggers no checkpoint. A checkpoint that is
+//! needed for another reason is never delayed. If a load lasts so long that writeback has to resume, writeback is not
+//! deferred again until that load has paused for a second. Out of scope: I/O, which is in `bursts`.
 
 use std::time::Duration;
 
@@ -18,20 +18,21 @@ use chronik_types::Instant;
 
 use crate::config::LogManagerOptions;
 
-/// The backlog is written back at once when the load was below the rate of a burst for this long.
+/// If the append rate stays below the burst rate for this long, the backlog is written back at once.
 const PAUSE: Duration = Duration::from_millis(250);
-/// After this long without load, the load counts as ended and the journal may grow. A stall of the disk seldom lasts as
-/// long.
+/// After this long without load, the load counts as ended and the journal may grow. The time is long enough that a disk
+/// stall is seldom mistaken for the end of the load.
 const IDLE: Duration = Duration::from_secs(1);
-/// Writeback ramps up between these used shares of the journal's space, or between these durations of the load in
-/// seconds.
+/// Writeback resumes gradually as the used share of the journal's space goes from the first value to the second.
+/// `RESUME_AT_AGE` does the same for the duration of the load, in seconds.
 const RESUME_AT_SHARE: (f64, f64) = (0.5, 0.75);
 const RESUME_AT_AGE: (f64, f64) = (10.0, 14.0);
 /// The journal may grow if a burst reaches `large_bytes` within this time.
 const GROWTH_WINDOW: Duration = Duration::from_secs(8);
 /// Once writeback has resumed, at least this many bytes are written back for each byte that arrives.
 const PACE_MIN: f64 = 2.0;
-/// The sizes of one writeback step, as divisors of `checkpoint_bytes`. A journal write may have to wait behind a step.
+/// Divisors of `checkpoint_bytes` that give the size of one writeback step: the smallest step, the step during a pause,
+/// and the largest step. Steps are limited because a journal write may have to wait behind one.
 const STEP_PARTS_MIN: u64 = 64;
 const STEP_PARTS_IN_PAUSE: u64 = 8;
 const STEP_PARTS_MAX: u64 = 2;
@@ -79,7 +80,8 @@ pub(super) struct BurstPolicy {
     busy: Option<Busy>,
     /// The bytes that are not written back yet. `None` unless writeback is deferred.
     backlog: Option<u64>,
-    /// Whether the load has outlasted its deferral, so that writeback is not deferred for it again.
+    /// Whether the current load has lasted so long that writeback had to resume. Writeback is not deferred again for
+    /// this load.
     is_sustained: bool,
     /// The bytes of the backlog that should be written back now.
     due: u64,
@@ -108,7 +110,8 @@ impl BurstPolicy {
         self.backlog.is_some()
     }
 
-    /// The load at which the next sample is due: after the bytes of a tenth of a second at the rate of a burst.
+    /// The value of [`Observed::load`] at which the next sample is due. Samples are as many bytes apart as arrive in a
+    /// tenth of a second at the burst rate.
     pub(super) fn next_sample(&self) -> u64 {
         self.sample.1 + self.bytes_per_second.div_ceil(10).max(1)
     }
@@ -163,11 +166,11 @@ impl BurstPolicy {
         let (before, load_before) = std::mem::replace(&mut self.sample, (now, load));
         let bytes = load - load_before;
         if bytes as f64 >= self.bytes_per_second as f64 * now.since(before).as_secs_f64() {
-            // The interval of this sample does not count as a pause, however long a writeback step has delayed the
-            // sample.
+            // Measure the idle gap up to the previous sample, not up to now. A long writeback step can delay this
+            // sample, and that delay must not count as a pause.
             let ongoing = self.busy.filter(|busy| before < busy.last_seen + IDLE);
             let ongoing = ongoing.filter(|_| self.is_deferring() || now < before + IDLE);
-            // A load that was never sustained counts as a new burst even after a short gap.
+            // If the previous load was not sustained, even a short gap is enough to start a new burst.
             let is_new = ongoing.is_none_or(|busy| {
                 !self.is_sustained && !self.is_deferring() && now >= busy.last_seen + PAUSE
             });

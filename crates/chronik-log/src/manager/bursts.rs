@@ -11,7 +11,8 @@ use super::burst_policy::{BurstPolicy, Observed, Step};
 use crate::error::FileError;
 use crate::log::{PartitionLog, Shared};
 
-/// The most bytes in one writeback call, and the most calls in one step. Other background work waits behind them.
+/// The maximum bytes in one writeback call, and the maximum calls in one step. Both are limited because other
+/// background work waits behind these calls.
 const RANGE_BYTES_MAX: u64 = 4 << 20;
 const RANGES_MAX: usize = 32;
 
@@ -66,8 +67,8 @@ fn publish(shared: &Shared, policy: &BurstPolicy) {
 /// Writes back up to `bytes`, one log after another, and returns the bytes written. `pass` holds the logs that remain
 /// in this round.
 async fn write_back(shared: &Shared, pass: &mut Vec<Arc<PartitionLog>>, bytes: u64) -> u64 {
-    // Linux reports a write error only once, so a concurrent checkpoint could succeed although one of these calls has
-    // failed.
+    // Exclude checkpoints during the writeback. Linux reports a write error only once, so a concurrent checkpoint's
+    // sync could succeed although one of these calls has failed.
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let mut writes = Vec::new();
     let mut written = 0;

@@ -4,8 +4,8 @@
 //! commits them in the journal: it moves the recovery point past the appends, so they are durable once that record is.
 //! Other logs keep committing through the journal meanwhile.
 //!
-//! A log's operations stay in order: while a log has parked appends, the writer holds none of its operations. Appends
-//! that a checkpoint does not cover go back to the journal, so none waits for ever.
+//! A log's operations stay in order: while a log has parked appends, none of its operations is queued in the journal
+//! writer. Parked appends that a checkpoint does not cover go back to the journal, so no append waits for ever.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,7 +42,9 @@ pub(super) struct Bypass {
 }
 
 impl Bypass {
-    /// Passes new entries on to `held`, except for appends that must stay behind parked ones.
+    /// Adds new entries to `held`, the journal writer's queue. If a log has parked appends, its new appends are parked
+    /// behind them. Any other operation on such a log, except a state record, first returns all parked appends to
+    /// `held`.
     pub(super) fn route(&mut self, entries: Vec<Entry>, held: &mut VecDeque<Entry>) {
         for entry in entries {
             match (self.logs.get_mut(&entry.log.id()), &entry.record) {
@@ -94,8 +96,8 @@ impl Bypass {
             return;
         }
         self.logs.retain(|_, parked| {
-            // A log stays on this path down to half the threshold, so that a steady load does not alternate between the
-            // paths.
+            // A log keeps bypassing the journal as long as it has at least half the threshold in parked bytes. This
+            // hysteresis keeps a steady load from alternating between the two paths.
             let stays = parked.appends[0].operation > parked.tried
                 && bytes_of(&parked.appends) >= bytes_min / 2;
             if !stays {
@@ -103,8 +105,8 @@ impl Bypass {
             }
             stays
         });
-        // The appends return to the journal if another checkpoint runs, which may take long, or if the journal's last
-        // space is needed for the checkpoint that frees a file.
+        // Return the appends to the journal if another checkpoint is running, because it may take long. Do the same if
+        // the journal has no next file, because its remaining space is needed for the checkpoint that frees one.
         match alone.ok().filter(|_| shared.journal.files.has_next()) {
             Some(alone) if !self.logs.is_empty() => self.start_checkpoint(shared, alone),
             Some(_) | None => self.release_all(held),
@@ -198,7 +200,8 @@ impl Bypass {
         waited.or_else(|| self.stalls_at().filter(|_| has_others()))
     }
 
-    /// When the logs that wait behind the running checkpoint return to the journal.
+    /// The time at which the appends that were parked after the running checkpoint began stop waiting for it, and
+    /// return to the journal.
     fn stalls_at(&self) -> Option<Instant> {
         self.checkpoint
             .as_ref()
@@ -231,7 +234,7 @@ pub(super) fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 
         .sum()
 }
 
-/// The bytes of the logs that have at least `bytes_min` among the entries.
+/// The total size of the entries of those logs whose entries add up to at least `bytes_min`.
 pub(super) fn large_bytes(entries: &[Entry], bytes_min: u64) -> u64 {
     let mut bytes: BTreeMap<LogId, u64> = BTreeMap::new();
     for entry in entries {

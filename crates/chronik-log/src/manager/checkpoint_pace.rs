@@ -8,9 +8,11 @@ use std::time::Duration;
 
 /// The most logs that are synced in one step. They share one commit of the filesystem's journal.
 pub(super) const STEP_LOGS_MAX: u64 = 16;
-/// A very short checkpoint interval has smaller steps, with one log for each this many bytes of the interval.
+/// A step syncs at most one log per this many bytes of the checkpoint interval, so a very short interval has smaller
+/// steps.
 const INTERVAL_BYTES_PER_LOG: u64 = 64 << 10;
-/// The time between two steps, and the duration of the whole checkpoint, under a light load.
+/// The longest pause between two steps, and the longest duration of the whole checkpoint. These limits set the pace
+/// under a light load.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 const DURATION_MAX: Duration = Duration::from_secs(10);
 

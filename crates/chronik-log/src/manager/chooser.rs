@@ -6,11 +6,11 @@
 //!    ▲◄─ no faster than the journal was, no longer saturated, or after ten minutes ─┘
 //! ```
 //!
-//! The journal needs one sync for all logs, but writes each byte twice. Which path is faster depends on the device's
-//! limits and on the clients' bytes in flight, so both paths are measured. The choice sets the size from which a log's
-//! appends [bypass](super::bypass) the journal, and lets their sync wait for more appends. No durability guarantee
-//! depends on the choice. In a burst, everything goes to the journal until the device is saturated. A small commit may
-//! first wait for more appends (`gather`).
+//! The journal needs one sync for all logs, but each byte is written twice: to the journal and to its segment. Which
+//! path is faster depends on the device's limits and on the clients' bytes in flight, so both paths are measured. While
+//! segments are chosen, smaller appends [bypass](super::bypass) the journal, and their sync may wait for more appends.
+//! No durability guarantee depends on the choice. In a burst, everything goes to the journal until the device is
+//! saturated. A small commit may first wait for more appends (see the `gather` module).
 
 mod gather;
 
@@ -28,20 +28,24 @@ const PERIOD_COMMITS_MIN: u64 = 3;
 const GAP: Duration = Duration::from_millis(100);
 /// Each new period multiplies the weight of the earlier ones by this.
 const DECAY: f64 = 0.875;
-/// With `CommitPath::Segments`, the size from which appends bypass the journal is divided by this. At the default size,
-/// writing the last page and the filesystem's metadata then costs about half as much as a copy in the journal.
+/// While `CommitPath::Segments` is chosen, the size threshold for bypassing the journal is divided by this number. At
+/// the lowered default threshold, the overhead of a segment sync (the last page and the filesystem's metadata) is about
+/// half the cost of also writing the bytes to the journal.
 const LOWERING: u64 = 16;
-/// The rate that a trial must reach after each of its periods, as a multiple of the journal's rate.
+/// The throughput that a trial of `CommitPath::Segments` must reach after its first and second measurement period, as a
+/// multiple of the journal's throughput.
 const TRIAL: [f64; 2] = [0.8, 1.1];
 /// The pauses after consecutive failed trials, in seconds.
 const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
-/// After this long without saturation, the measurements are discarded and the next load counts as new. A period of this
-/// length is a pause or a stall.
+/// After this long without saturation, the measurements are discarded and the next load counts as new. A measurement
+/// period that lasts this long indicates a pause or a stall, and does not count as saturated.
 const FORGET: Duration = Duration::from_secs(3);
-/// The journal is measured again after this long, since other work may have slowed it.
+/// The longest time for which segments stay chosen. The journal is then measured again, because other work may have
+/// slowed it during its last measurement.
 const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(600);
-/// In a burst, the journal has made only the first of each byte's two writes, so only this percentage of its bytes
-/// counts. Because that is an estimate, the journal is measured again sooner.
+/// In a burst, only this percentage of the journaled bytes counts towards the journal's throughput, because their
+/// second write, to the segments, is deferred. Since this is an estimate, the journal is measured again sooner, after
+/// `BURST_SEGMENTS_PHASE_MAX`.
 const BURST_PERCENT: u64 = 60;
 const BURST_SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(30);
 /// With `CommitPath::Segments`, a sync waits for more appends for at most `WAIT_MAX` in total, and at most `QUIET` for
@@ -66,7 +70,7 @@ pub(super) struct Commit {
     pub(super) commit_path: CommitPath,
     pub(super) began: Instant,
     pub(super) bytes: u64,
-    /// The bytes of the logs that contributed at least [`Chooser::bytes_min`].
+    /// The part of `bytes` that came from logs with at least [`Chooser::bytes_min`] bytes in this commit.
     pub(super) large_bytes: u64,
     /// The bytes that were pending when the commit ended, including its own.
     pub(super) pending_bytes: u64,
@@ -209,8 +213,8 @@ impl Chooser {
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
         let Some(began) = period.began else {
-            // This commit is not measured, because the first commit of segments also writes what the journal's commits
-            // have left in the page cache.
+            // Start the measurement period after this commit, without counting it. The first sync of segments would
+            // distort the result, because it also writes what earlier journal commits have left in the page cache.
             let is_overdue = self.load.is_some_and(|load| now >= load.last_seen + FORGET);
             period.began = (is_chosen || is_overdue).then_some(now);
             return;
@@ -233,8 +237,8 @@ impl Chooser {
         }
     }
 
-    /// Chooses the path after a period. The device counts as saturated if the average pending bytes would let one log
-    /// bypass the journal.
+    /// Chooses the path at the end of a measurement period. The device counts as saturated if the average pending bytes
+    /// reach the threshold for bypassing the journal.
     fn choose_path(&mut self, now: Instant, period: Period, time: Duration) {
         let is_full = |bytes: u64| period.waiting >= bytes as f64 * time.as_secs_f64();
         let is_saturated = time < FORGET

@@ -2,7 +2,7 @@
 //!
 //! The cleaner is woken by a closed segment, a finished checkpoint or changed settings. A single timer runs only while
 //! dirty data is held back (by its age, the recovery point, a high watermark or a full disk) or tombstones wait for
-//! their delete horizon. Any other idle log costs nothing. Clients have priority, so the cleaner slows down while
+//! their delete horizon. Otherwise idle logs cause no work. Clients have priority, so the cleaner slows down while
 //! commits are slow, and waits while the journal has no space.
 
 use std::sync::Arc;
@@ -66,7 +66,8 @@ async fn round(
         let is_new = |log: &&Arc<PartitionLog>| !failed.iter().any(|old| Arc::ptr_eq(old, log));
         let Some(log) = found.dirty.iter().find(is_new) else {
             if timed && found.wants_checkpoint {
-                // Nothing else would advance the recovery point of a log with few writes.
+                // Request a checkpoint, because compaction stays below the recovery point, and nothing else would
+                // advance that point for a log with few writes.
                 shared.housekeeper.request_checkpoint();
             }
             return !found.waiting.is_empty() || !failed.is_empty();

@@ -50,7 +50,8 @@ impl LogManager {
         }
     }
 
-    /// Returns the journal file that is being written if it was removed, so that the next start would not find it.
+    /// Returns the path of the current journal file if that file has been deleted from the disk. The next start would
+    /// not find its records.
     #[must_use]
     pub fn removed_journal_file(&self) -> Option<PathBuf> {
         self.shared.journal.files.removed_file()

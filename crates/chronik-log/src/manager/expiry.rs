@@ -1,8 +1,8 @@
 //! Expires the idle producers of all logs, and keeps their state within its memory budget.
 //!
-//! No producer is rejected. While the state exceeds the budget, the expiration of the logs with a large producer state
-//! is halved repeatedly, but not below [`EXPIRATION_MS_MIN`]. Only on those logs can a retry within
-//! `producer.id.expiration.ms` be stored twice (I7).
+//! Producers are never rejected for lack of memory. Instead, while the state exceeds the budget, the expiration time of
+//! the logs with a large producer state is halved repeatedly, but not below [`EXPIRATION_MS_MIN`]. On those logs only,
+//! a batch that is retried within `producer.id.expiration.ms` can then be stored twice (I7).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use chronik_io::task::blocking;
 use super::LogManager;
 use crate::log::PartitionLog;
 
-/// Thirty times the default of `delivery.timeout.ms`.
+/// The shortest expiration under memory pressure: thirty times the default of `delivery.timeout.ms`.
 const EXPIRATION_MS_MIN: u64 = 3_600_000;
-/// The logs that are checked in one call of the thread pool.
+/// The number of logs that one job on the blocking thread pool checks.
 const LOGS_PER_STEP: usize = 256;
 
 impl LogManager {

@@ -18,7 +18,7 @@ impl PartitionLog {
             return Err(LogError::Closed);
         }
         let end = self.offsets().log_end;
-        // A checkpoint skips a log whose creation the journal has not written yet.
+        // Flush the journal first, because a checkpoint skips a log whose creation record is not written yet.
         self.shared().journal.queue.flush().await;
         self.shared()
             .housekeeper
@@ -27,8 +27,8 @@ impl PartitionLog {
             .push(Arc::clone(self));
         let (sender, done) = oneshot::channel();
         let shared = Arc::clone(self.shared());
-        // The checkpoint runs on its own task, because the files that it has taken must be synced even if the caller is
-        // cancelled.
+        // The checkpoint runs on its own task so that cancelling the caller cannot interrupt it. Once it has marked
+        // files as clean, it must sync them.
         spawn_owner(&self.shared().env.exit, "log flush", async move {
             checkpoint_requested(&shared).await;
             let _ = sender.send(());

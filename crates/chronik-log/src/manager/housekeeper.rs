@@ -57,8 +57,8 @@ pub(super) async fn run(
         };
         let again = tokio::select! {
             biased;
-            // This is checked first, because a closed manager must begin no work in a directory that may have been
-            // opened again.
+            // Check for closing first. A closed manager must not begin new work, because another manager may have
+            // opened the directory since.
             _ = closed.wait_for(|closed| *closed) => return,
             () = again => true,
             () = shared.housekeeper.woken() => false,
@@ -68,7 +68,8 @@ pub(super) async fn run(
         shared.housekeeper.set_busy(false);
         if let Err(error) = result {
             if error.is_full() {
-                // No acknowledgement depends on this work yet, so journal files and indexes are retried later.
+                // A full disk is not fatal here, because no acknowledgement depends on this work yet. Preparing journal
+                // files and writing indexes are retried later.
                 tracing::warn!(event = "housekeeping_put_off", %error, "log housekeeping failed; retrying later");
                 shared.housekeeper.put_off();
                 continue;
@@ -84,14 +85,15 @@ pub(super) async fn run(
 
 async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(), FileError> {
     match prepare_journal_files(shared).await {
-        // A checkpoint may free a file instead.
+        // Continue on a full disk, because a checkpoint may free an existing journal file for reuse.
         Err(error) if error.is_full() => {
             tracing::warn!(event = "journal_file_missing", %error, "cannot preallocate the next journal file");
         }
         done => done?,
     }
     let due = shared.is_checkpoint_due();
-    // Each flag is read before any is tested, because reading a flag also clears it.
+    // Take these flags before the conditions below, because taking a flag also clears it, and short-circuit evaluation
+    // would skip that.
     let is_requested = shared.housekeeper.take_request();
     let is_retried = again && shared.housekeeper.take_put_off();
     if shared.housekeeper.take_urgent() || shared.journal.files.wants_checkpoint() || is_retried {
@@ -137,8 +139,8 @@ async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), Fil
     Ok(())
 }
 
-/// Runs [`checkpoint`] on its own task, because the files that it has taken must be synced even if the caller is
-/// cancelled.
+/// Runs [`checkpoint`] on its own task, so that cancelling the caller cannot interrupt it. Once it has marked files as
+/// clean, it must sync them.
 pub(super) async fn checkpoint_detached(
     shared: &Arc<Shared>,
     scope: Scope,
@@ -223,7 +225,8 @@ async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
     }
 }
 
-/// Whether something needs the housekeeper, or the journal files that its checkpoint frees.
+/// Whether other work is waiting for the housekeeper, or for the journal files that its checkpoint frees. The
+/// housekeeper then stops pacing itself.
 fn is_awaited(shared: &Shared) -> bool {
     let files = &shared.journal.files;
     files.is_writer_blocked()
@@ -268,7 +271,7 @@ async fn end_checkpoint(shared: &Shared, mut needed_from: u64) -> Result<(), Fil
 pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let mut requested = std::mem::take(&mut *shared.housekeeper.flush_requests.lock());
-    // A second checkpoint of a log in the same part would rename its epoch file twice.
+    // Remove duplicate requests, because checkpointing a log twice in one group would rename its epoch file twice.
     requested.sort_by_key(|log| log.id());
     requested.dedup_by(|a, b| Arc::ptr_eq(a, b));
     checkpoint_logs(shared, &requested, Scope::Everything).await;
@@ -330,8 +333,8 @@ async fn checkpoint_some(
         let log = &work.log;
         let wait = log.finish_checkpoint(work);
         if wait.is_none() && !log.is_deleted() {
-            // The log changed during the checkpoint, so another one may be needed: the log may hold up a file that the
-            // journal waits for.
+            // The log changed during the checkpoint, so wake the housekeeper for another one. The log's operations may
+            // still occupy a journal file that the writer needs.
             shared.housekeeper.wake();
         }
         waits.extend(wait);

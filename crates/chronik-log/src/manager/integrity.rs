@@ -61,8 +61,8 @@ impl LogManager {
         self.shared.integrity.scrub_requested.notified().await;
     }
 
-    /// Makes compacted logs record their gaps in `segment-gaps` from now on. After that, no older release that would
-    /// leave those files outdated may open the directory.
+    /// Makes compacted logs record their gaps in `segment-gaps` from now on. Older releases must not open the directory
+    /// afterwards, because they would not keep those files up to date.
     pub fn enable_gap_files(&self) {
         self.shared
             .integrity
@@ -70,8 +70,8 @@ impl LogManager {
             .store(true, Ordering::Relaxed);
     }
 
-    /// From now on, treats the gaps of a compacted log without `segment-gaps` as corrupt ranges. An earlier start has
-    /// written that file for the logs of older releases.
+    /// From now on, treats the gaps of a compacted log without `segment-gaps` as corrupt ranges. This is safe once an
+    /// earlier start has written that file for the logs that older releases created.
     pub fn require_gap_files(&self) {
         self.shared
             .integrity

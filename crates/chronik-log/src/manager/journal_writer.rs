@@ -11,9 +11,9 @@
 //! `apply`, after their record is durable. A failed write or sync ends the process.
 //!
 //! The end of the last free file is reserved for checkpoint records, because only they can free another file. An append
-//! that fits into no file is not journaled. It is durable once a checkpoint has synced its segment, so a batch of any
-//! size needs no extra space. Large appends take that path on purpose (`bypass`). `chooser` sets the size for that, and
-//! may let a small commit wait for more appends.
+//! that fits into no file is not journaled. It becomes durable once a checkpoint has synced its segment, so a batch of
+//! any size needs no extra journal space. Large appends are sent this way deliberately (see the `bypass` module). The
+//! `chooser` module sets the size threshold for that, and may let a small commit wait for more appends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(super) struct Writer {
     mark_file: Arc<MarkFile>,
     /// Frames with a lower sequence number are durable.
     durable_frames: u64,
-    /// Whether no later frame records the last commit as durable yet.
+    /// Whether the last commit still needs a later frame that records it as durable; see [`Self::cover`].
     needs_cover: bool,
     /// Every partition whose creation is in the journal.
     logs: BTreeMap<LogId, Arc<PartitionLog>>,
@@ -75,7 +75,7 @@ pub(super) struct Writer {
 enum Switch {
     /// A free file in which a record of this size fits.
     ForRecord(usize),
-    /// The spare file or a new one, because no checkpoint can free a file until the writer has switched.
+    /// The spare file or a newly created file. Used when no checkpoint can free a file until the writer has switched.
     LastResort,
 }
 
@@ -202,7 +202,7 @@ impl Writer {
     /// Writes all held entries, in several commits if they span files.
     async fn write_held(&mut self) -> Result<(), FileError> {
         let mut blocked = None;
-        // Whether the housekeeper was woken since anything changed.
+        // Whether the housekeeper has been woken since the writer last made progress.
         let mut has_woken = false;
         while let Some(front) = self.held.front().map(|entry| entry.index) {
             if !self.advance().await? {
@@ -224,7 +224,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes one step with the held entries; false if none is possible.
+    /// Takes one step towards making the held entries durable. Returns false if the writer is blocked for lack of
+    /// journal space.
     async fn advance(&mut self) -> Result<bool, FileError> {
         if self.complete_checkpointed()? {
             return Ok(true);
@@ -323,7 +324,7 @@ impl Writer {
 
     /// Takes the held entries from the front that still fit into the current file.
     fn choose(&mut self) -> Vec<Entry> {
-        // One block is reserved for the frame of `cover`.
+        // If a next file is available, reserve only one block, for the empty frame that `cover` writes.
         let reserve = if self.shared.journal.files.has_next() {
             FRAME_ALIGN
         } else {
@@ -385,8 +386,9 @@ impl Writer {
         self.complete(bypassed)
     }
 
-    /// Waits for the descriptors that truncations and resets need, and holds them until those operations are applied.
-    /// The operations cannot be postponed once their records are durable.
+    /// Reserves the file descriptors that the truncations and resets among `entries` will need, waiting if none is
+    /// free. This happens before the commit, because those operations cannot be postponed once their records are
+    /// durable.
     async fn reserve_descriptors(&self, entries: &[Entry]) -> Vec<Arc<dyn File>> {
         /// The descriptors that a truncation opens temporarily, in addition to the segment that it leaves open.
         const TRANSIENT: usize = 4;
@@ -517,8 +519,8 @@ impl Writer {
         /// The largest record that is not an append.
         const SMALL_RECORD_BYTES: usize = 512;
         self.forget_deleted();
-        // A partition that was created again must get no delete record, because its new operations may be in older
-        // files.
+        // Repeat the delete records in the new file, except for a partition that was created again. A delete record
+        // would cancel that partition's new operations, which may be in older files.
         let mut catalog = Vec::new();
         let deleting = self.deleting.values();
         for (id, name) in deleting.filter(|(id, _)| !self.logs.contains_key(id)) {
@@ -576,8 +578,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Writes and syncs frames at the current position. Their first `before` bytes, such as a file header, go in front
-    /// of that position.
+    /// Writes and syncs frames at the current position. The first `before` bytes of the buffer, such as a file header,
+    /// are written in front of that position.
     async fn write(&mut self, mut frames: Frames, before: u64) -> Result<(), FileError> {
         frames.close_frame(false);
         let next_sequence = frames.next_sequence();

@@ -1,13 +1,13 @@
 //! Recovers the logs of a stopped data directory, and starts a fresh journal file.
 //!
-//! Everything that is kept is written again: the segments' tails from the journal into the page cache, and the
-//! journal's own tail into a new file. The new file's header is written only after the file is synced. That header is
-//! the single durable marker that supersedes the old files, so after an earlier crash, recovery starts over from them.
-//! Upholds invariants I1 and I13.
+//! Everything that is kept is written again: the segments' tails are replayed from the journal into the page cache, and
+//! the journal's surviving operations are copied into a new file. The new file's header is written only after the file
+//! is synced. That header is the commit point at which the new file supersedes the old ones. If a crash comes before
+//! it, the next recovery starts over from the old files. Upholds invariants I1 and I13.
 //!
-//! If the disk has no space for a new file, recovery takes a second path, which needs none: the logs are synced as in a
-//! checkpoint, and only their states are written, to an unused journal file. It also takes that path if there is more
-//! than two checkpoints' worth to redo, as after a burst, because copying that would double the startup time.
+//! If the disk has no space for a new file, recovery does not copy the operations. Instead it syncs the logs as in a
+//! checkpoint, and writes only their state records, to an unused journal file. It also skips the copy if there is more
+//! than two checkpoints' worth to replay, as after a burst, because copying that would double the startup time.
 
 mod damage;
 
@@ -159,7 +159,7 @@ fn list_directories(shared: &Shared) {
     }
 }
 
-/// Syncs what was redone, so that the logs' states cover all operations.
+/// Syncs the replayed operations in the logs' own files, so that the new journal needs only the logs' state records.
 async fn checkpoint(shared: &Shared, logs: &[Arc<PartitionLog>]) -> Result<(), FileError> {
     for logs in housekeeper::in_parts(shared, logs) {
         let mut works = Vec::new();
@@ -372,7 +372,8 @@ fn prepare_fresh_file(
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
     let is_copied = !shared.options.salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
     let bytes = new_file_bytes(shared, found, scanned.deleted.len(), is_copied);
-    // The segments may need space too, because a power cut may have lost the records that are redone.
+    // Require space for the replayed records in the segments as well as for the new file, because a power cut may have
+    // removed those records from the segments.
     let left = shared.options.cleaner_free_bytes_min;
     let needed = bytes + bytes.max(redone_bytes);
     let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
@@ -471,8 +472,9 @@ fn recover_logs(
     })
 }
 
-/// Returns a journal file for the states alone, on a disk without space for a new file. Unused files are truncated to
-/// the size of a spare, which also frees some space for the logs.
+/// Returns a journal file that is large enough for the logs' state records, for use when the disk has no space for a
+/// full new file. Unused journal files are truncated to the size of a spare file, which also frees some space for the
+/// logs.
 fn reuse_file(
     shared: &Shared,
     scanned: &mut Scanned,
@@ -500,7 +502,8 @@ fn reuse_file(
         file.clear()?;
         return Ok(file);
     }
-    // A new file is the last resort, because an earlier release kept no spare.
+    // As a last resort, try to create a small file. An unused file may be missing because earlier releases kept no
+    // spare.
     JournalFile::prepare(&*shared.env.disk, &shared.layout.journal(), slot, needed)
 }
 
@@ -595,7 +598,8 @@ fn new_file_bytes(shared: &Shared, found: &[PlannedLog], deleted: usize, is_copi
 /// The new journal file while it is being filled.
 struct FreshFile {
     position: Position,
-    /// Whether the operations that no checkpoint covers are written to it; else only states are.
+    /// Whether the operations that no checkpoint covers are copied into this file. Otherwise it gets only state
+    /// records.
     keeps_operations: bool,
     frames: Option<Frames>,
     frame_max: usize,
@@ -689,7 +693,8 @@ fn retire(shared: &Shared, old: OldFiles) -> Result<Retired, FileError> {
             && file.bytes.is_multiple_of(FRAME_ALIGN)
             && !file.has_corrupt_header()
         {
-            // A file with a header needs no rewrite, because a header is written only after the whole file was synced.
+            // Rewrite the end of a file without a header, because its preallocation may not be durable. A file with a
+            // header needs no rewrite, because a header is written only after the whole file was synced.
             if !matches!(file.header(), Ok(Some(_)))
                 && unless_out_of_space(file.rewrite_end())?.is_some()
             {
@@ -713,7 +718,8 @@ fn delete_directories(
 ) -> Result<BTreeMap<String, (LogId, TopicName)>, FileError> {
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
-    // The leftovers are listed first, because each rename below queues its own directory.
+    // Queue the leftovers of earlier deletions before renaming any directory. Each rename below queues its own
+    // directory, which would otherwise be queued twice.
     for entry in disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?

@@ -1,9 +1,9 @@
 //! The remover: deletes the files and directories of deleted segments and partitions.
 //!
-//! The remover has its own task and its own rate limit, far above a node's write throughput, because compaction may be
-//! slow but freeing space must not be. While commits are slow, it backs off between segments or partitions. A file that
-//! cannot be removed is logged and left for the next start. Deletions that are pending when the manager closes are left
-//! for the next start too.
+//! The remover has its own task and its own rate limit, which is far above a node's write throughput. It does not share
+//! compaction's limit, because freeing space must stay fast even if compaction is slow. While commits are slow, the
+//! remover backs off between segments or partitions. A file that cannot be removed is logged and left for the next
+//! start. Deletions that are pending when the manager closes are left for the next start too.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -111,7 +111,8 @@ impl Remover {
         let file = match open_if_exists(&**disk, path, OpenMode::ReadWrite) {
             Ok(Some(file)) => file,
             Ok(None) => return Ok(()),
-            // Another user's file can be removed, but not truncated.
+            // If the file cannot be opened for writing, remove it at once. A file of another user, for example, can be
+            // removed but not truncated.
             Err(_) => {
                 return remove_obsolete(&**disk, path)
                     .map_err(|e| FileError::new("remove", path, e));
@@ -137,8 +138,8 @@ impl Remover {
         let failed = |e| FileError::new("truncate", path, e);
         let mut len = file.len().map_err(failed)?;
         while len > step {
-            // The length is rounded to whole steps, because a truncation inside a page or a folio zeroes the rest of
-            // it, which a socket may still have to send.
+            // Truncate only at multiples of the step size. A truncation inside a page or a folio zeroes the rest of it,
+            // and a socket may still have to send those bytes.
             len = (len - 1) / step * step;
             file.set_len(len).map_err(failed)?;
             let clock = &self.shared.env.clock;

@@ -31,7 +31,8 @@ pub(super) struct Input {
     pub(super) clean: Vec<Source>,
     pub(super) dirty: Vec<Source>,
     pub(super) aborted: Aborted,
-    /// The memory limit of the key map. The bitmap of the dirty part takes at most a quarter as much.
+    /// The memory limit of the key map. The bitmap of superseded dirty records may use up to a quarter of this limit in
+    /// addition.
     pub(super) bytes_max: usize,
     /// The estimated number of clean records. With more than one round, each of them needs a bit of memory.
     pub(super) clean_records: u64,
@@ -52,9 +53,9 @@ pub(super) struct Build {
 /// How a step ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
-    /// This many bytes were read, and the scan continues.
+    /// The scan continues. Holds the number of bytes that this step read.
     More(u64),
-    /// The keys did not fit into the map, and about this many more rounds follow.
+    /// The keys did not fit into the map, so more rounds follow. Holds their estimated number.
     Rounds(u64),
     Done,
 }
@@ -113,13 +114,13 @@ impl Build {
         true
     }
 
-    /// Drops shards until the key map is within its limit, which one batch may exceed. Returns false if the run must
-    /// end here.
+    /// Drops shards until the key map is within its memory limit. The next batch can then exceed the limit again.
+    /// Returns false if the dirty part must be cut short here.
     fn shrink_key_map(&mut self, records: usize) -> bool {
         let keys = &mut self.superseded.keys;
         let bytes_max = self.input.bytes_max;
-        // Only the first round has to keep several shards. Later rounds may have somewhat more keys, and should still
-        // get as far as the first.
+        // The first round keeps enough shards to limit the number of rounds. Later rounds may drop all but one shard,
+        // because their shards can hold somewhat more keys and they should still scan as far as the first round did.
         let shards_min = if self.input.clean_records / 8 > bytes_max as u64 {
             SHARDS
         } else if keys.shards().start == 0 {

@@ -56,8 +56,9 @@ pub(super) struct Filter {
     pub(super) upto: Offset,
     pub(super) aborted: Aborted,
     pub(super) last_batches: LastBatches,
-    /// The start offsets of the leader epochs. A follower learns them from the batches alone, and needs them once it
-    /// leads, to find where other replicas diverge.
+    /// The start offsets of the leader epochs. The batches at these offsets are never dropped, because a follower
+    /// learns the epochs only from batches. Once it becomes leader, it needs the epochs to find where other replicas
+    /// diverge.
     pub(super) epoch_starts: BTreeSet<Offset>,
     /// Wall clock, in ms.
     pub(super) now: i64,
@@ -149,8 +150,8 @@ impl Filter {
             })?;
             Ok((bytes, dropped, tombstone))
         });
-        // The batch's checksum is valid, so either an earlier release stored it unvalidated, or reading it needs more
-        // memory than this node has. The batch is kept unchanged, and only its own keys are not compacted.
+        // Keep an unreadable batch unchanged, which leaves only its own keys uncompacted. Its checksum is valid, so
+        // either an earlier release stored it without validation, or reading it needs more memory than this node has.
         let Ok((bytes, dropped, tombstone)) = read else {
             return Ok(Verdict::Keep);
         };
@@ -195,7 +196,8 @@ impl Filter {
         record.offset >= self.upto.get() || (in_time && record.key.is_some_and(is_last))
     }
 
-    /// Rewrites a batch of `decompressed_bytes` with the records for which `keep` holds.
+    /// Rewrites a batch so that it contains only the records that `keep` accepts. `decompressed_bytes` is the batch's
+    /// decompressed size.
     fn retain(
         &self,
         batch: &Bytes,
@@ -242,7 +244,8 @@ impl Filter {
     }
 }
 
-/// Whether a batch that follows `previous_end` shows that compaction has removed records.
+/// Whether compaction has changed this batch or the range before it: offsets are missing since `previous_end`, or the
+/// batch has a delete horizon.
 pub(in crate::log) fn shows_compaction(header: &Header, previous_end: Offset) -> bool {
     let offsets = header.next_offset().get() - previous_end.get();
     offsets != i64::from(header.count) || delete_horizon(header).is_some()

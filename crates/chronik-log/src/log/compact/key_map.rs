@@ -144,8 +144,8 @@ impl KeyMap {
         (known != record).then(|| known.min(record))
     }
 
-    /// Loads the first slot of each key into the processor's cache. These memory loads overlap, unlike the loads in
-    /// [`Self::put`].
+    /// Loads the first slot of each key into the CPU cache. The CPU can run these loads in parallel, whereas
+    /// [`Self::put`] would wait for each one in turn.
     pub(super) fn prefetch(&self, keys: impl Iterator<Item = HashedKey>) {
         let slots = keys.filter_map(|key| {
             let shard = &self.shards[key.shard];

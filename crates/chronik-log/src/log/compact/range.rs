@@ -8,7 +8,8 @@
 
 use chronik_types::Offset;
 
-/// The most segments that are merged into one. The limit exists because they are renamed under the log's lock.
+/// The maximum number of segments that are merged into one. It is limited because their files are renamed while the
+/// log's lock is held.
 const GROUP_SEGMENTS_MAX: usize = 64;
 /// The largest size of a log file, because Kafka's offset index stores positions as i32.
 const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;
@@ -20,7 +21,7 @@ pub(super) struct ClosedSegment {
     /// Where the next segment begins.
     pub(super) next: Offset,
     pub(super) bytes: u64,
-    /// Bytes of its larger index.
+    /// The size in bytes of the larger of the segment's two indexes.
     pub(super) index_bytes: u64,
     /// The greatest timestamp, in ms.
     pub(super) newest: Option<i64>,
@@ -39,8 +40,9 @@ pub(super) struct Limits {
     pub(super) stable: Offset,
     /// Wall clock, in ms.
     pub(super) now: i64,
-    /// The bytes of markers in the clean part that a pass would remove. They count as dirty in the ratio, because
-    /// otherwise each pass would raise the amount of new data that the next one waits for.
+    /// The bytes of expired transaction markers in the clean part, which a pass would remove. They count as dirty in
+    /// the dirty ratio. If they counted as clean, they would accumulate, and each pass would need more new data to
+    /// start than the one before.
     pub(super) expired_bytes: u64,
     pub(super) dirty_millionths_min: u32,
     pub(super) lag_ms_min: u64,
@@ -84,8 +86,8 @@ pub(super) enum Decision {
     Nothing,
 }
 
-/// Measures the closed segments up to the first that may not be cleaned yet, or all of them with
-/// `held_back_too`.
+/// Measures the clean and dirty bytes of the closed segments. Stops at the first segment that may not be compacted yet,
+/// unless `held_back_too` is set.
 pub(super) fn measure(
     segments: &[ClosedSegment],
     limits: &Limits,

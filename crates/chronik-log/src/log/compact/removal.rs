@@ -1,8 +1,9 @@
 //! Which tombstones and transaction markers compaction may remove (decision 0032).
 //!
-//! Every replica has compacted its log below the *removal offset*. So no replica still has a value or an aborted record
-//! to which a tombstone or marker below that offset applies. The partition's leader decides the offset. Before a pass
-//! relies on it, it is made durable in the file `removal-offset`:
+//! The *removal offset* is an offset below which every replica has compacted its log. A tombstone or marker below it
+//! can be removed, because no replica still has the value that the tombstone deletes or the records that the marker
+//! aborts. The partition's leader decides the offset. Before a pass relies on the offset, it stores the offset durably
+//! in the file `removal-offset`:
 //!
 //! ```text
 //! 0                          the format's version
@@ -40,11 +41,11 @@ pub enum ReplicaStanding {
     Behind,
 }
 
-/// What the replicas of a partition compare before they exchange records. Offsets are exclusive.
+/// The compaction state that a leader and a follower compare before they replicate records. Offsets are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanupOffsets {
-    /// Below this offset, the log has no record left that a tombstone or marker in that range would delete or abort. It
-    /// is at least `removal`.
+    /// Below this offset, compaction has applied every tombstone and marker: the records that they delete or abort are
+    /// gone. It is at least `removal`.
     pub cleaned: Offset,
     /// Below this offset, tombstones and markers may have been removed.
     pub removal: Offset,
@@ -56,8 +57,8 @@ pub struct CleanupOffsets {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KeptTombstones {
     pub(super) first: Offset,
-    /// The latest of their delete horizons, in ms. Using the earliest could cause one rewrite of the log for each
-    /// tombstone.
+    /// The latest delete horizon of these tombstones, in ms. A pass that only removes tombstones waits for it, because
+    /// waiting for the earliest horizon could cause one rewrite of the log per tombstone.
     pub(super) horizon: i64,
 }
 
@@ -73,11 +74,12 @@ pub(super) struct KeptMarkers {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Removable {
     pub(super) tombstones_below: Offset,
-    /// `None` if the pass may not even set the delete horizon of a marker.
+    /// Markers below this offset may be removed. `None` if the pass may neither remove a marker nor set its delete
+    /// horizon.
     pub(super) markers_below: Option<Offset>,
 }
 
-/// The contents of the file.
+/// The contents of the `removal-offset` file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Record {
     offset: Offset,
@@ -89,11 +91,13 @@ struct Record {
 pub(in crate::log) struct Removal {
     current: Record,
     stored: Record,
-    /// Every record that compaction removed from this log was superseded by a record below this offset. `None` if that
-    /// is not known, because the log was recovered or has appended batches that another replica had compacted.
+    /// An upper bound (exclusive) on the offsets of the records that superseded those that compaction removed from this
+    /// log. `None` if the bound is unknown, because the log was recovered or has appended batches that another replica
+    /// had compacted.
     superseding_end: Option<Offset>,
-    /// The value of `superseding_end` at the last pass that set delete horizons of markers. Until every replica has
-    /// compacted that far, a replica may still have data of those transactions, and so needs their markers.
+    /// The value that `superseding_end` had in the last pass that set delete horizons of markers. Those markers are
+    /// kept until every replica has compacted up to this offset, because until then a replica may still have data of
+    /// their transactions.
     markers_end: Option<Offset>,
     /// The markers that the last pass kept.
     pub(super) kept_markers: KeptMarkers,
@@ -140,7 +144,7 @@ impl PartitionLog {
         has_moved
     }
 
-    /// Sets the removal offset durably. An empty log adopts the removal offset of the log that it is about to
+    /// Sets the removal offset durably. Used by an empty log to adopt the removal offset of the log that it is about to
     /// replicate.
     pub async fn set_removal_offset(&self, offset: Offset) -> Result<(), LogError> {
         let _alone = self.rewriting.lock().await;
@@ -153,7 +157,8 @@ impl PartitionLog {
             let owner = open_if_exists(disk, &self.dir.join(OWNER_FILE), OpenMode::ReadWrite)?;
             (Record { offset, kept }, owner)
         };
-        // The owner file is synced first, because recovery ignores a directory that does not name its topic.
+        // Sync the owner file, which names the topic, before writing the removal offset. Recovery ignores a directory
+        // without that file.
         if let Some(owner) = owner
             && let Err(e) = owner.sync().await
         {
@@ -188,7 +193,7 @@ impl PartitionLog {
     /// Writes the file durably. The caller holds `rewriting`.
     async fn write_removal(&self, record: Record) -> Result<(), CleanError> {
         let disk = &self.shared.env.disk;
-        // If the log was deleted, its directory may already belong to another topic.
+        // Stop if the log was deleted, because its directory may already belong to another topic.
         let check = |state: &State| match state.gate {
             Gate::Deleted | Gate::Offline => Err(CleanError::Changed),
             Gate::Open | Gate::Busy => Ok(()),
@@ -227,8 +232,8 @@ impl PartitionLog {
             removal.current = record;
             removal.stored = record;
         } else {
-            // The cleaner offset is the safe fallback: too high a removal offset only causes a needless rebuild, while
-            // too low a one would hide that a rebuild is needed.
+            // Fall back to the cleaner offset, which errs on the high side. A removal offset that is too high only
+            // causes a needless rebuild of a replica, whereas one that is too low would hide the need for a rebuild.
             removal.current.offset = state.cleaned;
             tracing::warn!(
                 event = "removal_offset_ignored",
@@ -270,7 +275,8 @@ impl State {
         let Some(kept) = kept.filter(|kept| kept.first < end && self.log_start < end) else {
             return Expiry::Never;
         };
-        // A pass must end at a segment boundary, and needs the outcomes of all transactions below that boundary.
+        // The pass can run only if it can end at a segment boundary, and if the outcomes of all transactions below that
+        // boundary are known.
         let has_end = dirty.dirty_bytes > 0 || segments.iter().any(|s| s.next == self.cleaned);
         if kept.horizon <= limits.now && has_end && self.cleaned <= limits.stable {
             Expiry::Now
@@ -286,8 +292,8 @@ impl State {
             (ReplicaStanding::Sole, _) => Some(offset),
             (ReplicaStanding::CaughtUp, None) => Some(Offset::ZERO),
             (ReplicaStanding::CaughtUp, Some(end)) => (end <= offset).then_some(end),
-            // A marker that this log has replicated may belong to data that was superseded by records that the log
-            // still lacks.
+            // A replica that is behind leaves all markers alone. A transaction's data may be missing here only because
+            // another replica compacted it away, in favour of newer records that this log does not have yet.
             (ReplicaStanding::Behind, _) => None,
         }
     }
@@ -301,14 +307,16 @@ impl State {
         }
     }
 
-    /// Decides what may be removed by a pass that begins now and reads keys at most up to `end`.
+    /// Decides which tombstones and markers may be removed by a pass that begins now. The pass reads keys at most up to
+    /// `end`.
     pub(super) fn plan_removal(&mut self, standing: ReplicaStanding, end: Offset) -> Removable {
         let offset = self.removal_offset(standing);
         let markers_below = self.markers_below(standing);
         let removal = &mut self.cleaning.removal;
         removal.current.offset = offset;
         if markers_below.is_some() {
-            // A pass sets the horizon of a marker only if the data was missing when the pass began.
+            // Take `superseding_end` before this pass raises it. The pass sets a marker's delete horizon only if the
+            // transaction's data was already gone when the pass began.
             removal.markers_end = Some(*removal.superseding_end.get_or_insert(self.log_end));
         }
         removal.superseding_end = removal.superseding_end.map(|known| known.max(end));

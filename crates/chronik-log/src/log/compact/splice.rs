@@ -1,5 +1,5 @@
-//! Rewrites a segment with other batches in the place of a corrupt range, and swaps it in as a
-//! compaction does. Everything outside the range is copied byte for byte.
+//! Repairs a segment by rewriting it with intact batches in place of a corrupt range. The new segment is swapped in as
+//! after a compaction. Everything outside the range is copied byte for byte.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ impl PartitionLog {
         self.remove_cleaned(facts.base)?;
         let mut replacement = intact.batches.to_vec();
         if intact.next_offset < damage.offsets.end {
-            // Zeros keep the unrepaired rest of the range corrupt, so that it does not look like a gap left by
-            // compaction.
+            // Append zeros so that the unrepaired rest of the range is still detected as corrupt. Otherwise it would
+            // look like a gap left by compaction.
             replacement.extend([0; HEADER_BYTES]);
         }
         let range = damage.bytes.clone();
@@ -66,8 +66,9 @@ impl PartitionLog {
             .await?)
     }
 
-    /// Only a closed and checkpointed segment can be swapped. If necessary, this rolls the segment and requests a
-    /// checkpoint, so that a later attempt succeeds.
+    /// Prepares the rewrite of the damaged segment. Only a closed and checkpointed segment can be swapped. For any
+    /// other, this rolls the segment if necessary, requests a checkpoint and returns `Busy`, so that a later attempt
+    /// succeeds.
     fn plan_splice(
         self: &Arc<Self>,
         damage: &Damage,

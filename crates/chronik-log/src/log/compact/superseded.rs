@@ -1,7 +1,8 @@
 //! Tracks which records are superseded by a later record with the same key, with one bit per record.
 //!
-//! Records are numbered in log order, separately in the clean and the dirty part, because offsets may be sparse. Every
-//! scan of a run assigns the same numbers, because repairs wait for the cleaner's lock and a truncation aborts the run.
+//! Records are numbered in log order, separately in the clean and the dirty part. Offsets are not used as bit positions
+//! because they may be sparse. Every scan of a run assigns the same numbers, because the records cannot change in
+//! between: repairs wait for the cleaner's lock, and a truncation aborts the run.
 
 use bytes::Bytes;
 use chronik_protocol::{StoredRecord, for_each_record, read_demand};
@@ -133,7 +134,8 @@ fn for_each_key(
     first: usize,
     mut visit: impl FnMut(&[u8], usize),
 ) {
-    // The filter keeps a batch that cannot be read, so the keys visited before an error remain valid.
+    // A read error is ignored. The filter keeps an unreadable batch whole, so the keys that were visited before the
+    // error still exist in the log.
     let _ = codecs.run_blocking(read_demand(batch), |limits| {
         let mut number = first;
         for_each_record(batch, limits, |record: StoredRecord<'_>| {

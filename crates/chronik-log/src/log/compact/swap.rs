@@ -141,7 +141,7 @@ impl PartitionLog {
         aborted: AbortedRecords,
     ) -> Result<(), FileError> {
         let mut state = self.lock();
-        // If the log was deleted, a directory of this name may already belong to another topic.
+        // Stop if the log was deleted, because a directory of this name may already belong to another topic.
         self.check_not_deleted(&state)?;
         let at = state
             .group_at(group)
@@ -239,7 +239,7 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
     let entries = disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?;
-    // Other directories, such as the filesystem's `lost+found`, are not listed.
+    // Skip other directories, such as the filesystem's `lost+found`.
     let partitions = entries.iter().filter(|entry| is_partition_dir(&entry.name));
     for dir in partitions {
         let is_dir = dir.is_dir;
@@ -247,7 +247,8 @@ pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
         let files = match disk.list(&dir) {
             // The entry is neither a directory nor a link to one.
             Err(_) if !is_dir => continue,
-            // The directory may belong to a deleted partition. For any other partition, its recovery reports the error.
+            // Skip an unreadable directory, because it may belong to a deleted partition. If the partition still
+            // exists, its recovery reports the error.
             Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => continue,
             listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
         };

@@ -10,10 +10,11 @@ use chronik_types::{Offset, ProducerId};
 use crate::batch::Header;
 use crate::transactions::AbortedTransaction;
 
-/// A pass ends with the segment in which the number of aborted transactions reaches this limit.
+/// Limits the aborted transactions that one pass tracks. The pass ends after the segment in which their number reaches
+/// this limit.
 pub(super) const ABORTED_MAX: u64 = 1 << 20;
 
-/// The first offset and the marker offset of aborted transactions, in order, by producer.
+/// The aborted transactions of each producer, in order, as pairs of first offset and marker offset.
 #[derive(Debug, Default)]
 pub(super) struct Aborted(BTreeMap<ProducerId, Vec<(Offset, Offset)>>);
 
@@ -39,7 +40,7 @@ impl Aborted {
     }
 }
 
-/// The producers with data since their last marker, in one pass over the log.
+/// The producers for which the current pass has read transactional data since their last marker.
 #[derive(Debug, Default)]
 pub(super) struct Observed(BTreeSet<ProducerId>);
 

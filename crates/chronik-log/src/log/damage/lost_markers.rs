@@ -31,10 +31,11 @@ struct Open {
     epoch: ProducerEpoch,
     first: Offset,
     last: Offset,
-    /// Whether the transaction's marker may be lost, based only on its producer's next batch.
+    /// Whether the transaction's marker may have been in a corrupt range. This is inferred only from the producer's
+    /// next batch.
     may_have_ended: bool,
-    /// Whether the producer's next batch is a marker other than a commit. After a compaction, no index shows such an
-    /// abort.
+    /// Whether the producer's next batch is a marker other than a commit. This is tracked here because, after a
+    /// compaction, the transaction index no longer lists that abort.
     precedes_abort: bool,
 }
 
@@ -48,11 +49,12 @@ pub(super) struct LostMarkers {
     interrupted: Vec<(Open, Option<Offset>)>,
 }
 
-/// A marker to write again.
+/// A transaction marker that was lost in a corrupt range and must be written again.
 #[derive(Clone, Debug)]
 pub(super) struct LostMarker {
     pub(super) marker: TransactionMarker,
-    /// If the transaction may have been committed: the offsets of its batches before the range.
+    /// Set if the outcome is unknown, so that the transaction is aborted although it may have been committed. Holds the
+    /// offsets of its batches before the corrupt range.
     pub(super) doubtful: Option<Range<Offset>>,
     /// The original offset of an abort marker, which is known only from the index of aborted transactions.
     pub(super) abort_offset: Option<Offset>,
@@ -74,8 +76,9 @@ impl LostMarkers {
                 .last()
                 .is_some_and(|range| open.last < range.start)
         }) {
-            // If only one offset is corrupt, the marker belongs to this transaction, because another transaction in
-            // between would have taken two offsets: a marker and a record.
+            // If this batch is a marker and only one offset before it is corrupt, the marker ends the open transaction.
+            // To belong to a later transaction, it would need two corrupt offsets: one for the first marker, and one
+            // for a record.
             let hidden = self
                 .ranges
                 .iter()
@@ -111,8 +114,8 @@ impl LostMarkers {
         }
     }
 
-    /// Returns the markers to write, keyed by the start of their range. Only markers with an unknown outcome can make a
-    /// range have more markers than offsets.
+    /// Returns the markers to write, keyed by the start of their corrupt range. A range can get more markers than it
+    /// has offsets, but only because of transactions with an unknown outcome.
     pub(super) fn finish(
         self,
         outcome: impl Fn(ProducerId, Offset) -> Result<Outcome, LogError>,
@@ -127,8 +130,8 @@ impl LostMarkers {
             let following = next.map(|next| outcome(open.producer, next)).transpose()?;
             match (outcome(open.producer, open.last)?, following) {
                 (Outcome::Open, _) => {}
-                // The transaction is the same as the following committed one, or can be treated as such, so it needs no
-                // marker.
+                // No marker is needed, because the batches before and after the corrupt range are both committed, and
+                // can be treated as one transaction.
                 (Outcome::Committed, Some(Outcome::Committed)) if !open.precedes_abort => {}
                 (Outcome::Unknown, _) if !open.may_have_ended => {}
                 (own, _) => ended.push((open, next, own)),

@@ -52,15 +52,15 @@ impl PartitionLog {
         let batches = Batches::verbatim(intact.batches.clone());
         segment.write(shared, &batches)?;
         for (header, _) in batches.iter() {
-            // An index entry that cannot be written stays in memory.
+            // The error is ignored, because an index entry that cannot be written stays in memory.
             let _ = segment.note(shared, &header, state.config.index_interval_bytes);
         }
         unless_out_of_space(segment.finish(shared))?;
         Ok(Some(segment.file_to_write(shared)?))
     }
 
-    /// Records a gap at the end of a complete repair as valid. The other replica has the same gap, so it is not
-    /// corruption.
+    /// If a complete repair ends in an offset gap at the end of a segment, lists that gap as valid. The replica that
+    /// supplied the batches has the same gap, so it is not corruption.
     pub(super) async fn accept_gap(
         &self,
         damage: &Damage,

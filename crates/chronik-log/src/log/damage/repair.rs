@@ -1,8 +1,8 @@
 //! Replaces a corrupt range with another replica's batches.
 //!
-//! Batches that fit overwrite the corrupt bytes, so a crash meanwhile harms nothing that was intact.
-//! If they do not fit, as between replicas that were compacted differently, the segment is rewritten
-//! (`compact/splice`). Upholds invariant I1: no intact batch is removed.
+//! If the batches fit, they overwrite only the corrupt bytes, so a crash during the repair harms no intact data. They
+//! may not fit, for example if the replicas were compacted differently. The segment is then rewritten (see
+//! `compact/splice`). Upholds invariant I1: no intact batch is removed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -49,9 +49,9 @@ impl PartitionLog {
         let range = damage.clone();
         let batches = intact.clone();
         blocking(move || log.check_repair(&range, &batches)).await?;
-        // The batches may hold values that compaction has already removed from this log. The log is marked dirty so
-        // that compaction reads the later records again; otherwise it would remove their tombstones and keep the
-        // values.
+        // Mark the log dirty from the repaired range on, because the batches may restore values that compaction had
+        // already removed here. Compaction then reads the later records again. Otherwise it would remove the tombstones
+        // of those values and keep the values.
         self.mark_dirty_from(damage.offsets.start).await?;
         self.lock().cleaning.removal.on_compacted_batches();
         let log = Arc::clone(&self);
@@ -108,7 +108,8 @@ impl PartitionLog {
         state.check_replacement(
             damage,
             intact,
-            // An imported log has gaps too, and missing bytes have no size to compare.
+            // Offset gaps are allowed if the batches fill the corrupt bytes exactly, because an imported log can have
+            // gaps without compaction. They are also allowed if the bytes are missing, which leaves no size to compare.
             is_exact(damage, intact) || state.may_have_gaps() || damage.bytes.is_empty(),
         )
     }
@@ -149,7 +150,8 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Fails if the range has changed, or if a compaction has passed it since it was marked dirty.
+    /// Fails if the damaged range has changed, or if compaction has advanced past its start since the repair marked it
+    /// dirty.
     pub(in crate::log) fn check_writable(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_unchanged(damage)?;
         if self.is_compacted_beyond(damage.offsets.start) {

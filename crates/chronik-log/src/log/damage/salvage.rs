@@ -1,9 +1,9 @@
 //! Drops a corrupt range that no replica can supply, on an operator's request (decision 0016).
 //!
-//! The range is filled with empty batches, which clients know from compaction, and with the markers that it held. So
-//! every other record keeps its offset, and the other replicas repair themselves from this one. Out of scope: after a
-//! crash right after the repair, an index may still list an aborted transaction that lay wholly in the range. A
-//! `read_committed` fetch across the range then skips that producer's later records.
+//! The range is filled with empty batches, like those that compaction leaves, and with the transaction markers that it
+//! held. Every other record therefore keeps its offset, and the other replicas repair themselves from this one. Out of
+//! scope: after a crash right after the repair, a transaction index may still list an aborted transaction that lay
+//! wholly in the range. A `read_committed` fetch across the range then skips that producer's later records.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -25,7 +25,8 @@ use crate::transactions::ControlRecord;
 
 /// The largest size of a marker batch.
 const MARKER_BYTES_MAX: usize = 96;
-/// The most bytes that are sampled from all corrupt ranges of a log, to show their keys.
+/// The maximum total of bytes sampled from the corrupt ranges of a log. The samples are used to show the operator which
+/// keys are affected.
 const SAMPLE_BYTES_MAX: u64 = 2 << 20;
 
 /// A corrupt range, and what dropping it would do.
@@ -48,14 +49,14 @@ impl CorruptRange {
         self.markers.iter().filter_map(|lost| lost.doubtful.clone())
     }
 
-    /// The markers that the range held. A marker whose outcome the log does not know is an abort.
+    /// The markers that the range held. If a transaction's outcome is unknown, its marker is an abort marker.
     pub fn markers(&self) -> impl Iterator<Item = TransactionMarker> {
         self.markers.iter().map(|lost| lost.marker)
     }
 
-    /// Shortens the range, leaving the offsets from `end` on to a normal repair. The range keeps its markers and enough
-    /// offsets for them. If the repair restores such a marker too, its transaction is ended a second time, with the
-    /// same outcome.
+    /// Shortens the range to end at `end`, so that a normal repair handles the rest. The range stays long enough to
+    /// give each of its markers an offset. If the normal repair restores one of these markers too, the transaction is
+    /// ended twice, with the same outcome.
     pub fn shorten(&mut self, end: Offset) {
         if self.offsets.start < end {
             self.markers

@@ -9,15 +9,18 @@ use crate::log::{PartitionLog, State};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadCursor {
     mark: Option<Mark>,
-    /// The batch at the position may begin before the offset, so no read may start from the mark.
+    /// Whether the batch at the mark's file position may begin before the mark's offset. If so, a read must not start
+    /// from this mark.
     is_within_batch: bool,
 }
 
 impl PartitionLog {
-    /// The bytes from the batch with `from` to the end of the log, or `u64::MAX` if that batch is in a closed segment.
-    /// `None` if the position is unknown until [`Self::locate`] or a read has found it. Does no I/O.
+    /// Returns the number of bytes from the batch that contains `from` to the end of the log, or `u64::MAX` if that
+    /// batch is in a closed segment. Returns `None` if the batch's file position is unknown; [`Self::locate`] or a read
+    /// will find it. Does no I/O.
     ///
-    /// Moves the cursor to `from`, so it is also called with the offset at which a read has ended.
+    /// This also moves the cursor to `from`. To advance the cursor after a read, call it with the offset at which the
+    /// read ended.
     pub fn backlog_bytes(&self, from: Offset, cursor: &mut ReadCursor) -> Option<u64> {
         let state = self.lock();
         if state.valid_mark(cursor, from).is_none() {

@@ -1,12 +1,13 @@
 //! Zero-copy reads: returns a range of a segment as a [`FileRegion`], so that it can go from the page cache to a socket
 //! without a copy (decision 0009).
 //!
-//! A region has the batches that a normal read would return; their headers are checked one by one. Any unusual case
-//! falls back to the normal read, which reports the errors. Two things remove bytes from a file: the remover, which
-//! waits for `FileRegions`, and a truncation. A truncation that reaches into a region invalidates all regions of the
-//! segment, because uncommitted records may replace the truncated ones (I2).
+//! A region has the batches that a normal read would return, and each batch header is checked. Any unusual case falls
+//! back to the normal read, which reports the errors. A region's bytes could be removed from the file in two ways. The
+//! background remover of deleted files waits until a file has no regions. A truncation that reaches into a region
+//! invalidates all regions of the segment, because uncommitted records may replace the truncated ones (I2).
 //!
-//! Batches that may have come from the device are verified first, and again if they are evicted before they are sent.
+//! Batches that may have been read back from the device have their CRCs verified before a region is returned. If their
+//! pages are evicted from the page cache before they are sent, they are verified again.
 
 use std::io;
 use std::sync::Arc;
@@ -23,9 +24,10 @@ use crate::shared::regions::Ticket;
 
 /// The smallest region. For fewer bytes, copying costs no more than the system calls of a zero-copy read.
 pub(super) const REGION_BYTES_MIN: usize = 64 << 10;
-/// A region never ends less than this far after a recovery point. Recovery protects the pages that sockets of the
-/// previous process may still refer to, at the cost of a write to the device. The minimum spares it that cost for
-/// thousands of logs with only a short tail.
+/// A region is not allowed to end within this many bytes after a recovery point. After a crash, sockets of the previous
+/// process may still refer to a region's pages, and recovery needs a write to the device to protect those pages from
+/// its truncation. With this minimum, recovery can skip that write for the thousands of logs that have only a short
+/// tail.
 pub(in crate::log) const REGION_TAIL_BYTES_MIN: u64 = 256 << 10;
 /// After a batch smaller than this, several headers are read at once.
 const SMALL_BATCH_BYTES: usize = 4 << 10;
@@ -91,8 +93,8 @@ impl FileRegion {
         self.has_left_page_cache
     }
 
-    /// A verified copy of the first bytes, at most `bytes_max`; an error if they are gone or corrupt. May wait
-    /// for the disk.
+    /// Returns a verified copy of up to `bytes_max` bytes from the start of the region. Fails if they were truncated or
+    /// deleted, or are corrupt. May wait for the disk.
     pub fn read(&mut self, bytes_max: usize) -> io::Result<Bytes> {
         let len = self.len.min(bytes_max);
         self.has_left_page_cache = true;
@@ -116,10 +118,10 @@ impl FileRegion {
 }
 
 impl PartitionLog {
-    /// Returns a region of whole batches from the one that holds `from` on: at most `bytes_max` bytes and only batches
-    /// that end below `upto` (exclusive). After `None`, the caller must [read](Self::read_for_consumer) them instead.
-    /// That happens if they are smaller than 64 KiB, are not in memory or end just after a checkpoint, if too many
-    /// regions exist, or on any error. Does not wait for their pages.
+    /// Returns a region of whole batches, starting with the batch that contains `from`. It has at most `bytes_max`
+    /// bytes, and only batches that end below `upto` (exclusive). Never waits for their pages. Returns `None` if the
+    /// batches total less than 64 KiB, are not in memory or end just after a checkpoint, if too many regions exist, or
+    /// on any error. The caller must then [read](Self::read_for_consumer) the batches instead.
     #[must_use]
     pub fn read_zero_copy(
         &self,
@@ -137,8 +139,8 @@ impl PartitionLog {
             })
             .ok()?;
         }
-        // The number of regions is limited, because each may keep a file descriptor open. The region is counted before
-        // the check below, so that the remover cannot free the file in between.
+        // The number of regions is limited, because each may keep a file descriptor open. The ticket is taken before
+        // the log's state is checked below, so that the remover cannot free the file after that check.
         let max = self.shared.options.open_files_max / 8;
         let ticket = self
             .shared
@@ -220,7 +222,8 @@ impl ReadPosition {
                 position += header.size as u64;
                 continue;
             }
-            // Consumers are not sent empty batches, and a region cannot leave one out.
+            // End the region before an empty batch, because consumers are not sent empty batches and a region must be
+            // contiguous.
             let is_outside = len + header.size > bytes_max || header.count == 0;
             if is_outside || header.next_offset() > upto.min(self.end) {
                 break;

@@ -54,7 +54,8 @@ impl Tail {
 }
 
 impl PartitionLog {
-    /// What [`Self::read`] would return, if that is cached, not empty, and too small for [`Self::read_zero_copy`].
+    /// Returns the same batches as [`Self::read`], but from the tail cache. Returns `None` if they are not cached, if
+    /// there are none, or if they are large enough for [`Self::read_zero_copy`].
     #[must_use]
     pub fn read_cached(&self, from: Offset, bytes_max: usize, upto: Offset) -> Option<LogRead> {
         let mut state = self.lock();

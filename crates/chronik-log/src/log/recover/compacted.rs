@@ -1,9 +1,10 @@
 //! Recovers a log whose segments were compacted beyond the recovery point that the journal has.
 //!
-//! Compaction stays below the last durable recovery point, so a torn tail cannot cause this; it means that the journal
-//! has lost synced frames. The recovery point's byte position is meaningless in a rewritten segment, and a truncation
-//! at its offset would remove the records that superseded earlier ones. Rewritten segments were synced and committed,
-//! so the recovery point moves to their end. Upholds invariants I11 and I13.
+//! Compaction stays below the last durable recovery point. So this state cannot come from a torn journal tail: it means
+//! that the journal has lost synced frames. The log cannot be truncated at the stale recovery point. Its byte position
+//! is meaningless in a rewritten segment, and truncating at its offset would remove the newest values of keys whose
+//! older values are already gone. Instead, the recovery point moves to the end of the rewritten segments, which were
+//! synced and committed. Upholds invariants I11 and I13.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::{Offset, Timestamp};
@@ -17,7 +18,8 @@ use crate::log::compact::{CLEANED_FILE, decode_cleaned};
 use crate::log::segment::Segment;
 
 impl PartitionLog {
-    /// What to recover instead of `found`, if compaction has rewritten the recovery point's segment.
+    /// Returns a recovery plan to use instead of `found`, if compaction has rewritten the segment of the recovery
+    /// point.
     pub(super) fn advance_past_compaction(
         &self,
         found: &RecoveryPlan,
@@ -72,8 +74,9 @@ impl PartitionLog {
         Ok(Some(found))
     }
 
-    /// The segment that has replaced the one of `point`, and the compacted segments after it. The result is empty
-    /// unless both the directory and the batches show a rewrite, because either alone may be corrupt.
+    /// Returns the base offsets of the segment that replaced the segment of `point`, and of the compacted segments
+    /// after it. The result is empty unless both the files in the directory and the batch headers indicate a rewrite,
+    /// because either source alone may be corrupt.
     fn rewritten_segments(
         &self,
         point: RecoveryPoint,
@@ -102,7 +105,8 @@ impl PartitionLog {
         } else {
             Offset::ZERO
         };
-        // An interrupted compaction has not written the cleaner offset, so the file names are checked too.
+        // The file names are checked as well as the cleaner offset, because an interrupted compaction may have merged
+        // segments without storing that offset.
         let mut names = offsets_of(".log").chain(offsets_of(".snapshot"));
         let may_be_merged = first < last && names.any(|offset| offset > last);
         if cleaned <= last && !may_be_merged {

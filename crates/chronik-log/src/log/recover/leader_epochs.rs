@@ -61,8 +61,9 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether a single batch disagrees with `stored`, and is out of order with a neighbour. The epochs are not rebuilt
-    /// in that case, because without that batch they could let its repair accept a batch from a divergent log.
+    /// Whether the only mismatch with `stored` is a single batch that is also out of order with a neighbour, which
+    /// indicates a corrupt header. The stored epochs are then kept. Epochs rebuilt without that batch could be wrong,
+    /// and its repair could then accept a batch from a divergent log.
     fn has_one_corrupt_header(
         &self,
         state: &mut State,
@@ -129,7 +130,7 @@ impl PartitionLog {
             .and_then(LeaderEpochs::decode))
     }
 
-    /// The first and the last batch, as far as they have records at or above the log start.
+    /// The headers of the log's first and last batch. A batch that lies wholly below the log start offset is omitted.
     fn outer_batches(&self, state: &mut State) -> Result<Vec<Header>, FileError> {
         let shared = &*self.shared;
         let mut leading = Vec::new();
@@ -143,7 +144,8 @@ impl PartitionLog {
                 break;
             }
         }
-        // A corrupt first header must not invalidate the checkpoint, which is needed to repair it.
+        // If the first two headers are out of order, use the second. A corrupt first header must not invalidate the
+        // epoch checkpoint, because repairing that batch needs the checkpoint.
         let first = match leading[..] {
             [first, second] if !precedes(&first, &second) => Some(second),
             _ => leading.first().copied(),

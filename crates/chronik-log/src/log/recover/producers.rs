@@ -1,8 +1,8 @@
 //! Rebuilds the producer state and the transaction indexes after a start or for a truncation: from the
 //! newest usable snapshot and the batches after it. Upholds invariants I7 and I8.
 //!
-//! Reading changes nothing and is separate from installing the result. So a truncation reads on a
-//! thread of the pool before it is journaled, and the journal writer only installs.
+//! Reading the state changes nothing, and is a separate step from installing it. A truncation can therefore do the
+//! reading on a blocking thread before it is journaled, and the journal writer only has to install the result.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -18,11 +18,11 @@ use crate::log::{PartitionLog, State};
 use crate::producers::{self, Producers, Snapshot};
 use crate::read_ahead::ReadAhead;
 
-/// A snapshot above this size is read ahead as a whole before it is read.
+/// For a snapshot above this size, kernel read-ahead of the whole file is requested first.
 const READ_AHEAD_ABOVE_BYTES: u64 = 1 << 20;
 
-/// How often a truncation reads again because the log has changed meanwhile. Its appends are stopped,
-/// so only an earlier deletion or a rebuild of its transaction indexes can change it.
+/// How many times a truncation tries to read the producer state if the log changes during the read. Appends are stopped
+/// at that point, so only a deletion that began earlier or a rebuild of the transaction indexes can change the log.
 const ATTEMPTS: usize = 3;
 /// The granularity to which a file's modification time may be rounded down.
 const FILE_TIME_STEP_MS: i64 = 1000;
@@ -94,7 +94,7 @@ impl PartitionLog {
             .snapshots
             .range(..state.checkpoints.recovery_point.offset);
         state.snapshot_files.newest = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
-        // Any snapshot newer than the one that was used is corrupt.
+        // Cap this at the snapshot that was used, because any newer snapshot is corrupt.
         state.snapshot_files.synced = passed.next_back().copied().min(state.snapshot_files.newest);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
         state.snapshots.note_replaced(size);
@@ -136,11 +136,12 @@ impl PartitionLog {
             .map(|(taken_at, size, _)| (*taken_at, *size));
         let (taken_at, _, snapshot) = newest.unwrap_or_default();
         let files = access.with(|state| state.index_files(&indexed));
-        // Compaction and retention remove indexes together with the aborted records.
+        // Below this floor, a missing transaction index is expected: compaction and retention remove indexes together
+        // with the aborted records.
         let floor = cleaned.max(start);
         let indexes = self.match_transaction_indexes(files, taken_at, snapshot.indexes, floor)?;
-        // Segments below the log start offset may still exist, because their deletion waits for a snapshot that has
-        // their producers.
+        // Without a snapshot, replay from the first segment, even if it is below the log start offset. Such a segment
+        // is kept until a snapshot contains its producers.
         let first_base = access.with(|state| state.segments.front().map(|first| first.base));
         let oldest = first_base.map_or(start, |base| base.min(start));
         let from = used.map_or(oldest, |(taken_at, _)| taken_at);
@@ -265,8 +266,8 @@ impl PartitionLog {
             if !read.has_times {
                 read.producers.set_all_last_seen(written_at);
             }
-            // A snapshot below the cleaner offset must have no open transactions, because compaction may have removed
-            // their markers.
+            // Skip a snapshot below the cleaner offset if it has open transactions, because compaction may have removed
+            // the markers that end them.
             if taken_at >= cleaned || read.producers.first_open_transaction().is_none() {
                 return Ok(Some((taken_at, bytes.len() as u64, read)));
             }

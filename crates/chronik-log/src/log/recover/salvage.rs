@@ -11,8 +11,9 @@ use crate::journal::record::RecoveryPoint;
 use crate::log::compact::CLEANED_FILE;
 
 impl RecoveryPlan {
-    /// Returns the state to recover in a salvage of a directory with these files. If the journal is intact, its log
-    /// start offset is kept, and missing first segments become a corrupt range that a repair can fill.
+    /// Returns the recovery plan for salvaging the log from `files`, the entries of its directory. If the journal is
+    /// intact, its log start offset is kept, so that missing first segments become a corrupt range that a repair can
+    /// fill.
     pub(crate) fn salvaged(&self, files: &[DirEntry], is_journal_intact: bool) -> Self {
         let segments: Vec<_> = files
             .iter()
@@ -23,10 +24,12 @@ impl RecoveryPlan {
             .collect();
         let known = self.state.recovery_point;
         let last = segments.last().map(|last| last.0);
-        // Compaction changes the positions in closed segments.
+        // The known recovery point is unusable if compaction may have rewritten its segment, because that changes the
+        // byte positions.
         let may_be_rewritten =
             known.segment != last && files.iter().any(|file| file.name == CLEANED_FILE);
-        // After a power cut, the segments may lack any append that is still in the journal.
+        // Scan from the segment of the first journaled append, because after a power cut the segments may lack any
+        // append that is still in the journal.
         let first_append = self
             .appends
             .first()

@@ -12,7 +12,7 @@ use crate::log::segment::{Segment, file_name};
 use crate::log::{PartitionLog, State};
 
 impl PartitionLog {
-    /// Opens the segments up to the recovery point and cuts the rest.
+    /// Opens the segments up to the recovery point, and truncates the log there.
     pub(super) fn open_files(
         &self,
         state: &mut State,
@@ -32,7 +32,8 @@ impl PartitionLog {
         let point = found.state.recovery_point;
         let last = point.segment.filter(|_| !found.empty);
         if last.is_none() && !self.dir_owner()?.is_ours() {
-            // The directory becomes a stray when this log needs its name.
+            // The directory belongs to another log, so leave it untouched. It is renamed as a stray when this log needs
+            // the name.
             state.directory.is_own = false;
             return Ok(());
         }
@@ -54,8 +55,8 @@ impl PartitionLog {
         state.directory.is_made = true;
         let cut_below = found.redoes_truncation();
         if cut_below && bases.iter().any(|base| *base < found.cut) {
-            // Segments from the truncation's offset on may have been written after it, while the segment before them
-            // may still have its old tail.
+            // Remove the segments from the truncation offset on. They may have been written after the truncation, while
+            // the segment before them may still have its untruncated tail.
             for base in bases.extract_if(.., |base| *base >= found.cut) {
                 self.remove_segment_files(base)?;
                 state.directory.names_dirty = true;
@@ -68,7 +69,8 @@ impl PartitionLog {
             bases.push(last);
             bases.sort_unstable();
         }
-        // The segments are independent, and with a cold page cache each costs several waits for the disk.
+        // Open the closed segments in parallel, because with a cold page cache each one waits for the disk several
+        // times.
         let threads = shared.options.recovery_threads.min(bases.len() / 2);
         let closed: Vec<_> = bases.extract_if(.., |base| *base < last).collect();
         self.open_closed_segments(state, found, &closed, threads, now)?;
@@ -144,8 +146,8 @@ impl PartitionLog {
             };
             if stale {
                 let removed = self.remove_if_exists(&entry.name);
-                // Removing a file beyond the truncation offset must succeed, because it would later be mistaken for a
-                // part of the log.
+                // A file at or beyond the truncation offset must be removed, or it would later be mistaken for a part
+                // of the log. For other files, a failed deletion is tolerated.
                 if base < found.cut || suffix.contains('.') {
                     tolerate_failed_deletion(removed)?;
                 } else {
@@ -196,8 +198,8 @@ impl PartitionLog {
         }
         let mut segment = Segment::open(&self.shared, &self.dir, base, now.as_millis())?;
         if found.redoes_truncation() {
-            // The truncation also removes the appends that followed it, which sockets of the previous process may still
-            // be sending.
+            // Treat the segment as sent by a zero-copy read, so that its pages are protected. Redoing the truncation
+            // also removes later appends, which sockets of the previous process may still be sending.
             segment.assume_sent_zero_copy();
         }
         self.cut_at_point(segment, found, keeps_tail)
@@ -205,7 +207,8 @@ impl PartitionLog {
 
     fn redo_truncation(&self, state: &mut State, found: &RecoveryPlan) -> Result<(), Failed> {
         let disk = &*self.shared.env.disk;
-        // The truncation may have been applied to a segment but not to its indexes.
+        // Drop index entries beyond the truncation, which may have been applied to a segment but not yet to its
+        // indexes.
         for segment in &mut state.segments {
             let size = segment.size;
             let end = found.cut.get() - segment.base.get();
@@ -221,7 +224,8 @@ impl PartitionLog {
     }
 
     fn rewrite_owner_file(&self, state: &mut State) -> Result<(), Failed> {
-        // The journal has a recovery point in this directory, so the directory belongs to this log.
+        // Make `make_dir` write the owner file again. The directory belongs to this log, because the journal has a
+        // recovery point in it.
         state.directory.is_made = false;
         // If the disk is full, a later start writes the file.
         let is_written = unless_out_of_space(self.make_dir(state))?.is_some();
@@ -249,7 +253,8 @@ impl PartitionLog {
             self.reload_timestamps(&mut segment.lock(), at + 1 == count)
         })?;
         drop(segments);
-        // From the recovery point on, the segments of a `quorum-memory` log are still to be scanned.
+        // Record only the ends of the segments before the recovery point's segment. In a `quorum-memory` log, the later
+        // ones have not been scanned yet.
         let synced = state
             .segments
             .partition_point(|segment| segment.base < last);

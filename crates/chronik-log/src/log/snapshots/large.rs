@@ -1,7 +1,7 @@
 //! Writes a large producer snapshot without the log's lock.
 //!
-//! A checkpoint copies the producer state under the lock. The copy is written to a temporary file, which is renamed
-//! once it is synced, and only if the log still has the history that the copy describes. Upholds invariant I7.
+//! A checkpoint copies the producer state under the lock. The copy is written to a temporary file and synced. The file
+//! is then renamed to its final name, unless the log was truncated or rewritten in the meantime. Upholds invariant I7.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -66,7 +66,7 @@ impl PartitionLog {
         let temporary = format!("{name}.tmp");
         let written = self.write_in_steps(&temporary, bytes).await;
         let mut state = self.lock();
-        // If the log was deleted, a directory of this name may already belong to another topic.
+        // Stop if the log was deleted, because a directory of this name may already belong to another topic.
         if state.gate == Gate::Deleted {
             return Ok(None);
         }
@@ -88,8 +88,8 @@ impl PartitionLog {
         self.remove_if_exists(&temporary)?;
         // This makes the next checkpoint try again, even if the log is idle until then.
         state.checkpoints.is_partial = true;
-        // On a full disk, segments may be deleted without the snapshot, because the deletion frees the space that the
-        // snapshot needs.
+        // If the disk is full, allow segments to be deleted without the snapshot, because only their deletion frees the
+        // space that the snapshot needs.
         if unless_out_of_space(renamed)?.is_none() {
             if is_current {
                 state.snapshots.cover(snapshot.taken_at);
@@ -132,7 +132,8 @@ impl PartitionLog {
 }
 
 impl LargeSnapshot {
-    /// Encodes the snapshot. It also drops the producers, because that may take as long as encoding them.
+    /// Encodes the snapshot. It also frees the copied producer state here, on the blocking thread, because freeing it
+    /// may take as long as encoding it.
     fn encode(mut self) -> (Self, Bytes) {
         let producers = std::mem::take(&mut self.producers);
         let bytes = producers::encode(&producers, &self.indexes, self.is_unverified, self.now);
@@ -150,7 +151,8 @@ impl State {
         snapshots.size = size;
         snapshots.appended_bytes = later;
         snapshots.first_append = (later > 0).then_some(snapshot.now);
-        // If all producers have expired meanwhile, the empty snapshot is still to be written.
+        // A snapshot remains required only if all producers have expired since the copy, because an empty snapshot must
+        // then replace this one.
         snapshots.is_required &= self.producers.is_empty() && snapshot.has_producers;
         snapshots.note_file(snapshot.taken_at);
     }

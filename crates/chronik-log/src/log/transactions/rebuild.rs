@@ -78,8 +78,8 @@ impl Replay {
             self.next = header.next_offset();
         } else {
             self.note_corrupt(segment);
-            // A batch that is not transactional is still applied, because its sequence numbers help to detect
-            // duplicates.
+            // A corrupt batch is still applied if it is not transactional and starts within the segment, because its
+            // sequence numbers help to detect duplicates.
             if header.is_transactional() || !segment.contains(&header.base_offset) {
                 return;
             }
@@ -200,7 +200,8 @@ impl PartitionLog {
                     segment.aborted = Some(loaded);
                 }
                 Some(None) => {}
-                // A checkpoint may have written this index's file since the directory was listed.
+                // Remove this index's file too, even if it was not listed: a checkpoint may have written it since the
+                // directory was read.
                 None => matched
                     .unused
                     .extend(segment.aborted.take().map(|_| segment.base)),
@@ -332,7 +333,8 @@ impl PartitionLog {
             drop(state);
             let read = replay.read(&scan, position, &offsets);
             state = self.lock();
-            // Retention may have removed earlier segments meanwhile, or this one.
+            // Look up the segment's index again, because retention may have removed earlier segments, or this one,
+            // while the lock was released.
             match state.segment_of(offsets.start) {
                 Some(moved) if versions(&state) == began => (at, position) = (moved, scan.size),
                 _ => return Ok(Attempt::Changed),
@@ -346,27 +348,31 @@ impl PartitionLog {
         self.replay_to_end(&mut state, &mut replay, (at, position))?;
         self.replace_transactions(&mut state, replay)?;
         self.list_dirty(&mut state);
-        // The flags are cleared under the same lock, so that a later repair starts its own rebuild.
+        // Clear the flags before releasing the lock under which the result was installed, so that a later repair starts
+        // its own rebuild.
         state.transactions.is_rebuilding = false;
         state.transactions.is_rebuild_due = false;
         Ok(Attempt::Done)
     }
 
-    /// Called before another replica's batches replace a corrupt range. The batches may hold aborted records that
-    /// compaction had removed from this log, together with their index entries.
+    /// Prepares the transaction state for a repair, before another replica's batches replace a corrupt range. The
+    /// batches may restore aborted records that compaction had removed from this log, together with their index
+    /// entries. If so, the range is marked as unverified until the indexes are rebuilt.
     pub(in crate::log) fn begin_transaction_repair(
         &self,
         damage: &Damage,
         intact: &LogRead,
     ) -> RepairUndo {
         let mut state = self.lock();
-        // An empty batch may stand for dropped records and markers.
+        // An empty batch counts as transactional, because it may stand for dropped records and markers.
         let has_filler = headers(&intact.batches).any(|(_, header)| header.count == 0);
         let is_transactional =
             has_filler || headers(&intact.batches).any(|(_, header)| header.is_transactional());
-        // Consumers would skip a producer's later records while an index lists a transaction whose marker is gone.
+        // An empty batch may replace an abort marker that an index still lists. Consumers would then never see the
+        // transaction end, and would skip its producer's later records.
         let may_drop_aborted = has_filler && state.transactions.aborted_end > damage.offsets.start;
-        // A corrupt header that a replay has read may have opened a transaction.
+        // A rebuild is also due if an open transaction starts in the range, because an earlier replay may have derived
+        // it from a corrupt header.
         let open = state.producers.first_open_transaction();
         let is_due = is_transactional || open.is_some_and(|first| damage.offsets.contains(&first));
         let may_restore_aborted = is_transactional
@@ -385,7 +391,7 @@ impl PartitionLog {
         }
     }
 
-    /// Called if the repair has failed.
+    /// Undoes [`Self::begin_transaction_repair`] after a failed repair, unless the indexes have changed since.
     pub(in crate::log) fn undo_transaction_repair(&self, undo: RepairUndo) {
         let transactions = &mut self.lock().transactions;
         if transactions.version == undo.version {
@@ -393,8 +399,9 @@ impl PartitionLog {
         }
     }
 
-    /// Whether [`Self::rebuild_transactions`] must run after a completed repair. While other ranges are corrupt, a
-    /// state that may be correct is kept, because a replay could not read those ranges.
+    /// Whether [`Self::rebuild_transactions`] must run after a completed repair. If no range is unverified, the rebuild
+    /// waits until all corrupt ranges are repaired: the current state may be correct, and a replay could not read those
+    /// ranges.
     pub(in crate::log) fn needs_transaction_rebuild(&self) -> bool {
         let state = self.lock();
         let is_due = state.transactions.is_rebuild_due && state.findings.is_empty();

@@ -1,8 +1,9 @@
 //! Decides whether a group commit waits for more appends. No I/O.
 //!
-//! A producer with five requests in flight sends them one after the other. A commit that begins with the first request
-//! leaves the others to a second commit, and the timing of the responses then keeps the two groups apart for ever. So
-//! the writer waits for as many appends as were in flight when one of the last two commits ended.
+//! A producer with five requests in flight sends them one after the other. If a commit begins as soon as the first
+//! request arrives, the other four need a second commit. The producer sends a new request for each response, so its
+//! requests then stay split into two groups indefinitely. To merge the groups, the writer waits for as many appends as
+//! were in flight when one of the last two commits ended.
 //!
 //! Invariant: waiting does not raise the appends' mean latency by more than a small share of a commit. Waiting delays
 //! the appends that are already queued, but saves later appends from waiting out a running commit. It continues only
@@ -10,24 +11,26 @@
 
 use std::time::Duration;
 
-/// From this size on, a commit begins at once, because overlapping it with receiving the next appends gains more than
-/// sharing it with them.
+/// A commit with at least this many bytes begins at once. At this size, writing while the next appends are being
+/// received gains more than waiting to include them.
 pub(in crate::manager) const ENOUGH_BYTES: u64 = 56 << 10;
 /// A longer commit counts as this long, so that a slow disk does not cause long waits.
 const COMMIT_MAX_US: i64 = 10_000;
-/// The first commit counts as this long at most.
+/// The cap on the measured duration of the first commit, in microseconds.
 const COMMIT_FIRST_US: i64 = 100;
-/// Trials of waiting may add a commit's duration divided by this number to each append's latency.
+/// Each committed append earns a commit's duration divided by this number as credit for trying to wait. This bounds the
+/// latency that failed trials add to each append.
 const TRIAL_PART: i64 = 128;
 /// The credit at which waiting is turned on, and the most credit that is saved up, both in commit durations per append.
-/// The first wait is the longest, because it merges two groups.
+/// Credit is needed in advance because the first wait, which merges two groups of appends, is the longest.
 const CREDIT_TO_TRY: i64 = 2;
 const CREDIT_MAX: i64 = 16;
 
 /// The wait of a group commit for more appends.
 #[derive(Debug, Default)]
 pub(in crate::manager) struct Gather {
-    /// The greater of the last two values of `under_way`, because a client may wait for both of its groups.
+    /// The number of appends to wait for. It is the greater of the last two values of `under_way`, because a client may
+    /// be waiting for the responses of two commits.
     expected: usize,
     under_way: usize,
     /// A moving average of the commit duration, on which a single stall has little effect.

@@ -1,7 +1,7 @@
-//! What recovery does with a journal that cannot account for the partition directories.
+//! Handles a journal that is so damaged that recovery cannot tell whether the partitions' logs are complete.
 //!
-//! Recovery refuses to start before it truncates any log (I1, I13). A salvage continues instead, and recovers the logs
-//! from their own files.
+//! In that case, startup fails before any log is truncated (I1, I13). A salvage continues instead, and recovers the
+//! logs from their own files.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
         });
     }
     for key in unknown {
-        // The journal may know an earlier topic of this name.
+        // Drop any entry for an earlier topic of the same name, because the directory now belongs to this topic.
         scanned
             .partitions
             .retain(|id, traced| id.partition != key.partition || traced.name != key.topic);
