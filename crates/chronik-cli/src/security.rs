@@ -1,7 +1,8 @@
 //! `chronik security check`: lists the entry points of a running cluster, what each requires of a client, and the
 //! weaknesses found.
 //!
-//! Each node reports on itself. A node that cannot report counts as a finding, so that it never passes the check.
+//! Each node reports on itself. A node that cannot report counts as a finding, so that the check never passes with an
+//! unchecked node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -116,8 +117,8 @@ async fn collect(
     Ok((reports, findings))
 }
 
-/// Adds a finding for each stored ACL that can match no request, or that lets an editor change or delete internal
-/// topics.
+/// Adds a finding for each stored ACL that can match no request, or that lets a principal with the editor role change
+/// or delete internal topics.
 async fn add_acl_findings(
     client: &Client,
     all_nodes: &[NodeId],

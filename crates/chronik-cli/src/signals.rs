@@ -33,7 +33,7 @@ impl Signals {
 
     /// Waits until `count` signals have arrived.
     pub(crate) async fn wait_for(&self, count: u32) {
-        // The sender is in `self`, so the channel stays open.
+        // The wait cannot fail, because `self` holds the sender and so keeps the channel open.
         let _ = self.0.subscribe().wait_for(|now| *now >= count).await;
     }
 

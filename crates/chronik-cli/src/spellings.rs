@@ -1,7 +1,8 @@
 //! Handles command lines that are written in the style of other Kafka tools.
 //!
-//! A name given as an option (`consume --topic orders`) and `topic produce|consume` are accepted. For other forms, the
-//! error suggests the correct form. Both rules apply only to command lines that would otherwise be rejected.
+//! Two foreign forms are accepted: a name given as an option (`consume --topic orders`), and `topic produce|consume`.
+//! Other forms fail with an error that suggests the correct form. Command lines that are already valid are not
+//! affected.
 
 use std::ffi::OsString;
 
@@ -177,8 +178,8 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
     Some(format!("use `{right}`"))
 }
 
-/// Guesses the intended command: one whose words all appear among the arguments, in any order, in singular or plural,
-/// or as an option such as `--list`.
+/// Guesses the intended command. A command matches if all its words appear among the arguments, in any order. A word
+/// may be in singular or plural, or written as an option such as `--list`.
 fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
     let mut words = Vec::new();
     for word in args.iter().skip(1).filter_map(|word| word.to_str()) {
@@ -196,7 +197,8 @@ fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
         paths.extend((!family.has_subcommands()).then(|| vec![family.get_name()]));
     }
     paths.retain(|path| !path.contains(&"help"));
-    // If several commands match, choose the one whose words come first, because later words are names and options.
+    // If several commands match, choose the command whose words appear earliest, because later arguments are usually
+    // names and options.
     let last_position = |path: &[&str]| -> Option<usize> {
         let positions = path.iter().map(|part| words.iter().position(|w| w == part));
         positions.collect::<Option<Vec<_>>>()?.into_iter().max()
@@ -210,7 +212,8 @@ fn guess_command(root: &Command, args: &[OsString]) -> Option<String> {
     if matches!(words[..], [_, _, "remote", ..]) && paths.iter().any(|path| path[0] == "remote") {
         return Some("remote".to_owned());
     }
-    // Match by the last word alone, as for `chronik status`, which lacks the word `cluster`.
+    // Match the first argument against the last word of each command. For example, `chronik status` suggests `chronik
+    // cluster status`.
     paths.retain(|path| path.last() == words.first());
     let of_cluster = paths.iter().find(|path| path[0] == "cluster");
     of_cluster

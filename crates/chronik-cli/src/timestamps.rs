@@ -3,7 +3,8 @@
 use super::output::note;
 use super::time::{parse_time, rfc3339};
 
-/// This number is March 1973 if read as milliseconds, and the year 5138 if read as seconds.
+/// The smallest plausible time in milliseconds, in March 1973. Smaller numbers are probably seconds: read as seconds,
+/// this number is in the year 5138.
 const PLAUSIBLE_MIN: i64 = 100_000_000_000;
 /// The year 2286 in milliseconds. Larger numbers are probably microseconds, nanoseconds or dates without separators.
 const PLAUSIBLE_END: i64 = 10_000_000_000_000;
@@ -15,7 +16,8 @@ pub(crate) fn parse_time_option(name: &str, text: &str, now: i64) -> Result<i64,
     }
     let millis = text.parse().unwrap_or(i64::MAX);
     match unit_warning(millis) {
-        // A number that is too large is an error, because `topic trim --before` would delete every record.
+        // A number that is too large is an error, not a warning. It means a time in the far future, so `topic trim
+        // --before` would delete every record.
         Some(warning) if millis >= PLAUSIBLE_END => return Err(format!("--{name}: {warning}")),
         Some(warning) if millis > 0 => note(&format!("chronik: warning: --{name}: {warning}")),
         _ => {}
@@ -28,8 +30,8 @@ pub(crate) fn is_plausible(millis: i64) -> bool {
     (PLAUSIBLE_MIN..PLAUSIBLE_END).contains(&millis)
 }
 
-/// Returns a warning that shows the date an implausible timestamp stands for, and how to correct it. Kafka's -1 for "no
-/// timestamp" gets no warning.
+/// Returns a warning if the timestamp is implausible. The warning shows the date that the number stands for, and how to
+/// correct it. Kafka's -1 for "no timestamp" gets no warning.
 pub(crate) fn unit_warning(millis: i64) -> Option<String> {
     let remedy = match millis {
         0..PLAUSIBLE_MIN => "multiply seconds by 1000",

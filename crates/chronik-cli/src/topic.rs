@@ -337,8 +337,8 @@ async fn alter(args: &ArgMatches) -> Outcome {
     }
     let mut warnings = remarks(Scope::Topic, &changes);
     warnings.extend(guard::before_settings(args, &client, &target, &changes).await?);
-    // The settings are changed first, because they are rejected as a whole, and added partitions cannot be removed
-    // again.
+    // Change the settings before adding partitions. A rejected setting then leaves the topic unchanged, whereas added
+    // partitions could not be removed again.
     if !changes.is_empty() {
         client
             .alter_topic_configs(&topic, &changes)
@@ -362,7 +362,8 @@ async fn delete(args: &ArgMatches) -> Outcome {
         .get_many::<String>("NAME")
         .expect("clap requires a name");
     let client = cluster::connect(args).await?;
-    // `_schemas` is added here, because the cluster protects it only while the registry owns it.
+    // Treat `_schemas` as an internal topic too, because the cluster itself protects it only while the schema registry
+    // owns it.
     let internal_topic_contents = |name: &str| {
         internal_topic_contents(name).or_else(|| (name == "_schemas").then_some("all schemas"))
     };
@@ -404,7 +405,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
     output::deletions(args, "topic", &results)
 }
 
-/// Returns whether the topic existed.
+/// Deletes a topic, and returns whether it existed.
 async fn delete_one(client: &Client, name: &str, if_exists: bool) -> Result<bool, String> {
     match client.delete_topic(name).await {
         Ok(()) => Ok(true),

@@ -90,8 +90,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     }
 }
 
-/// Parses a user name. A principal such as `User:alice` is accepted too, because a user literally named `User:alice` is
-/// never intended.
+/// Parses a user name, and strips the prefix of a principal such as `User:alice`, because a user literally named
+/// `User:alice` is never intended.
 pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("the name is empty"),
@@ -155,8 +155,8 @@ impl User {
         let had_both = self.credentials.len() > 1;
         let mut chosen = self.chosen(args, default);
         let login = self.client.options().connection.security.sasl.as_ref();
-        // Change SHA-512 first. If only PLAIN is enabled, the login uses the SHA-512 credential, which a change of the
-        // SHA-256 credential would delete.
+        // With a PLAIN login, change the SHA-512 credential first. If only PLAIN is enabled, the login is checked
+        // against that credential, and changing the SHA-256 credential first would delete it.
         if login.is_some_and(|sasl| sasl.mechanism() == "PLAIN") && !self.credentials.is_empty() {
             chosen.reverse();
         }
@@ -179,9 +179,9 @@ impl User {
         Ok(())
     }
 
-    /// Setting a new password deletes the credential of a disabled mechanism. This sets that credential again if its
-    /// mechanism is in `chosen`. A failure is ignored, because the password has already changed, and it may have been
-    /// the password of this command's own login.
+    /// Recreates the credentials that a password change has deleted, if their mechanisms are in `chosen`. The broker
+    /// deletes the credential of a disabled mechanism when a new password is set. Failures are ignored: the password
+    /// has already changed, so this command's own login may no longer be valid.
     async fn restore(&mut self, chosen: &[ScramMechanism], password: &Secret) {
         let Ok(mut users) = self.client.users().await else {
             return;
@@ -266,7 +266,8 @@ async fn delete(args: &ArgMatches) -> Outcome {
     )?;
     for (index, mechanism) in user.chosen(args, user.mechanisms()).into_iter().enumerate() {
         match user.client.delete_credential(&name, mechanism).await {
-            // The credential of a disabled mechanism was already deleted together with the other credential.
+            // Not an error: if this credential's mechanism is disabled, the broker has already deleted it together with
+            // the previous credential.
             Err(error) if index > 0 && error.code() == Some(ErrorCode::ResourceNotFound) => {}
             deleted => deleted.map_err(explain)?,
         }

@@ -20,8 +20,8 @@ use crate::progress::ProgressLine;
 use crate::signals::Signals;
 use crate::{failure, os, usage};
 
-/// The limit on the operations of a run. The history is kept in memory, and checking it takes several hundred bytes per
-/// operation.
+/// The maximum number of operations in a run. All operations are recorded in memory, and checking them takes several
+/// hundred bytes each.
 const OPERATIONS_MAX: f64 = 10e6;
 
 pub(crate) fn command() -> Command {
@@ -103,8 +103,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
             "--transactions runs only classic groups: drop --group-protocol and --share-groups",
         ));
     }
-    // With transactions, a group that processes a record also adds its output, the send of the output and the read of
-    // the output to the history.
+    // Estimate the operations per record and group. Transactions add more, because the history also records the group's
+    // output for the record, the send of that output and its read.
     let per_group = if options.transactions.is_some() { 5 } else { 1 };
     let per_second = f64::from(options.rate)
         * f64::from(options.groups * per_group + options.share_groups * 3 + 2)
@@ -116,7 +116,8 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let history_file = ResultFile::open(args, "history")?;
-    // A failure to raise the limit is ignored, because a connection that cannot be opened reports its own error.
+    // Raise the limit on open files. A failure is ignored, because a connection that cannot be opened reports its own
+    // error.
     let _ = os::raise_open_files();
     cluster::run(async {
         let (verdict, history) = Box::pin(verify(args, &target, options)).await?;

@@ -4,9 +4,11 @@
 //! ```text
 //! wait for the target's clients ─► compare every partition ─► write the rest ─► offsets ─► check
 //! ```
-//! Invariant: nothing is written unless the source's records since the promotion are a prefix of the target's records
-//! since the promotion. So a second run resumes without any stored state, and writes by other producers are detected.
-//! Out of scope: resuming after retention or compaction at the target has removed a record that was already copied back.
+//! Invariant: a partition is written only if the records that the source has gained since the promotion are a prefix of
+//! those that the target has gained. This lets a second run resume without stored state, and detects writes to the
+//! source by other producers.
+//! Out of scope: resuming after retention or compaction at the target has removed a record that was already copied
+//! back.
 
 mod deleted;
 mod partition;
@@ -38,7 +40,7 @@ const BATCH_LIMIT: &str = "max.message.bytes";
 /// The result of copying back to the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyBackReport {
-    /// The topics whose records the source now has completely.
+    /// The topics that are now completely copied back to the source.
     pub topics: Vec<String>,
     /// The records that this run has written.
     pub records: u64,
@@ -181,7 +183,8 @@ impl Migration<'_> {
         }
     }
 
-    /// Finds where each partition continues at the source. Fails as a whole if any partition cannot be continued.
+    /// Compares each partition in both clusters to find where copying back must continue. Fails for all partitions if
+    /// any one cannot be continued.
     async fn compare(
         &self,
         pending: &Pending,

@@ -1,5 +1,5 @@
-//! Compares those broker settings of the two clusters that a client can notice. Each cluster's settings are read from
-//! one of its brokers.
+//! Compares the broker settings of the two clusters, as far as they affect clients. Each cluster's settings are read
+//! from one of its brokers.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
-//! Surveys both clusters, and names each topic, partition, setting and group that differs: for `promote`, `verify`
-//! and `status`.
+//! Compares the two clusters for `promote`, `verify` and `status`, and reports each topic, partition, setting and group
+//! that differs.
 //!
-//! Invariant: nothing is changed, and anything that could not be compared is reported as a finding too. A blocker is a
-//! finding about something that the target lacks and will not get automatically. Out of scope: comparing the records,
-//! which `verify` does.
+//! Invariants: the comparison changes nothing, and anything that could not be compared is also reported as a finding. A
+//! finding is a blocker if the target lacks something that it will not get automatically. Out of scope: comparing the
+//! records, which `verify` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ pub(crate) struct Uncopied {
 pub(crate) struct Comparison {
     pub(crate) copies: Vec<Arc<TopicCopy>>,
     pub(crate) uncopied: Vec<Uncopied>,
-    /// The copies that have a partition whose copying cannot continue.
+    /// The names of the copied topics in which copying cannot continue for at least one partition.
     pub(crate) stopped: BTreeSet<String>,
     /// All findings, with the blockers first.
     pub(crate) findings: Vec<Finding>,
@@ -155,7 +155,8 @@ pub(crate) async fn compare(
     comparison.stopped = blocked
         .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
         .collect_btree();
-    // Broker settings do not block here, because they can still be changed afterwards.
+    // Differences in broker settings are never blockers here, because the settings can still be changed after a
+    // promotion.
     let brokers = brokers.into_iter().map(|finding| Finding {
         is_blocker: false,
         ..finding
@@ -457,8 +458,8 @@ async fn compare_groups(
                 _ if copy.is_promoted() => {
                     "these groups are further at the source, and will read some records again"
                 }
-                // Not a finding: the offsets of share groups are copied at the promotion, and a running group is always
-                // slightly ahead at the source.
+                // Not a finding. The offsets of share groups are copied at the promotion, and a group with active
+                // members is always slightly further at the source than at the target.
                 (_, ours)
                     if group.is_some_and(|group| {
                         group.is_share_group() || (has_members(group) && ours.is_some())

@@ -4,10 +4,11 @@
 //! waiting ─► locating ─► active ─► finished
 //!    ▲──────────┴──────────┴─ a transient fault
 //! ```
-//! The active partitions of one source broker form a lane. A lane has at most one Fetch in flight, plus the
-//! imports of at most two earlier responses, so memory does not depend on the number of partitions. Each import
-//! carries the end offset that it expects, so a repeated or reordered import changes nothing. If a leader at the
-//! target hangs, the lanes that import to it stall until their requests time out.
+//! The active partitions that one source broker leads form a lane. An import is a request that appends fetched
+//! batches to the target. A lane has at most one Fetch in flight, plus the imports of at most two earlier responses,
+//! so memory does not depend on the number of partitions. Each import states the end offset that it expects at the
+//! target, so a repeated or reordered import changes nothing. If a leader at the target hangs, the lanes that import
+//! to it stall until their requests time out.
 
 mod check;
 mod cursor;
@@ -38,7 +39,7 @@ pub use progress::{CopyReport, StoppedPartition};
 
 /// The maximum number of Fetch responses that a lane holds or waits for.
 const RESPONSES_PER_LANE: usize = 3;
-/// The total size of one Fetch response from every lane. `RESPONSE_BYTES` bounds the size of a single response.
+/// The byte budget that the lanes share, with one Fetch response each. A lane's share is clamped to `RESPONSE_BYTES`.
 const ROUND_BYTES: i32 = 12 << 20;
 const RESPONSE_BYTES: std::ops::RangeInclusive<i32> = 512 << 10..=4 << 20;
 const FETCH_WAIT: Duration = Duration::from_millis(200);
@@ -52,8 +53,9 @@ const RETRY_WAIT_MAX: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a topic may be unknown before it counts as deleted.
 const MISSING_TOPIC_TIMEOUT: Duration = Duration::from_secs(10);
-/// With [`Until::CaughtUp`], a partition is given up after it has failed for this long and at least `FAULTS_MIN` times.
-/// Time alone is not enough, because it could pass while the partition waits for its turn.
+/// With [`Until::CaughtUp`], copying a partition stops once it has been failing for this long and has failed at least
+/// `FAULTS_MIN` times. The count is needed because the time could elapse while the partition only waits for its next
+/// attempt.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const FAULTS_MIN: u32 = 5;
 /// How long a missing permission or a failed login is retried before the copy stops. With [`Until::Promoted`], a
@@ -94,8 +96,8 @@ pub(crate) enum Change {
     Add(Vec<Partition>),
     /// Removes the partitions of the target's topic with this id.
     Remove(TopicId),
-    /// The source still has the originals of these target topics, so partitions that stopped because the source
-    /// reported their topic as unknown are resumed.
+    /// Resumes the partitions of these target topics that stopped because the source reported the topic as unknown.
+    /// Sent for the topics that turn out to still exist at the source.
     Resume(BTreeSet<TopicId>),
 }
 
@@ -127,9 +129,11 @@ struct Slot {
     /// The bytes and offsets fetched so far, from which the remaining bytes are estimated.
     bytes: u64,
     offsets: u64,
-    /// The target has all the records that the source had at this time.
+    /// The latest time for which the copy is known to be complete: the target has all the records that the source had
+    /// then.
     complete_at: Instant,
-    /// The next value of `complete_at`, and the source's end offset at that time, which the target must reach first.
+    /// A time, and the source's end offset at that time. Once the target reaches that offset, the time becomes
+    /// `complete_at`.
     awaited: Option<(Instant, i64)>,
 }
 
@@ -174,8 +178,8 @@ type Ticket = (usize, u32);
 
 #[derive(Debug)]
 struct Lane {
-    /// The partitions in fetch order. A partition that got records moves to the back, so that full responses starve no
-    /// partition.
+    /// The partitions in fetch order. A partition that received records moves to the back, so that no partition starves
+    /// when responses hit their size limit.
     order: Vec<Ticket>,
     is_fetching: bool,
     /// The number of responses whose imports are in flight.
@@ -273,8 +277,8 @@ impl<'a> Copier<'a> {
             .report(self.migration.source.clock.now(), &self.slots)
     }
 
-    /// Whether all partitions are finished. A copy whose topics were all deleted is not finished, because it waits for
-    /// new topics.
+    /// Whether all partitions are finished. Returns false if all topics were deleted at the target, so that the copy
+    /// keeps running and waits for new topics.
     fn is_finished(&self) -> bool {
         let is_removed = |slot: &Slot| matches!(slot.state, State::Removed);
         self.slots.iter().all(Slot::is_finished)
@@ -633,7 +637,8 @@ impl<'a> Copier<'a> {
                 (text, refusal_wait)
             }
             Fault::Login(text) if may_retry => (text, refusal_wait),
-            // All partitions stop and the command ends, so that a supervisor can restart it with the new secret.
+            // The login keeps failing. Stop all partitions so that the command ends, and a supervisor can restart it
+            // with updated credentials.
             Fault::Login(text) => {
                 for slot in self.slots.iter_mut().filter(|slot| !slot.is_finished()) {
                     slot.missing_since = None;

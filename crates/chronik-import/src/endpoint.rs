@@ -66,7 +66,8 @@ impl Endpoint {
         partitions.iter().map(route).collect()
     }
 
-    /// Finds a partition's leader in `cluster`. Fails if the topic has the name of the copied topic, but another id.
+    /// Finds a partition's leader in `cluster`. Fails if the topic's id has changed, which means that it was deleted
+    /// and created again.
     pub(crate) fn route(&self, cluster: &Cluster, partition: &Partition) -> Result<Route, Fault> {
         let topic = &partition.topic;
         let side = self.side;

@@ -1,8 +1,8 @@
 //! Runs a complete copy: the records, and in parallel the source's new topics, settings, groups, ACLs and quotas.
 //!
 //! Invariants: the source's ACLs are copied before new topics are created, and no topic, ACL or quota is deleted at the
-//! target. The parts other than the records run one after the other, so a slow part delays the rest. None of them
-//! delays the records.
+//! target. Records are copied independently. Everything else is copied in periodic rounds, one step after the other, so
+//! a slow step delays the other steps but never the records.
 
 mod offsets;
 mod security;
@@ -40,8 +40,9 @@ pub struct CopyOptions {
     pub replication_factor: Option<i16>,
     /// When the copy ends.
     pub until: Until,
-    /// Whether a supervisor restarts the copy unattended. The copy then skips the topics that it cannot copy, applies
-    /// changes of retention settings that it has missed, and does nothing once all copies are promoted.
+    /// Whether the copy runs as a service that a supervisor restarts unattended. A service skips the topics that it
+    /// cannot copy, and applies retention changes that it missed while it was down. It does nothing once all copied
+    /// topics are promoted.
     pub is_service: bool,
     /// The maximum number of bytes fetched per second.
     pub rate: Option<u64>,
@@ -78,7 +79,7 @@ impl Warnings<'_> {
     }
 }
 
-/// Whether another attempt may succeed without an operator.
+/// Whether the error is temporary, so that a retry may succeed without an operator's action.
 fn may_pass(error: &ClientError) -> bool {
     error.root().is_retriable()
 }
@@ -99,7 +100,8 @@ impl Follower<'_> {
     async fn run(&mut self) {
         for round in 0.. {
             let migration = self.migration;
-            // A topic is not created while the ACLs that protect it may be missing.
+            // Copy the ACLs first, and create no topic if that fails, so that no topic exists without the ACLs that
+            // protect it.
             let followed = async {
                 (self.security.copy(migration, &mut self.warnings)).await?;
                 self.topics.follow(migration, &mut self.warnings).await
@@ -122,8 +124,8 @@ impl Follower<'_> {
             if self.delayed_rounds >= DELAYED_ROUNDS_MAX {
                 self.warnings.add(DELAYED.to_owned());
             }
-            // Warnings are forgotten only after a round that reads all settings, because only such a round finds a
-            // failure of the settings again.
+            // Forget old warnings only after a round that reads all settings. Other rounds do not repeat the warnings
+            // about settings, which would be forgotten and then shown again.
             if reads_all_settings {
                 self.warnings.end_round();
             }

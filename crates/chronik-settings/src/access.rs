@@ -46,8 +46,8 @@ impl NodeConfig {
         all.filter(|name| self.has_tls(name))
     }
 
-    /// The `ssl.client.auth` of a listener. On SASL and HTTP listeners, where clients have another way to log in, the
-    /// setting counts only if it has the listener's prefix.
+    /// Returns the effective `ssl.client.auth` of a listener. SASL and HTTP listeners offer another way to log in, so
+    /// they use the setting only if it is given with their `listener.name.` prefix.
     pub fn client_auth(&self, listener: &str) -> ClientAuth {
         let text = if listener == HTTP_LISTENER || self.protocol_of(listener).has_sasl() {
             self.listener_override(listener, CLIENT_AUTH)
@@ -134,8 +134,8 @@ mod tests {
     use super::*;
     use crate::testing::resolve;
 
-    /// Returns the accepted logins of a remote client, first without and then with a certificate: the SASL listeners,
-    /// and the word `certificate` if a certificate alone suffices.
+    /// Returns the logins that are accepted from a remote client, first without and then with a certificate. Each
+    /// string lists the SASL listeners, followed by the word `certificate` if a certificate alone suffices.
     fn logins(settings: &str) -> [String; 2] {
         let config = resolve(settings).unwrap();
         [false, true].map(|has_certificate| {

@@ -22,7 +22,7 @@ pub fn dynamic(image: &MetadataImage, node: NodeId, listener: &str) -> Option<En
 pub fn check(op: &AlterConfigOp, listeners: &[Endpoint]) -> Result<(), String> {
     let text = match op {
         AlterConfigOp::Set(Some(text)) => text,
-        // A null value passes here, because the controller rejects it.
+        // A null value is not checked here, because the controller rejects it later.
         AlterConfigOp::Set(None) | AlterConfigOp::Delete => return Ok(()),
         AlterConfigOp::Append(_) | AlterConfigOp::Subtract(_) => {
             return Err("set the whole list instead of appending or subtracting".to_owned());

@@ -52,8 +52,9 @@ pub(crate) fn read(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, Invali
     }
 }
 
-/// Returns an error if an empty environment variable would turn off an authorizer that is configured elsewhere, because
-/// such a variable usually comes from an unset shell variable. `given` is sorted by source.
+/// Returns an error if an empty environment variable would turn off an authorizer that is configured elsewhere. That is
+/// usually an accident, caused by expanding an unset shell variable. `given` must be sorted by source, with the highest
+/// precedence last.
 pub(crate) fn erased_authorizer(given: &[(String, String, Source)]) -> Option<InvalidSetting> {
     let mut values = given.iter().filter(|(name, ..)| name == CLASS_NAME.name);
     let (name, value, source) = values.next_back()?;

@@ -95,8 +95,8 @@ impl<'a> BrokerSettings<'a> {
         given.filter(move |found| !is_cluster_wide || found.origin == Origin::Cluster)
     }
 
-    /// Returns the value that applies if `name` is not set. It is Kafka's default, except that settings which the node
-    /// reads at startup have the default of Chronik's own table.
+    /// Returns the value that applies if `name` is not set. For a setting that the node reads at startup, it is the
+    /// default in Chronik's settings table. For other settings, it is Kafka's default.
     pub fn default(self, name: &str) -> Option<Effective<'a>> {
         let derived = match name {
             "default.replication.factor" => Some(self.automatic_replication_factor()),
@@ -146,8 +146,8 @@ impl<'a> BrokerSettings<'a> {
         self.given(name).next().or_else(|| self.default(name))
     }
 
-    /// The rates of this node's replication throttles. A value that an older release stored without
-    /// checking it is skipped.
+    /// Returns the rates of this node's replication throttles. Invalid values are skipped, because older releases
+    /// stored them without validation.
     pub fn replication_rates(self) -> ReplicationRates {
         let rate = |name: &str| {
             let mut values = self.given(name).chain(self.default(name));
@@ -173,10 +173,11 @@ impl<'a> BrokerSettings<'a> {
         })
     }
 
-    /// The settings of cluster operations. A value that an older release stored without checking it
-    /// is skipped.
+    /// Returns the settings for moving replicas and for automatic rebalancing. Invalid values are skipped, because
+    /// older releases stored them without validation.
     pub fn moves(self) -> MoveSettings {
-        /// The limit is about ten years, because a longer time cannot be added to an instant.
+        /// The cap on `chronik.auto.rebalance.dead.ms`, about ten years. A much longer duration could overflow when it
+        /// is added to an instant.
         const DEAD_MS_MAX: u64 = 10 * 365 * 86_400_000;
         let values = |name| self.given(name).chain(self.default(name));
         let positive = |name| {
@@ -195,8 +196,8 @@ impl<'a> BrokerSettings<'a> {
         }
     }
 
-    /// `chronik.remote.restore.window.ms`. `None` means that nothing is deleted from the backup, which is also the case
-    /// below the setting's feature level.
+    /// Returns `chronik.remote.restore.window.ms`, or `None` if nothing may be deleted from the backup. It is always
+    /// `None` until the cluster's feature level supports the setting.
     pub fn restore_window(self) -> Option<Duration> {
         let found = self.value("chronik.remote.restore.window.ms")?;
         let window = Duration::from_millis(found.value.trim().parse().ok()?);
@@ -205,7 +206,8 @@ impl<'a> BrokerSettings<'a> {
             .then(|| window.max(2 * self.config.upload_interval))
     }
 
-    /// `chronik.replica.absence.max.ms`. A value that an older release stored without checking it is skipped.
+    /// Returns `chronik.replica.absence.max.ms`. Invalid values are skipped, because older releases stored them without
+    /// validation.
     pub fn replica_absence_max(self) -> Duration {
         let name = "chronik.replica.absence.max.ms";
         let mut values = self.given(name).chain(self.default(name));
@@ -219,8 +221,8 @@ impl<'a> BrokerSettings<'a> {
         found.is_none_or(|found| !found.value.trim().eq_ignore_ascii_case("false"))
     }
 
-    /// The options for the maintenance of this node's logs. Kafka accepts values that make no sense, and such a value
-    /// is replaced by the nearest sensible one.
+    /// Returns the options for the maintenance of this node's logs. Kafka's validation accepts some unusable values,
+    /// such as a backoff of 0. Each such value is replaced by the nearest usable one.
     pub fn log_maintenance(self) -> MaintenanceOptions {
         let default = MaintenanceOptions::default();
         let text = |name: &str| self.value(name).map_or("", |found| found.value.trim());

@@ -20,7 +20,7 @@ pub struct ConnectionLimits {
     overrides: BTreeMap<IpAddr, u32>,
 }
 
-/// Limits that clients of all addresses share; `None` is unlimited.
+/// Connection limits that apply to all client addresses together. `None` means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SharedLimits {
     pub connections: Option<u32>,
@@ -35,8 +35,8 @@ impl ConnectionLimits {
 }
 
 impl BrokerSettings<'_> {
-    /// The connection limits of a listener. A value that an older release stored without checking it
-    /// is skipped.
+    /// Returns the connection limits of a listener. Invalid values are skipped, because older releases stored them
+    /// without validation.
     pub fn connection_limits(self, listener: &str) -> ConnectionLimits {
         let of_node = |name| first_limit(self.given(name).map(|found| found.value));
         let of_listener = |name: &str| {

@@ -1,6 +1,6 @@
 //! The settings of the external schema registry that the console uses.
 //!
-//! Out of scope: reading the password file and the trust store, which the console does for each use.
+//! Out of scope: reading the password file and the trust store. The console reads them each time it uses the registry.
 
 use std::path::{Path, PathBuf};
 

@@ -102,7 +102,7 @@ impl NodeConfig {
         }
     }
 
-    /// Returns what the open HTTP routes require, and what the routes behind the login require.
+    /// Returns what a client must present on the HTTP routes that need no login, and on the routes that need one.
     fn required_of_http_clients(&self) -> (&'static str, String) {
         let open = match self.client_auth(HTTP_LISTENER) {
             ClientAuth::Required => CERTIFICATE,

@@ -1,6 +1,6 @@
 //! Feature levels: the levels that this node supports, and the levels at which a new cluster is finalised (Kafka 4.4).
 //!
-//! Clients choose their protocols by these levels, so a level is listed only if the behaviour that it stands for works.
+//! Clients choose their protocols by these levels, so a level is listed only if Chronik implements its behaviour.
 
 use chronik_controller::{MetadataImage, SupportedFeature};
 use chronik_types::{ChronikVersion, GroupProtocol, TransactionVersion};
@@ -21,7 +21,7 @@ const fn of_groups(protocol: GroupProtocol) -> Feature {
 }
 
 const METADATA_VERSION: &str = "metadata.version";
-/// 4.3-IV0, the highest `metadata.version` of a node below level 7 of `chronik.version`.
+/// The highest `metadata.version` (4.3-IV0) that is allowed while `chronik.version` is below level 7.
 const METADATA_BEFORE_GROUPS: i16 = 30;
 
 /// The supported features. `metadata.version` ranges from Kafka's 3.3-IV3 to 4.4-IV2, and has no effect in Chronik.
@@ -56,8 +56,8 @@ pub fn supported() -> Vec<SupportedFeature> {
     SUPPORTED.iter().map(feature).collect()
 }
 
-/// The levels of a new cluster: `chronik` for `chronik.version`, and the newest of every other feature
-/// that this level allows.
+/// Returns the feature levels of a new cluster. `chronik.version` is set to `chronik`, and every other feature to its
+/// newest level that is compatible with it.
 pub fn initial_levels(chronik: ChronikVersion) -> Vec<(String, i16)> {
     let level =
         |feature: &Feature| Some((feature.name.to_owned(), feature.newest_at(chronik as i16)?));

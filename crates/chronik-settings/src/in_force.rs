@@ -1,7 +1,7 @@
 //! The values that are in force, with their sources, as DescribeConfigs and CreateTopics report them.
 //!
-//! Values in force differ from the configured values where a node derives or caps a value, or where the cluster's value
-//! replaces the node's. A dynamic value is reported as it was set, so that a tool which reads it back finds no
+//! The value in force differs from the configured value if the node derives or caps it, or if a cluster-wide value
+//! replaces it. A dynamic value is always reported exactly as it was set, so that a tool that reads it back sees no
 //! difference.
 
 use std::borrow::Cow;
@@ -142,7 +142,9 @@ impl<'a> InForce<'a> {
         }
     }
 
-    /// Wraps a value that the cluster took once from the settings of one of its nodes, and has kept since.
+    /// Builds the `Value` for a setting that the cluster took once from one node's configuration and has kept since.
+    /// Its origin is reported as the default if it equals the default and this node does not set it to that value, and
+    /// as static otherwise.
     fn of_cluster(self, name: &str, text: Cow<'a, str>) -> Value<'a> {
         let is_default = self.settings.config.given(name) != Some(&*text)
             && self

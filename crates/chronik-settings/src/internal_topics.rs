@@ -1,8 +1,8 @@
 //! The settings with which topics are created automatically.
 //!
-//! A client's request for an unknown topic may create it (auto-creation). The topics in which coordinators keep their
-//! state have their own settings, whichever request creates them. The replication factor is left to the controller,
-//! because it also knows the nodes that have not registered yet.
+//! A client's request for an unknown topic may create it (auto-creation). The coordinators' internal topics always get
+//! their own settings, no matter which request creates them. The controller chooses the replication factor, because it
+//! also knows the nodes that have not registered yet.
 
 use chronik_controller::CreatableTopic;
 pub use chronik_types::{CONSUMER_OFFSETS, TRANSACTION_STATE};

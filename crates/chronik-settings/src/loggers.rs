@@ -1,6 +1,7 @@
 //! The logger names that `chronik.log.level` accepts, and their former names.
 //!
-//! A logger name is a module path, so a module that logs needs a row in `MOVED` when it is moved.
+//! A logger name is a module path. When a module that logs is moved, add a row to `MOVED`, so that filters with its
+//! former name keep working.
 
 /// The logger whose level applies where no more specific one is set.
 pub const ROOT_LOGGER: &str = "root";
@@ -61,8 +62,8 @@ pub fn with_logger_aliases(filter: &str) -> String {
         .filter_map(|directive| directive.trim().strip_prefix(CRATE))
         .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
         .collect();
-    // The last directive for a logger wins. So aliases are sorted with the more specific last, and the original filter,
-    // with the current names, follows them.
+    // When several directives name the same logger, the last one wins. So put the aliases of more specific names later,
+    // and put the original filter after all aliases, so that current names take precedence.
     named.sort_by_key(|(name, _)| name.len());
     let aliases = named.into_iter().flat_map(|(name, level)| {
         present_names(name).map(move |present| format!("{CRATE}{present}{level},"))
@@ -70,7 +71,8 @@ pub fn with_logger_aliases(filter: &str) -> String {
     aliases.chain([filter.to_owned()]).collect()
 }
 
-/// Returns the current modules that `name` covered before they moved, and no longer covers. A filter matches by prefix.
+/// Returns the current paths of the modules that the logger name `name` matched before they moved, but no longer
+/// matches. A logger name matches every module path that starts with it.
 fn present_names(name: &str) -> impl Iterator<Item = String> {
     MOVED.iter().filter_map(move |(former, present)| {
         if former.starts_with(name) {

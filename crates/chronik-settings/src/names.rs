@@ -70,8 +70,8 @@ pub(crate) fn unknown_to_nodes(name: &str) -> String {
     if let Some(reason) = broker_setting_effect(name) {
         return format!("has no effect in Chronik, remove it: {reason}");
     }
-    // The aliases are candidates too, because suggesting the name in milliseconds would be bad advice for a value in
-    // hours.
+    // Also suggest aliases such as `log.retention.hours`. Otherwise a typo in one would suggest the setting in
+    // milliseconds, which is wrong for a value in hours.
     let aliases = RENAMED.iter().map(|(alias, ..)| *alias);
     let names = SETTINGS.iter().map(|setting| setting.name).chain(aliases);
     match nearest(name, names.filter(|other| *other != name)) {
@@ -91,7 +91,7 @@ pub fn nearest<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Opti
     of_like_length
         .map(|other| (strsim::levenshtein(other, name), other))
         .min()
-        // The limit also depends on the length, because any two short names are only a few edits apart.
+        // Allow at most one edit per three characters, because any two short names are only a few edits apart.
         .filter(|(edits, _)| *edits <= EDITS_MAX && edits * 3 <= name.len())
         .map(|(_, near)| near)
 }

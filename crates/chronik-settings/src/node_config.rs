@@ -60,7 +60,7 @@ pub struct NodeConfig {
     /// `chronik.cluster.secret`, or the secret passed to [`Self::take_secret`]. It may be empty only if the nodes
     /// communicate over loopback.
     pub cluster_secret: Vec<u8>,
-    /// `chronik.cluster.secret.file`, for the caller to read.
+    /// `chronik.cluster.secret.file`. The caller reads the file and passes its content to [`Self::take_secret`].
     pub cluster_secret_file: Option<PathBuf>,
     /// `chronik.cluster.previous.secret`, or the secret passed to [`Self::take_previous_secret`]. It is empty for the
     /// value `none`.
@@ -160,7 +160,7 @@ pub struct NodeConfig {
     pub quota_windows: QuotaWindows,
     /// `chronik.journal.bypass.bytes`; `None` journals everything.
     pub journal_bypass_bytes: Option<u64>,
-    /// `chronik.journal.burst.bytes`; `None` absorbs no bursts.
+    /// `chronik.journal.burst.bytes`; with `None`, the journal does not grow to absorb bursts of writes.
     pub journal_burst_bytes: Option<u64>,
     /// `chronik.journal.burst.min.bytes.per.second`
     pub journal_burst_bytes_per_second: u64,
@@ -168,8 +168,8 @@ pub struct NodeConfig {
     pub checkpoint_bytes_max: u64,
     /// `chronik.disk.reserve.bytes`; with `None`, the reserve is chosen at startup.
     pub disk_reserve_bytes: Option<u64>,
-    /// When the metadata log takes snapshots. There is no setting for this, because the same limits suit every node.
-    /// The simulation changes the field to get more snapshots.
+    /// The limits at which the metadata log takes a snapshot. There is no setting for them, because the same limits
+    /// suit every node. The simulation changes them to get more snapshots.
     pub metadata_snapshots: SnapshotLimits,
     /// The limit of file descriptors; `None` uses the operating system's limit. Only the simulation sets it.
     pub open_files_max: Option<usize>,
@@ -410,8 +410,8 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// Returns the endpoint that is advertised to clients for a listener. The running node fills in what the settings
-    /// leave open: a port that the system chose, and a host in place of a wildcard.
+    /// Returns the endpoint that is advertised to clients for a listener, as far as the settings define it. The result
+    /// may have port 0 or a wildcard host, which the running node replaces with the actual port and a host name.
     pub fn advertised_endpoint<'a>(&'a self, listener: &'a Endpoint) -> &'a Endpoint {
         let mut advertised = self.advertised.iter();
         let entry = advertised.find(|entry| entry.name == listener.name);
@@ -427,8 +427,8 @@ impl NodeConfig {
         })
     }
 
-    /// The machine's memory beyond the first GiB. The default budget is sized for that first GiB. Returns 0 if the
-    /// budget is set explicitly.
+    /// Returns the machine's memory above 1 GiB, because the default memory budget is sized for the first GiB only.
+    /// Returns 0 if the budget is set explicitly.
     pub fn spare_memory(&self) -> usize {
         let memory = chronik_io::memory_bytes().filter(|_| self.memory_budget_bytes.is_none());
         usize::try_from(memory.unwrap_or(0).saturating_sub(1 << 30)).unwrap_or(usize::MAX)

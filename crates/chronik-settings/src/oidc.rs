@@ -19,8 +19,8 @@ pub struct OidcConfig {
     pub issuer: String,
     pub client_id: String,
     pub client_secret: ClientSecret,
-    /// The console's URL, normalized as a browser does it, and with a final slash. Empty if a login returns to the page
-    /// that began it.
+    /// The console's URL, normalized as a browser would, and with a final slash. It is empty if the setting is unset,
+    /// and a login then returns to the page on which it began.
     pub console_url: String,
     pub provider_name: String,
     /// The scope to request, or `None` if it depends on the provider.

@@ -1,9 +1,9 @@
-//! Identifies the settings that restrict access, and detects unknown names that were meant as such a setting but have
-//! no effect.
+//! Identifies the settings that restrict access, and detects misspellings of their names, which would silently have no
+//! effect.
 //!
 //! A Kafka configuration file, an environment variable or a dynamic configuration may contain names that a node does
-//! not read. Such a name only causes a warning, unless ignoring it would leave the node more open than the operator
-//! intended.
+//! not read. Such a name normally causes only a warning. It is rejected if ignoring it would allow more access than the
+//! operator intended.
 
 use chronik_controller::broker_config::broker_effect;
 use chronik_controller::topic_config::Effect;
@@ -18,10 +18,11 @@ const POLICIES: [&str; 2] = [
     "create.topic.policy.class.name",
     "alter.config.policy.class.name",
 ];
-/// First words that suggest a real setting's name behind a wrong prefix. `cfg` is the prefix of Bitnami's images.
+/// Words that are often put in front of a real setting's name by mistake. `cfg` is the prefix that Bitnami's images
+/// use.
 const PREFIXES: [&str; 5] = ["cfg", "chronik", "kafka", "listener", "listeners"];
-/// The maximum edit distance of a match. It is smaller than for suggestions on other unknown names, because a false
-/// match keeps a node from starting.
+/// The maximum edit distance at which an unknown name counts as a misspelled setting. It is smaller than the limit for
+/// ordinary suggestions, because a false match here keeps the node from starting.
 const EDITS_MAX: usize = 2;
 
 /// Whether the setting, with this value, denies access to some client or node.
@@ -81,7 +82,7 @@ pub fn check_unknown_restriction(name: &str, value: &str) -> Result<(), String> 
 }
 
 /// Rejects a dynamic broker configuration that appears to secure a node, but would only be stored and have no effect.
-/// If the setting also exists in Kafka, the controller rejects it instead.
+/// Settings that also exist in Kafka pass this check, because the controller validates them.
 pub fn check_dynamic_restriction(name: &str, value: &str) -> Result<(), String> {
     let is_static = |row: &Setting| {
         let starts = [
@@ -116,8 +117,8 @@ fn intended_setting(name: &str) -> Option<&'static str> {
         let forms = SETTINGS.iter().flat_map(|row| {
             [row.name, row.name.trim_start_matches("chronik.")].map(|form| (form, row.name))
         });
-        // Filter by length first, because a client chooses the name, and the cost of an edit distance grows with the
-        // name's length.
+        // Filter by length before computing edit distances, because a client could send a very long name that is
+        // expensive to compare.
         let near = forms.filter(|(form, _)| form.len().abs_diff(spelling.len()) <= EDITS_MAX);
         let distances = near.map(|(form, name)| (strsim::osa_distance(form, spelling), name));
         let (edits, nearest) = distances.min()?;

@@ -1,7 +1,8 @@
 //! The timing of broker sessions, derived from three settings.
 //!
-//! The default session timeout is short, so that a host that stops responding fails over quickly. All other causes of
-//! late heartbeats are tolerated for as long as in Kafka, unless the operator sets `broker.session.timeout.ms`.
+//! The default session timeout is short, so that partitions fail over quickly when a host stops responding. A broker
+//! that is only stalled, such as by a slow disk, is tolerated for as long as in Kafka, unless the operator sets
+//! `broker.session.timeout.ms`.
 
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ const LEGACY_TIMEOUT: Duration = Duration::from_secs(9);
 /// The default of [`SessionTiming::stall_max`]. With the default session timeout added, a stalled broker is fenced
 /// after about [`LEGACY_TIMEOUT`].
 const STALL_MAX: Duration = Duration::from_secs(7);
-/// The longest heartbeat interval if no session timeout is set. The controller may use the default session timeout
-/// regardless of this node's settings.
+/// The longest heartbeat interval if this node sets no session timeout. The cap is needed because the controller may
+/// apply the short default session timeout, regardless of this node's settings.
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// The default session timeout must outlast the slowest controller election, which takes 15 round trips.
+/// The minimum length of the default session timeout, in quorum round trips. A session must outlast the slowest
+/// controller election, which takes 15 round trips.
 const ROUND_TRIPS_PER_SESSION: u32 = 20;
 
 /// When brokers send heartbeats, and when the controller fences them.
@@ -41,7 +43,7 @@ impl SessionTiming {
             return Ok(Self::fixed(timeout, interval));
         }
         let round_trip = read.millis("chronik.quorum.round.trip.max.ms")?;
-        // 9 to 2 is the ratio of Kafka's default session timeout to its default heartbeat interval.
+        // The timeout is at least 4.5 heartbeat intervals, which is the ratio of Kafka's defaults (9 s and 2 s).
         let timeout = timeout
             .max(round_trip * ROUND_TRIPS_PER_SESSION)
             .max(interval * 9 / 2);

@@ -73,7 +73,8 @@ impl Kind {
                 .map_err(|error| error.to_string()),
             Self::Voters => check_voters(text),
             Self::Secret => check_secret(text.trim().as_bytes()),
-            // If a config provider reference were taken literally, it would become a password that can be guessed.
+            // Reject a config provider reference. Chronik does not resolve it, so its guessable text would become the
+            // password.
             Self::Password if has_provider_reference(text) => {
                 Err("config providers (${PROVIDER:...}) are not supported".to_owned())
             }
@@ -198,8 +199,8 @@ pub(crate) const fn plain(
     }
 }
 
-/// Any client of the internal listener gets an HMAC of the cluster secret, so a short secret allows an offline
-/// brute-force attack.
+/// The minimum length of the cluster secret. Any client of the internal listener receives an HMAC made with the secret,
+/// so a short secret could be found by an offline brute-force attack.
 const SECRET_BYTES_MIN: usize = 16;
 
 /// Validates the length of a cluster secret. The error never quotes the secret.

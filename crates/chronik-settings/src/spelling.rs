@@ -138,7 +138,8 @@ fn scale(number: &str, size: u128, base: u128) -> Option<u128> {
     dividend.is_multiple_of(divisor).then(|| dividend / divisor)
 }
 
-/// Rounds a rate up to an integer. Kafka's rates are doubles, and its value for "unlimited" is 1.7976931348623157E308.
+/// Rounds a fractional rate up to an integer, capped at `i64::MAX`. This is needed because Kafka's rates are doubles,
+/// and its value for "unlimited" is 1.7976931348623157E308.
 fn whole_rate(text: String) -> String {
     match text.parse::<f64>() {
         Ok(rate) if rate > 0.0 && text.parse::<i64>().is_err() => {

@@ -80,7 +80,7 @@ fn count(text: Option<&str>, what: &str) -> Result<i16, String> {
 fn config(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), without_unit(name, value)?)),
-        // A bare cleanup policy is the short form that `KAFKA_CREATE_TOPICS` has in existing compose files.
+        // Accept a bare cleanup policy, because existing compose files use this short form in `KAFKA_CREATE_TOPICS`.
         None if matches!(text, "compact" | "delete") => {
             Ok(("cleanup.policy".to_owned(), text.to_owned()))
         }

@@ -4,9 +4,9 @@ use std::str::FromStr;
 
 use crate::setting::{Kind, Setting, plain};
 
-/// The name of the internal listener in a prefix: `listener.name.chronik.internal.`.
+/// The name of the internal listener in per-listener settings, as in `listener.name.chronik.internal.`.
 pub const INTERNAL_LISTENER: &str = "chronik.internal";
-/// The name of the HTTP listener in a prefix.
+/// The name of the HTTP listener in per-listener settings, as in `listener.name.chronik.http.`.
 pub const HTTP_LISTENER: &str = "chronik.http";
 /// The name of the schema registry's listener in logs. It has the TLS settings of the HTTP listener.
 pub const REGISTRY_LISTENER: &str = "chronik.registry";

@@ -99,8 +99,9 @@ pub fn effective<'a>(
         return found(value, Origin::Topic);
     }
     if name == "chronik.durability" {
-        // The cluster's value comes from `--durability`. It is not reported as dynamic, because MirrorMaker 2 copies
-        // the values of dynamic sources to the target cluster, and Kafka rejects this name.
+        // Report the cluster's durability, which comes from `--durability`, as static or default, never as dynamic.
+        // MirrorMaker 2 copies dynamic values to its target cluster, and a Kafka target would reject this setting's
+        // name.
         let durability = image.durability(topic).as_str();
         let origin = if durability == row.default {
             Origin::Default
@@ -126,7 +127,8 @@ impl Reader<'_> {
         effective(self.image, self.config, self.topic, name).map_or("", |found| found.value.trim())
     }
 
-    /// Parses a number. Values were validated when they were set, but `otherwise` is returned if one cannot be parsed.
+    /// Parses a setting as a number, or returns `otherwise` if that fails. A failure is not expected, because values
+    /// are validated when they are set.
     fn number(&self, name: &str, otherwise: i64) -> i64 {
         self.text(name).parse().unwrap_or(otherwise)
     }

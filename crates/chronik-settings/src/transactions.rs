@@ -82,7 +82,7 @@ pub struct TransactionConfig {
     pub log_min_isr: Option<i32>,
     /// `transaction.state.log.segment.bytes`
     pub log_segment_bytes: i64,
-    /// The first epoch of a transactional id's producer ids. Only the simulation raises it from 0.
+    /// The epoch with which each new producer id of a transactional id starts. It is 0, except in the simulation.
     pub first_epoch: ProducerEpoch,
 }
 

@@ -1,7 +1,7 @@
 //! Finds the security settings that are valid, but that nothing on this node would apply.
 //!
-//! If such a setting would have denied access to a client, the node refuses to start. Other such settings only cause a
-//! warning, because a node that has run with them must still start after an upgrade.
+//! If such a setting would have denied access to a client, the node refuses to start. The others only cause a warning,
+//! so that a node that already has such a setting still starts after an upgrade.
 
 #[cfg(test)]
 mod tests;
@@ -39,8 +39,8 @@ const OF_ALL_MECHANISMS: [&str; 3] = [
     "connection.failed.authentication.delay.ms",
 ];
 
-/// Whether a setting with a listener's prefix is applied, and if not, why. If the prefix matches several listeners, the
-/// earliest variant counts.
+/// Whether a setting with a listener's prefix is applied, and if not, why. If the prefix matches several listeners with
+/// different results, the variant that is declared first wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Applicability<'a> {
     Applied,
@@ -67,8 +67,8 @@ impl NodeConfig {
         self.prefixed_names()
             .try_for_each(|name| self.check_prefixed(name))?;
         self.check_client_auth()?;
-        // A setting that only repeats its default, as in a template, does not show that SASL was intended, so it only
-        // gets a warning.
+        // Reject SASL settings if no listener uses SASL and a listener accepts anonymous clients. A setting that only
+        // repeats its default, as in a template, does not show that SASL was intended, so it only causes a warning.
         let is_changed = |name: &&str| {
             let default = Setting::by_name(name).map(|row| row.default);
             self.is_set(name) && self.unmasked(name) != default
@@ -88,8 +88,8 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// Whether `ssl.client.auth=required` is set but requires no certificate of clients. It may seem to cover a
-    /// SASL_SSL listener, but that listener ignores it, as in Kafka.
+    /// Whether `ssl.client.auth=required` is set but has no effect on clients. For example, a SASL_SSL listener ignores
+    /// the unprefixed setting, as in Kafka.
     pub(crate) fn is_client_auth_ignored(&self) -> bool {
         let of = |protocol| {
             let names = self.listeners.iter().map(|own| own.name.as_str());
@@ -216,8 +216,8 @@ impl NodeConfig {
     /// one configuration file.
     fn is_for_other_nodes(&self, scope: &str) -> bool {
         let map = parse_protocol_map(self.given(PROTOCOLS).unwrap_or_default()).unwrap_or_default();
-        // A prefix that has the protocol of one of this node's listeners in place of its name is a mistake, so it does
-        // not count as another node's listener.
+        // Exclude this node's own listeners, by name and also by protocol. A prefix that names a listener's protocol
+        // instead of the listener is a mistake, so it must not pass as another node's listener.
         let is_own = |name: &str| {
             self.listeners.iter().any(|own| {
                 own.name == name

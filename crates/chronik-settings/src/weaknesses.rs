@@ -2,7 +2,7 @@
 //! check` and by `chronik security check`.
 //!
 //! Out of scope: the problems that keep a node from starting (see `unenforced`), and the expiry of certificates, which
-//! the node adds.
+//! the running node checks separately.
 
 use crate::table::oidc;
 use std::collections::BTreeSet;
@@ -94,7 +94,8 @@ impl NodeConfig {
         found.0
     }
 
-    /// Whether the settings alone make the node listen for other nodes.
+    /// Whether the node listens for other nodes according to its settings alone: they list other voters, a cluster to
+    /// join, or an internal listener.
     pub fn has_internal_listener(&self) -> bool {
         self.voters
             .iter()

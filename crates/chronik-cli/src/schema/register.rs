@@ -104,7 +104,7 @@ impl Proposal {
     /// Prints whether the schema is compatible. Fails if there are incompatibility messages.
     async fn report(&self, args: &ArgMatches, messages: &[String], success: &str) -> Outcome {
         let subject = printable(&self.subject);
-        // A user may be allowed to check, but not to read the level.
+        // An error is ignored, because a user may be allowed to check a schema but not to read the compatibility level.
         let level = self.registry.level(&self.subject).await.ok();
         let at_level = level.as_ref().map(|level| format!(" at the level {level}"));
         let at_level = at_level.unwrap_or_default();
@@ -192,7 +192,8 @@ pub(super) async fn check(args: &ArgMatches) -> Outcome {
         return proposal.report(args, &[], &remark).await;
     }
     let messages = proposal.check(None).await?;
-    // Every schema is compatible with a subject that does not exist, so the remark reveals a mistyped subject.
+    // Add a remark if the subject does not exist. Every schema is compatible with such a subject, so a mistyped subject
+    // would otherwise pass unnoticed.
     let remark = match registry.versions(subject, Deleted::Hidden).await {
         Err(error) if error.is_not_found() => ": the subject has no versions yet",
         _ => "",

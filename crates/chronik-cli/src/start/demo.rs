@@ -138,7 +138,8 @@ impl Demo {
             .map_err(text)
     }
 
-    /// Commits the group's offsets at half of the orders, unless the user has already moved them further.
+    /// Commits offsets for the group halfway through the orders written so far, unless the user has already moved its
+    /// offsets further.
     async fn commit(&self) -> Result<(), String> {
         let committed = self.client.group_offsets(GROUP).await.map_err(text)?;
         let offset = Offset::new(self.orders / i64::from(PARTITIONS) / 2);
@@ -156,7 +157,8 @@ impl Demo {
     }
 }
 
-/// Sends a timestamp in microseconds from a second client, so that the demo has a finding to show.
+/// Sends a record whose timestamp is wrongly in microseconds, from a second client, so that `chronik cluster status`
+/// has a client problem to show.
 async fn send_wrong_timestamp(kafka: &[String]) -> Result<(), String> {
     let mut options = chronik_client::ClientOptions::default();
     options.connection.client_id = "old-importer".to_owned();
@@ -179,8 +181,9 @@ async fn send_wrong_timestamp(kafka: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the registry's usual address if it is free, because commands look there by default. Otherwise the system
-/// chooses a port, so that another program on that port does not prevent a first run.
+/// Returns the address for the demo's schema registry. This is the usual address if it is free, because commands
+/// connect to it by default. Otherwise the system chooses a port, so that the demo starts even if another program uses
+/// the usual port.
 pub(super) fn registry_address() -> &'static str {
     if std::net::TcpListener::bind(USUAL_REGISTRY).is_ok() {
         USUAL_REGISTRY
@@ -197,7 +200,8 @@ pub(super) fn suggestions(bootstrap: &str, http: Option<&str>, registry: Option<
         .unwrap_or_default();
     let program = std::env::args_os().next().unwrap_or_default();
     let program = shell_word(program.to_string_lossy());
-    // The address is passed even if it is the default, because a profile may name another cluster.
+    // The commands include the bootstrap address even if it is the default, because the user's profile may point to
+    // another cluster.
     let address = format!(" -b {}", shell_word(bootstrap));
     let last = match http {
         Some(url) => {

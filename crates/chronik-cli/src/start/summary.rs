@@ -11,7 +11,7 @@ use super::super::output::Output;
 use super::demo::{self, Demo};
 use crate::{Failure, UNOPTIMISED, failure};
 
-/// The parts of the summary that are known before the start.
+/// The parts of the printed summary that are known before the node starts.
 pub struct Summary {
     is_wanted: bool,
     as_json: bool,
@@ -84,7 +84,7 @@ impl Summary {
         } else {
             out.line(&self.text(kafka, http, registry))
         };
-        // The node keeps running if standard output is closed.
+        // Ignore a write error, so that the node keeps running if standard output is closed.
         let _ = written.and_then(|()| out.flush());
     }
 
@@ -111,7 +111,8 @@ impl Summary {
     }
 }
 
-/// The address that a client on this machine connects to. A wildcard listener accepts both families.
+/// Returns the address that a client on this machine connects to. A wildcard address becomes `127.0.0.1`, because a
+/// wildcard listener accepts both IPv4 and IPv6.
 fn local(mut address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());

@@ -54,7 +54,8 @@ struct Found {
     /// The number of matching rows for each key.
     rows: Vec<i64>,
     files: i64,
-    /// The number of rows that are kept although they may have one of the keys in another version of the key's schema.
+    /// The number of rows that are kept although they may match. Their key may be one of the given keys, written with
+    /// another version of the key's schema.
     other_versions: i64,
     /// Why some files could not be checked.
     damaged: Vec<String>,

@@ -1,4 +1,4 @@
-//! `chronik table resume`: lets a topic continue the table of a former topic with the same name.
+//! `chronik table resume`: lets a topic continue writing to the table of an earlier topic that had the same name.
 
 use chronik_client::health::{TableState, TableStatus};
 use chronik_client::{Client, ConfigChange};

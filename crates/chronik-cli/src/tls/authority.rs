@@ -29,7 +29,7 @@ pub(super) struct Authority {
 impl Authority {
     pub(super) fn create() -> Result<Self, String> {
         let key = KeyPair::generate().map_err(failed)?;
-        // Two CAs in one trust store must have different names.
+        // Add a part of the public key to the name, because two CAs in one trust store must have different names.
         let unique = key.public_key_raw().iter().skip(1).take(4);
         let unique: String = unique.map(|byte| format!("{byte:02x}")).collect();
         let not_after = now() + CA_DAYS * DAY_SECONDS;

@@ -1,6 +1,7 @@
 //! `chronik topic describe`: the partitions, offsets, sizes and settings of topics, as their nodes report them.
 //!
-//! Absent where no node can be queried: the offsets of a partition without a leader, and sizes.
+//! Values that no node can report are left out: the offsets of a partition without a leader, and the size of a
+//! partition whose leader cannot be queried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -114,7 +115,8 @@ async fn offsets(
 ) -> Result<BTreeMap<PartitionId, Offset>, Failure> {
     let requested: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
     let found = match client.list_offsets(topic, &requested).await {
-        // The log start offset of a tiered partition is in its store, which the leader may be unable to reach.
+        // The log start offset of a tiered partition is kept in the remote store, which the leader may be unable to
+        // reach. In that case, show the start offsets that are available instead of failing.
         Err(error)
             if spec == OffsetSpec::Earliest
                 && error.root().code() == Some(ErrorCode::KafkaStorageError) =>
@@ -265,7 +267,7 @@ impl TopicDescription {
     }
 }
 
-/// Formats the dirty share of the closed segments.
+/// Formats the percentage of the closed segments' bytes that has not been compacted yet.
 fn dirty(compaction: &CompactionState) -> String {
     let total = compaction.clean_bytes + compaction.dirty_bytes;
     let percent = (compaction.dirty_bytes * 100).checked_div(total);
@@ -281,8 +283,8 @@ fn compacted(compaction: &CompactionState) -> String {
     match (&compaction.uncleanable, compaction.last) {
         (Some(_), _) => "stopped: corrupt log".to_owned(),
         (None, Some(last)) => rfc3339(last.as_millis()),
-        // The node knows only the times of compactions since it started, but the log stores the offset that earlier
-        // ones reached.
+        // Show an offset instead of a time if the last compaction ran before the node started. The node keeps the time
+        // only in memory, but the log stores the offset that the compaction reached.
         (None, None) if compaction.upto > Offset::ZERO => {
             format!("below offset {}", compaction.upto)
         }

@@ -1,4 +1,5 @@
-//! `chronik topic salvage`: drops the corrupt batches that no replica has intact, and reports what they contained.
+//! `chronik topic salvage`: drops corrupt batches of which no replica has an intact version, and reports what they
+//! contained.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,9 @@
 //! `chronik txn abort`: aborts a transaction through its coordinator, by transactional id, or aborts a hanging
 //! transaction by its start offset.
 //!
-//! An abort marker is written directly only for a hanging transaction. A transaction that a coordinator manages could
-//! still commit in its other partitions, which would break its atomicity. Both forms check the transaction again after
-//! the user's confirmation.
+//! The command writes an abort marker directly only for a hanging transaction. Any other transaction could still be
+//! committed by its coordinator in its other partitions, so the marker would break its atomicity. After the user
+//! confirms, both forms of the command check the transaction again.
 
 use chronik_client::{Client, DescribedTransaction, OpenTransaction, OpenTransactions};
 use chronik_types::words::shell_word;

@@ -1,6 +1,7 @@
 //! Finds the keys that were deleted at the target, and whose tombstones compaction has removed since.
 //!
-//! The source still has the old values of these keys, so new tombstones are written to it before all other records.
+//! The source still has the old values of these keys. So new tombstones for them are written to the source before any
+//! other record is copied back.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -47,7 +48,8 @@ impl Keys {
         !self.0.contains(&hash(key))
     }
 
-    /// Whether a record of the source is one of the new tombstones.
+    /// Whether a record at the source is a tombstone for a key that the target lacks, as an earlier run would have
+    /// written it.
     pub(super) fn is_new_tombstone(&self, record: &Record) -> bool {
         record.value.is_none() && record.key.as_ref().is_some_and(|key| self.lacks(key))
     }

@@ -1,8 +1,8 @@
 //! Copies one partition back to the source.
 //!
-//! The target's committed records are written to the source without gaps. So the n-th such record since the promotion
-//! gets the n-th offset after a base. That base is the source's end at the promotion, plus its later abort markers and
-//! the tombstones of [`super::deleted`].
+//! The target's committed records are written to the source without gaps, so the n-th record since the promotion gets
+//! the n-th offset from a base offset. The base offset is the source's end offset at the promotion, moved past any
+//! later abort markers and past the tombstones that [`super::deleted`] adds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -110,7 +110,7 @@ impl PartitionCopyBack {
             let their = their_next.take_if(|record| record.offset == offset);
             let our = next(&mut ours).await?.filter(|our| match &their {
                 Some(their) => is_same(our, their),
-                // The source's retention or compaction has removed the record at this offset. That is accepted only if
+                // The source has no record at this offset. Assume that retention or compaction removed it, but only if
                 // a later record still exists.
                 None => their_next.is_some(),
             });
@@ -191,8 +191,8 @@ impl PartitionCopyBack {
     }
 }
 
-/// Returns the offset after the last abort marker in a range that has no committed record. Such markers exist after a
-/// forced promotion, when the source aborts the transactions that were open.
+/// Returns the offset after the last abort marker in `range`, which must contain no committed record. Such markers
+/// exist after a forced promotion, when the source aborts the transactions that were open.
 async fn aborted_end(
     source: &Endpoint,
     partition: &Partition,

@@ -1,7 +1,7 @@
 //! Writes records to one partition of the source, and checks that they get the expected offsets.
 //!
 //! Invariant: at most one idempotent batch is in flight, and no batch is sent after a failure. So the source always has
-//! a prefix of the records, which a producer with a send queue does not guarantee.
+//! a gapless prefix of the records. An ordinary producer with a send queue does not guarantee that.
 
 use bytes::Bytes;
 use chronik_client::{ClientError, ProducerIdentity};
@@ -47,7 +47,7 @@ fn size_bound(record: &Record) -> usize {
 }
 
 impl<'a> Writer<'a> {
-    /// `limit` is the topic's `max.message.bytes`.
+    /// Creates a writer for one partition. `limit` is the topic's `max.message.bytes`.
     pub(super) fn new(
         source: &'a Endpoint,
         partition: Partition,
@@ -67,8 +67,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds a record to the open batch. The record keeps its codec, because uncompressed it may exceed the topic's
-    /// limit.
+    /// Adds a record to the open batch. The record is compressed with its original codec, because it might exceed the
+    /// topic's size limit without compression.
     pub(super) async fn push(
         &mut self,
         offset: i64,

@@ -7,8 +7,8 @@ use super::locate::{Tail, tails};
 use crate::endpoint::Endpoint;
 use crate::route::{Fault, Partition, Results};
 
-/// Checks each partition once, without retries. A partition gets the fault that copying it would get, which is
-/// permanent if the source no longer has the copy's last batch.
+/// Checks once, without retries, whether each partition can still be copied. Returns for each partition the fault that
+/// copying would run into. The fault is permanent if the source no longer has the last batch that was copied.
 pub(crate) async fn can_continue(
     source: &Endpoint,
     target: &Endpoint,
@@ -34,8 +34,8 @@ pub(crate) async fn can_continue(
                     },
                 ))
             });
-    // Faults at the target count as transient, because a permission that this user lacks there says nothing about the
-    // copy.
+    // Treat faults at the target as transient. The user who runs this check may lack a permission there that the
+    // running copy has.
     let copied = tails(target, requested.collect()).await.into_iter();
     let copied: Vec<_> = copied
         .map(|tail| tail.map_err(|fault| Fault::Transient(fault.to_string())))

@@ -1,7 +1,7 @@
 //! Tracks how far one partition is copied, and decides what to import from a Fetch response. No I/O.
 //!
-//! Invariant: after every start and every leader change, the source must still have the copy's last batch before
-//! anything is imported or deleted. So two diverged logs are never joined.
+//! Invariant: after every start and every leader change, the cursor checks that the source still has the last copied
+//! batch. Nothing is imported or deleted before that check, so the records of two diverged logs are never mixed.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ pub(super) struct Cursor {
     pub(super) committed_end: i64,
     /// The batch that ends at `sent_end`.
     pub(super) tail: Option<Fingerprint>,
-    /// Whether the source's log is known to continue the copy's last batch.
+    /// Whether the source's log is known to match the last copied batch, so that copying may continue after it.
     is_checked: bool,
     /// Whether copying has begun. From then on, a source log start offset beyond the copy's end means that records were
     /// lost.
@@ -138,7 +138,7 @@ impl Cursor {
         u64::try_from(self.source_end.saturating_sub(copied)).unwrap_or(0)
     }
 
-    /// Whether the target has committed the source's log start offset, and all offsets below `goal`.
+    /// Whether the target has caught up with the source's log start offset, and has committed all offsets below `goal`.
     pub(super) fn has_reached(&self, goal: i64) -> bool {
         self.is_checked && self.committed_end >= goal && self.committed_start >= self.source_start
     }
@@ -187,8 +187,8 @@ impl Cursor {
         if !self.is_checked {
             return Ok(step);
         }
-        // A log start offset beyond `sent_end` is clamped here. The next Fetch detects it, because that Fetch is out of
-        // range.
+        // Clamp the source's log start offset to `sent_end`. If it is really beyond that, the next Fetch is out of
+        // range, which reveals the gap.
         let start = fetched.log_start.min(self.sent_end);
         self.source_start = self.source_start.max(start);
         let log_start = self.source_start.min(self.sent_end);
@@ -210,7 +210,8 @@ impl Cursor {
         Ok(step)
     }
 
-    /// Returns the complete batches of a response that the copy lacks.
+    /// Returns the complete batches in a Fetch response that have not been copied yet, and advances the cursor past
+    /// them.
     fn take_batches(&mut self, records: &Bytes, step: &mut Step) -> Result<Bytes, String> {
         let mut first = None;
         let mut last = None;

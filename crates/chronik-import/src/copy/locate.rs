@@ -1,7 +1,7 @@
 //! Finds the leaders and offsets of partitions in both clusters, and the last batch of each copy.
 //!
-//! The target is queried first. So its end offset never exceeds the source's unless the source was truncated, and a
-//! promotion is noticed even if the source is gone.
+//! The target is queried before the source, for two reasons. The target's end offset can then exceed the source's only
+//! if the source was truncated. And a promotion is noticed even if the source is unreachable.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,8 +30,8 @@ pub(super) struct Located {
     pub(super) target: Connection,
 }
 
-/// Locates each partition in both clusters. `known` has the last batch that was sent to each partition, which often
-/// saves reading that batch from the target.
+/// Finds each partition's leaders and offsets in both clusters. `known` has the last batch that was sent to each
+/// partition, which often makes it unnecessary to read that batch from the target.
 pub(super) async fn locate(
     source: Endpoint,
     target: Endpoint,
@@ -117,7 +117,8 @@ async fn read_tails(
     let unread = Fault::Transient(format!(
         "{side}: the last batch of the copy was not returned"
     ));
-    // Fetch only a little from the source, because it has more records after that batch, which are not needed.
+    // Use a small fetch size at the source. Only one batch is needed, and the source would fill a larger response with
+    // the records after it.
     let partition_bytes = if side == Side::Source {
         64 << 10
     } else {
@@ -153,7 +154,8 @@ async fn read_tails(
                     let is_last = header.last_offset() == wanted.1;
                     results[index] = Ok(is_last.then(|| Fingerprint::of(&header, &records)));
                 }
-                // The response was full, so this partition is requested again.
+                // The response reached its size limit before it included this partition's batch, so request the
+                // partition again.
                 Some(Err(_)) | None => left_out.push((index, wanted)),
             }
         }

@@ -3,12 +3,12 @@
 //! ```text
 //! for some groups of each coordinator: read the target ─► read the source ─► do the topics still import? ─► write
 //! ```
-//! Invariants: only offsets that were committed at the source are written, even if they are beyond the copy's end, and
-//! never
-//! for a group that has members. Older offsets do not overwrite those of a promotion: a promotion writes its offsets
-//! after
-//! the source was quiet for the idle time, and this module sends no offset later than [`OFFSET_AGE_MAX`] after reading
-//! it.
+//! Invariants:
+//! - Only offsets that were committed at the source are written. They may be beyond the records copied so far.
+//! - No offsets are written for a group that has members at the target.
+//! - Stale offsets never overwrite those that a promotion writes. A promotion first waits until the source has been
+//!   quiet for the idle time, and this module sends an offset only within [`OFFSET_AGE_MAX`] of reading it.
+//!
 //! Out of scope: fencing a commit that was sent in time, but is stuck in the target during a whole promotion.
 
 mod deleted;
@@ -31,7 +31,8 @@ use crate::groups::{GROUPS_AT_ONCE, has_members, set_start_offsets};
 use crate::migration::Migration;
 use crate::topic_copy::TopicCopy;
 
-/// How long after reading an offset it may still be sent. It is half of a promotion's default idle time.
+/// The maximum time between reading an offset at the source and sending it to the target. It is half the time for which
+/// a promotion waits by default for an idle source, so that a stale offset cannot overwrite the promotion's offsets.
 const OFFSET_AGE_MAX: Duration = Duration::from_secs(1);
 const GROUPS_PER_STEP: usize = 4 * GROUPS_AT_ONCE;
 const STEPS_AT_ONCE: usize = 8;
@@ -70,8 +71,9 @@ impl Failures {
 /// The partition counts of the copies, by name.
 type Counts<'a> = BTreeMap<&'a str, i32>;
 
-/// Returns the offsets in `source` that must be written to the target. An offset that has not changed at the source
-/// since `seen` is left alone at the target, where the group's consumers may have moved it.
+/// Returns the offsets in `source` that must be written to the target. `seen` has the source's offsets when they were
+/// last copied. An offset that has not changed since then is skipped, because the group's consumers may have moved it
+/// at the target.
 fn changes(source: &Commits, seen: Option<&Commits>, target: Option<&Commits>) -> Commits {
     let changed = source.iter().filter(|(partition_key, commit)| {
         let seen = seen.and_then(|commits| commits.get(*partition_key));

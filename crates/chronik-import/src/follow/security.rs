@@ -1,7 +1,7 @@
 //! Copies the source's ACLs and quotas, and later also the ones that are added at the source.
 //!
-//! Invariants: all Deny ACLs are created before any Allow ACL. Nothing is deleted, because an operator fences the
-//! source by removing the producers' ACLs there, and those ACLs must stay at the target.
+//! Invariants: all Deny ACLs are created before any Allow ACL, and nothing is deleted at the target. An operator may
+//! fence the source by removing the producers' ACLs there, and the producers still need those ACLs at the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +57,8 @@ fn describe(acl: &AclBinding) -> String {
     format!("{} on {}", acl.principal, acl.name)
 }
 
-/// Whether an ACL's host is rejected by the target and matches no client at the source either. Networks with brackets,
-/// a zone or leading zeros do not count, because Kafka can parse them.
+/// Whether an ACL's host is invalid in both clusters: the target rejects it, and at the source it matches no client.
+/// Returns false for networks with brackets, a zone or leading zeros, because Kafka can parse those.
 fn matches_no_client(host: &str) -> bool {
     let has_leading_zero = |part: &str| part.len() > 1 && part.starts_with('0');
     is_invalid_host(host)

@@ -1,9 +1,12 @@
 //! Applies changes of the source topics' settings to their copies.
 //!
-//! Invariants: a setting is changed only when it has changed at the source, so a value that the operator has set at the
-//! target stays until then. A setting is changed only while the topic is importing, so cleaning up the source after a
-//! promotion deletes nothing at the target. The copy records the source's settings, so a change between two runs is
-//! detected too. A retention that the operator has set is never shortened.
+//! Invariants:
+//! - A setting is changed only when it has changed at the source. Until then, a value that the operator has set at the
+//!   target stays.
+//! - A setting is changed only while the topic is importing. So shortening the source's retention after a promotion
+//!   deletes nothing at the target.
+//! - The target topic stores the source's settings, so that a change between two runs is detected too.
+//! - A retention that the operator has set at the target is never shortened.
 
 use std::collections::BTreeMap;
 
@@ -47,9 +50,10 @@ impl Migration<'_> {
         Ok(has_changed)
     }
 
-    /// Applies to the copy the source's `entries` that have changed since `before`. If `before` is unknown, it applies
-    /// the settings that only the source's topic has and, with `catches_up`, also a longer retention. Returns the value
-    /// of `before` for the next call.
+    /// Applies to the copied topic those of the source's `entries` that have changed since `before`. If `before` is
+    /// `None`, applies the source's topic-level settings that the operator has not replaced at the target. With
+    /// `catches_up`, it then also applies the source's retention if that is longer. Returns the value of `before` for
+    /// the next call.
     pub(super) async fn repeat_settings(
         &self,
         copy: &TopicCopy,
@@ -84,8 +88,8 @@ impl Migration<'_> {
             };
             is_due && !(is_retention && is_replaced && keeps_more.is_some())
         });
-        // The local retention is copied too, because it must stay within the total retention. Only the operator turns
-        // tiering itself on or off.
+        // Leave out `remote.storage.enable`, because only the operator turns tiering on or off. The local retention
+        // settings are copied, because they must stay within the total retention.
         entries.retain(|entry| entry.name != tiering::ENABLED);
         let replicas = target
             .client

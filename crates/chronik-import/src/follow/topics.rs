@@ -156,8 +156,8 @@ impl Topics {
     }
 
     /// Applies changes of the source's settings to all topics if `of_all` is set, and otherwise only to new topics.
-    /// With `catches_up`, a copy that has not recorded the source's settings yet gets the source's retention if its own
-    /// is shorter.
+    /// `catches_up` affects target topics that have not stored the source's settings yet: they also get the source's
+    /// retention if their own is shorter.
     pub(super) async fn follow_settings(
         &mut self,
         migration: &Migration<'_>,

@@ -1,10 +1,11 @@
 //! The settings of the cluster that a node belongs to: the nodes that form it, the address on which this node listens
 //! for other nodes, and the secret that proves membership.
 //!
-//! Settings that could never work are rejected here, where a one-line error can still explain why: addresses that other
-//! nodes could not reach, or a missing secret although other machines could connect. A voter list may omit this node if
-//! the node sets its own internal address; its data directory then decides whether it may start. Out of scope: reading
-//! the secret's file, which the binary does; and the membership of an existing cluster, which is in its metadata log.
+//! Settings that could never work are rejected here, with a one-line error that explains why. Examples are an address
+//! that other nodes cannot reach, and a missing secret when other machines can connect. The voter list may omit this
+//! node if the node sets its own internal address. Whether such a node may start depends on its data directory. Out of
+//! scope: reading the secret's file, which the binary does; and the membership of an existing cluster, which is in its
+//! metadata log.
 
 use std::path::{Path, PathBuf};
 
@@ -69,7 +70,7 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// `chronik.cluster.previous.secret.file`, for the caller to read.
+    /// Returns the path in `chronik.cluster.previous.secret.file`. The caller reads the file.
     pub fn previous_secret_file(&self) -> Option<&Path> {
         let path = self.text(PREVIOUS_SECRET_FILE);
         (!path.is_empty()).then(|| Path::new(path))
@@ -240,9 +241,9 @@ impl Reader<'_> {
         })
     }
 
-    /// Derives the missing advertised addresses, and rejects a node whose listeners are all on loopback, because
-    /// clients connect to every node of a cluster, wherever they bootstrap. `own` is the address at which other nodes
-    /// reach this node, if it is known.
+    /// Derives the missing advertised addresses from `own`, the address at which other nodes reach this node, if it is
+    /// known. Fails if all client listeners are on loopback, because clients must be able to reach every node, not only
+    /// the one that they bootstrap from.
     fn derive_advertised(
         &self,
         own: Option<&Endpoint>,
@@ -278,8 +279,8 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the address to listen on for the voter address `own`. For a host name it is the wildcard address, because on
-/// this machine the name may resolve to an address that other machines do not use, in either IP family.
+/// Returns the address to listen on for the voter address `own`. If `own` has a host name, returns the wildcard
+/// address, because the name may resolve to a different address or IP family on this machine than on the others.
 fn listen_address_for(own: &Endpoint) -> Endpoint {
     let mut internal = own.clone();
     if !own.is_loopback() && own.host.parse::<std::net::IpAddr>().is_err() {

@@ -127,7 +127,8 @@ impl Reader<'_> {
         Ok(protocols)
     }
 
-    /// Rejects a name such as `SSL://` in the other addresses, because it secures only a client listener.
+    /// Rejects a protocol name such as `SSL://` in the HTTP, registry and inter-node addresses. Such a name secures
+    /// only a client listener, and would have no effect there.
     fn check_no_protocol_in_other_addresses(&self) -> Result<(), InvalidSetting> {
         for setting in [
             "chronik.http.listener",

@@ -19,8 +19,8 @@ use crate::node_config::listeners::prefixed;
 use crate::setting::{InvalidSetting, Source};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-/// The setting that enables ACLs for groups of users. It cannot be set per listener, because on a listener without it a
-/// token would bypass the DENY ACLs of its groups.
+/// The setting that enables ACLs for groups of users. It cannot be set per listener, because a user could then bypass
+/// the DENY ACLs of their groups by connecting to a listener that lacks the setting.
 pub const GROUPS_CLAIM: &str = "chronik.sasl.oauthbearer.groups.claim";
 const JAAS: &str = "sasl.jaas.config";
 pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
@@ -88,7 +88,7 @@ pub struct SaslConfig {
     pub admin_password_file: Option<PathBuf>,
     /// `None` if delegation tokens are disabled.
     pub tokens: Option<TokenConfig>,
-    /// Whether a listener uses SASL or requires client certificates.
+    /// Whether HTTP clients must log in. They must if any client listener uses SASL or requires client certificates.
     pub is_http_login_required: bool,
     pub is_metrics_open: bool,
     /// Whether the schema registry also serves clients without a login and without TLS.
@@ -146,7 +146,8 @@ impl NodeConfig {
         if let Some(admin) = &self.sasl.admin_user
             && self.given(ADMIN_USER).is_none_or(str::is_empty)
         {
-            // Store the default name so that DescribeConfigs reports it, and `chronik acl check` knows this super user.
+            // Store the admin's default name, so that DescribeConfigs reports it and `chronik acl check` recognizes the
+            // admin as a super user.
             let default = (admin.clone(), Source::Default);
             self.values.insert(ADMIN_USER.to_owned(), default);
         }
@@ -172,12 +173,13 @@ impl SaslListener {
 }
 
 impl SaslConfig {
-    /// Returns the SCRAM mechanisms whose stored credentials may verify a user's password on a listener. An operator
-    /// changes only the credentials of mechanisms that are in use, so any other credential may still hold a revoked
+    /// Returns the SCRAM mechanisms whose stored credentials may verify a user's password on a listener. Credentials of
+    /// unused mechanisms are excluded: operators update only those in use, so the others may still hold a revoked
     /// password.
     ///
-    /// The result is the listener's own SCRAM mechanisms. If the listener has PLAIN but no SCRAM, it is the SCRAM
-    /// mechanisms of the node's other listeners, or else the user's strongest credential.
+    /// Normally these are the listener's own SCRAM mechanisms. A listener with PLAIN but no SCRAM uses the SCRAM
+    /// mechanisms of the node's other listeners. If there are none, it uses the mechanism of the user's strongest
+    /// credential.
     pub fn password_mechanisms(
         &self,
         listener: &SaslListener,
@@ -318,7 +320,8 @@ impl<'a> Lookup<'a> {
         Ok(enabled)
     }
 
-    /// Returns the options of the mechanism's login module. The map is empty if the entry is for another mechanism.
+    /// Returns the options of the mechanism's login module in `sasl.jaas.config`. The map is empty if that setting
+    /// names the login module of another mechanism.
     fn login_options(self, of: Mechanism) -> Result<BTreeMap<String, String>, InvalidSetting> {
         let Some(text) = self.optional(JAAS) else {
             return Ok(BTreeMap::new());
@@ -368,7 +371,8 @@ impl<'a> Lookup<'a> {
             None => Err(self.invalid(name, "is required, because OAUTHBEARER is enabled")),
         };
         let tls = TlsSettings::from_properties(|name| options.get(name).map(String::as_str));
-        // As in Kafka, an expected value that is set is verified even if `allow.unverified.*` makes it optional.
+        // Reads the expected issuer or audience. `allow.unverified.*` only allows it to be unset: as in Kafka, a value
+        // that is set is always verified.
         let expected = |claim: &str| {
             let name = format!("sasl.oauthbearer.expected.{claim}");
             let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");

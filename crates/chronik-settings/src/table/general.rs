@@ -419,7 +419,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     plain(
         "chronik.quorum.round.trip.max.ms",
         "75",
-        // With a higher maximum, ordinary elections would outlast `quorum::LEADER_CONTACT_TIMEOUT`.
+        // The upper bound is 250 ms, because with longer round trips an ordinary election would outlast
+        // `quorum::LEADER_CONTACT_TIMEOUT`.
         Kind::Int(75, 250),
         "Maximum round-trip time between quorum voters, in milliseconds; identical on every voter. Raise it for \
          voters in several regions: controller failover takes 5 to 15 times this value.",

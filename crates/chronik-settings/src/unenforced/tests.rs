@@ -1,4 +1,4 @@
-//! Tests which ignored security settings keep a node from starting, and with which configurations it must still start.
+//! Tests which unenforced security settings keep a node from starting, and which configurations must still be accepted.
 
 use super::*;
 use crate::Source;

@@ -72,7 +72,7 @@ fn a_diverged_source_log_stops_the_partition_before_anything_changes() {
     ] {
         let mut cursor = located((2, 9), (0, 5), Some(&tail)).unwrap();
         assert!(!cursor.has_reached(5));
-        // The log start does not move while the response lacks the batch to compare.
+        // The target's log start offset is not advanced until a response contains the last copied batch for comparison.
         let waiting = cursor.on_fetched(NOW, &fetched(&[], 2, 9));
         assert_eq!(waiting, Ok(Step::default()));
         let refused = cursor.on_fetched(NOW, &fetched(&[&other], 2, 9));

@@ -1,8 +1,8 @@
 //! Deletes the copied offsets that the source no longer has.
 //!
-//! Invariant: only the group's coordinator can confirm that an offset is gone, because a coordinator that is moving
-//! lists no groups. An offset is kept if the target's consumers have changed it, or if the source has deleted its
-//! topic.
+//! Invariant: an offset is deleted only after the group's coordinator has confirmed that it is gone. A group's absence
+//! from ListGroups is not enough, because groups are not listed while their coordinator moves. An offset is kept if the
+//! target's consumers have changed it, or if the source has deleted its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::topic_copy::TopicCopy;
 const GROUPS_PER_ROUND: usize = 256;
 
 impl Migration<'_> {
-    /// Deletes the vanished offsets before a promotion. `at_source` has the source's group offsets for these topics.
-    /// The later comparison of the clusters reports any offset that is left.
+    /// Before a promotion, deletes the copied offsets that the source no longer has. `at_source` has the source's group
+    /// offsets for these topics. Any offset that remains is reported by the later comparison of the clusters.
     pub(crate) async fn delete_vanished_offsets(
         &self,
         topics: &[Arc<TopicCopy>],
@@ -77,7 +77,8 @@ impl Offsets {
             read,
         )
         .await;
-        // The topics are refreshed after the groups are read, because deleting a topic also deletes its offsets.
+        // Refresh the source's topics after reading the groups. Deleting a topic also deletes its offsets, and offsets
+        // that vanished for that reason must be kept at the target.
         source.client.all_topics().await.map_err(Error::Source)?;
         let followed: Vec<_> = counts(source, topics)
             .into_keys()
@@ -136,7 +137,7 @@ async fn delete(client: &Client, group: &ListedGroup, gone: &Commits) -> Result<
             .offsets
             .is_empty()
     {
-        // A failure is ignored: without the permission to delete the group, the group expires.
+        // Ignore a failure, such as a missing permission to delete the group, because an empty group expires by itself.
         let _ = client.delete_group(name).await;
     }
     Ok(())

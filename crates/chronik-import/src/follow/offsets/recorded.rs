@@ -2,8 +2,8 @@
 //! target's own groups.
 //!
 //! The value of `chronik.import.groups` is `1;<checksum of a group name>;...`, where 1 is the format version. Out of
-//! scope: share groups, and a topic's groups beyond [`GROUPS_MAX`]. The deletion of such a group is copied only if it
-//! happens while a copy runs.
+//! scope: share groups, and a topic's groups beyond the first [`GROUPS_MAX`]. They are not recorded, so their deletion
+//! at the source reaches the target only if a copy is running at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,9 +30,9 @@ fn parse(value: &str) -> BTreeSet<&str> {
 }
 
 impl Offsets {
-    /// On the first call, marks the offsets that earlier runs have copied as vanished, until the source reports them
-    /// again. Returns the target's groups that were examined. A group that has had members at the target is left out,
-    /// and is recognised by having a protocol type.
+    /// Loads the offsets that earlier runs have copied, and marks them as vanished until the source reports them again.
+    /// Only the first call does anything. Returns the target's groups that were examined. Groups with a protocol type
+    /// are skipped, because they have had members at the target.
     pub(super) async fn recall(
         &mut self,
         target: &Endpoint,
@@ -80,7 +80,8 @@ impl Offsets {
             }
         }
         let recorded = self.recorded.get_or_insert_default();
-        // A copy without recorded source settings is on a target that is too old to store this value.
+        // Skip topics that have no recorded source settings, because their target cluster is too old to store this
+        // value either.
         let values = topics
             .iter()
             .filter(|copy| copy.followed.is_some())
