@@ -76,7 +76,8 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     }
 }
 
-/// The values of passwords and of the cluster secret are not in `values`.
+/// Returns the JSON output of `config check`. It lists the settings that were set explicitly, but never the values of
+/// passwords or of the cluster secret.
 fn checked_json(path: &str, found: &config_sources::Configured) -> Value {
     let config = &found.config;
     let given = config.values.iter();

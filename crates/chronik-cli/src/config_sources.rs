@@ -1,8 +1,9 @@
 //! Merges the flags, the environment and the file into a node's settings, for `start`, `config check` and the commands
 //! that need a node's address.
 //!
-//! This is the only module that reads the environment and the cluster secret. No message ever contains the secret.
-//! Out of scope: the meaning of each setting, which the settings table of `chronik-server` defines.
+//! This is the only module that reads node settings from the environment, and the only one that reads the cluster
+//! secret. No message ever contains the secret. Out of scope: the meaning of each setting, which the settings table of
+//! `chronik-settings` defines.
 
 mod environment;
 mod file;
@@ -30,7 +31,7 @@ use kafka::{Purpose, Translation};
 const REGISTRY: &str = "chronik.registry.listener";
 /// The port of `--registry` without an address.
 const REGISTRY_PORT: u16 = 8081;
-/// The settings that are written as a list, but of which only one address is used.
+/// Settings that are written as a list of addresses, although only the last address is used.
 const SINGLE_ADDRESSES: [&str; 4] = [
     "chronik.http.listener",
     REGISTRY,
@@ -120,8 +121,8 @@ pub(crate) fn with_flags(
     command
 }
 
-/// Merges the file, the environment and the flags, in rising precedence, and reads the cluster secret. All problems are
-/// reported in one message.
+/// Merges the file, the environment and the flags, and reads the cluster secret. Flags override the environment, which
+/// overrides the file. All problems are reported in one message.
 pub(crate) fn read(file: Option<&str>, args: &ArgMatches) -> Result<Configured, Failure> {
     read_with_defaults(file, args, RawSettings::new())
 }
@@ -166,8 +167,8 @@ pub(crate) fn read_with_defaults(
     Ok(found)
 }
 
-/// Uses the host of the first client listener, so that the registry is reachable wherever the broker is, including in a
-/// container.
+/// Sets the schema registry's address for a `--registry` flag without a value. It uses the host of the first client
+/// listener, so that the registry is reachable wherever the broker is, including in a container.
 fn use_default_registry_address(config: &mut NodeConfig) {
     let mut endpoint = config.listeners[0].clone();
     endpoint.port = REGISTRY_PORT;
@@ -177,14 +178,14 @@ fn use_default_registry_address(config: &mut NodeConfig) {
     config.registry = Some(endpoint);
 }
 
-/// Applies the environment over a node's file. A command that only queries the node does not need the
-/// cluster secret, and may lack permission to read it.
+/// Merges a node's file with the environment, without reading the cluster secret file. A command that only queries the
+/// node does not need the secret, and may lack permission to read it.
 pub(crate) fn read_without_secret(file: &str) -> Result<NodeConfig, Failure> {
     Ok(read_all(Some(file), RawSettings::new(), RawSettings::new())?.config)
 }
 
-/// Reads the values of the file and the environment by name. They are not validated as a whole, because a health probe
-/// does not know the flags that the node was started with.
+/// Returns the raw values of the file and the environment, keyed by setting name. They are not validated as a complete
+/// configuration, because the caller, such as a health probe, does not know the flags that the node was started with.
 pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, String>, Failure> {
     let mut given = read_file(path)?.given;
     given.extend(environment::read(std::env::vars_os(), &mut Vec::new()).map_err(usage)?);
@@ -265,8 +266,9 @@ fn read_all(
     })
 }
 
-/// Kafka starts even with settings that it does not use, so in a properties file an unknown setting gets a warning,
-/// whereas in TOML it is an error. An unknown setting that was meant to restrict access is still an error.
+/// Removes the settings of a properties file that Chronik does not use, and warns about them. In TOML an unknown
+/// setting is an error, but a properties file is treated leniently because Kafka also starts with unused settings.
+/// Still fails on an unknown setting that was meant to restrict access.
 fn remove_unused(given: &mut RawSettings, warnings: &mut Vec<String>) -> Result<(), String> {
     let mut unused = Vec::new();
     for (name, value, source) in given.extract_if(.., |(name, ..)| !kafka::is_known(name)) {

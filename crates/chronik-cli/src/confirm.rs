@@ -1,4 +1,4 @@
-//! The confirmation of a command that cannot be undone.
+//! The confirmation prompt for commands that cannot be undone.
 
 use std::io::{self, IsTerminal as _};
 

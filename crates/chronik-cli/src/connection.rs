@@ -1,9 +1,9 @@
 //! Where a command connects, and how it encrypts and logs in.
 //!
-//! Settings come in layers, and a later layer overrides an earlier one. First comes the default profile. Then come the
-//! profile, the client.properties and the individual settings from environment variables, and then the same three from
-//! flags. The default profile applies only to its own brokers, so that its credentials are never sent to another
-//! cluster.
+//! Settings come in layers, and a later layer overrides an earlier one. The first layer is the default profile. Next
+//! come the environment variables: the profile they name, then their client.properties, then individual settings. Flags
+//! come last, in the same order. The default profile is used only when connecting to its own brokers, so that its
+//! credentials are never sent to another cluster.
 
 pub(crate) mod advice;
 mod client_properties;
@@ -51,8 +51,8 @@ impl Target {
         Self::with_settings(layered(args)?, fallback)
     }
 
-    /// Builds the target of a source cluster, which is separate from the cluster of the connection options. No profile
-    /// or environment variable applies to it.
+    /// Builds the target for the source cluster that `--from` names. The connection options describe a different
+    /// cluster, so no profile or environment variable applies here.
     pub(crate) fn of_source(addresses: &str, properties: Option<&str>) -> Result<Self, Failure> {
         let read = |path| client_properties::read(path, true);
         let mut settings = properties.map(read).transpose()?.unwrap_or_default();
@@ -148,7 +148,8 @@ fn layered_on(
     {
         note("chronik: warning: --command-config is empty, so no file is read");
     }
-    // A profile describes a whole connection: it does not inherit TLS or a login from an earlier layer.
+    // Make each profile's security protocol explicit. A profile describes a whole connection, so it must not inherit
+    // TLS or a login from an earlier layer.
     let complete = |profile| with_properties(profile, has_address)?.with_explicit_protocol();
     let mut settings = Settings::default();
     for source in [ValueSource::EnvVariable, ValueSource::CommandLine] {

@@ -205,7 +205,8 @@ enum Position {
     BeforeEnd(i64),
 }
 
-/// Also accepts `beginning` and `end`, as kcat does, and `start`, as rpk does.
+/// Parses the value of `--offset`. Besides `earliest` and `latest`, it accepts kcat's `beginning` and `end`, and rpk's
+/// `start`.
 fn parse_offset(text: &str) -> Result<Position, String> {
     match (text, text.parse::<i64>()) {
         ("earliest" | "beginning" | "start", _) => Ok(Position::At(Start::Earliest)),
@@ -234,9 +235,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 #[derive(Debug, PartialEq)]
 struct Plan {
     start: Start,
-    /// `--offset -N`, which replaces `start`.
+    /// The N of `--offset -N`: start this many offsets before the end of each partition. It overrides `start`.
     before_end: Option<i64>,
-    /// `--last`, which replaces `start`.
+    /// The N of `--last N`: print the newest N records. It overrides `start`.
     last: Option<usize>,
     stop: Stop,
     count: Option<u64>,
@@ -371,7 +372,8 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
     }
 }
 
-/// After a signal, a member waits for a slow reader of the output only for a limited time, or until a second signal.
+/// Returns a failure when a group member should stop waiting for blocked standard output. That happens a limited time
+/// after the first signal, or at once after a second signal.
 async fn give_up_on_output(signals: &Signals) -> Failure {
     let grace_period = async {
         signals.wait_for(1).await;
@@ -398,8 +400,9 @@ fn check_count(plan: &Plan, printed: u64, limit: &str) -> Outcome {
     }
 }
 
-/// Reads and prints the records. Returns a phrase that says why reading ended, for the message about too few records.
-/// The caller closes `member`.
+/// Reads and prints the records. Returns a phrase such as "before the end of the topic", which completes the error
+/// message if too few records were read. If a group is joined, its member is stored in `member`, and the caller must
+/// close it.
 async fn read(
     args: &ArgMatches,
     plan: &Plan,
@@ -453,7 +456,8 @@ async fn read(
     Ok(END)
 }
 
-/// Warns once for each partition, because the read could otherwise wait silently until its timeout.
+/// Prints a warning, once per partition, when a request is retried after `KAFKA_STORAGE_ERROR`. Otherwise the command
+/// could retry silently until its timeout.
 fn warn_of_storage_error(error: &ClientError) {
     static WARNED: LazyLock<Mutex<BTreeSet<String>>> = LazyLock::new(Mutex::default);
     if let ClientError::Refused {
@@ -470,7 +474,8 @@ fn warn_of_storage_error(error: &ClientError) {
     }
 }
 
-/// Returns the ranges to read. With `--last`, it first prints those records, and the ranges cover only newer records.
+/// Returns the partition ranges to read. With `--last`, this function prints the newest N records itself, and the
+/// returned ranges cover only records that arrive afterwards.
 async fn ranges(
     client: &Client,
     selected: Vec<(String, Vec<PartitionId>)>,

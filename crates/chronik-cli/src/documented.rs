@@ -87,7 +87,8 @@ fn check_whole(root: &Command, words: &[String]) -> Result<(), String> {
     let refused = refused.into_iter().find_map(|kind| error.get(kind));
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Ok(()),
-        // The parser stops at the first placeholder that it rejects, so only the names can be checked.
+        // The parser stops at the first placeholder that it rejects. For a command with placeholders, check only that
+        // its subcommands and flags exist.
         _ if words.iter().any(|word| word.starts_with(['$', '['])) => check_names(root, words),
         ErrorKind::ValueValidation | ErrorKind::InvalidValue
             if refused.is_some_and(|value| is_placeholder(&value.to_string())) =>
@@ -122,7 +123,7 @@ fn check_script(root: &Command, script: &str) -> Vec<(String, Result<(), String>
     // Skips usage lines, which end with an `<ARGUMENT>`.
     let lines = script.lines().filter(|line| !line.ends_with('>'));
     let commands = lines.flat_map(invocations);
-    // The help's examples have their description in a second column.
+    // Cut the text at two spaces, because examples in help texts have a description in a second column.
     let commands = commands.map(|text| text.split("  ").next().unwrap_or_default());
     let checked = commands.map(|text| (text.to_owned(), check_whole(root, &words(text))));
     checked.collect()
@@ -133,7 +134,8 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
         [first, second, ..] if is_page => {
             let is_name = second.chars().all(|c| c.is_ascii_lowercase() || c == '-');
             let command = root.find_subcommand(first).filter(|_| is_name);
-            // Followed by a flag, `verify` and `cluster` may also be checks of `cargo xtask`.
+            // Skip `verify` and `cluster` when a flag follows, because the text may then refer to the `cargo xtask`
+            // command of that name.
             let is_ambiguous = ["verify", "cluster"].contains(&first.as_str());
             command.is_some() && !(is_ambiguous && second.starts_with('-'))
         }
@@ -156,7 +158,7 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
             }
             _ => return None,
         };
-        // Falls back to the parser, because only the parser knows the spellings of other tools.
+        // If a name is unknown, try the real parser, because it also accepts the spellings of other Kafka tools.
         let help = [words, &["--help".to_owned()]].concat();
         let result = check_names(root, words).or_else(|e| check_whole(root, &help).or(Err(e)));
         Some((span.to_owned(), result))
@@ -235,7 +237,8 @@ fn every_command_that_a_message_or_an_alert_recommends_exists() {
         &["yml", "yaml", "toml", "tpl", "txt"],
         &mut files,
     );
-    // Tests and the advice for other tools' spellings quote wrong commands on purpose.
+    // Skip tests and `spellings.rs`, which gives advice on other tools' spellings. Both quote invalid commands on
+    // purpose.
     files.retain(|path| !path.ends_with("documented.rs") && !path.ends_with("spellings.rs"));
     files.retain(|path| path.components().all(|part| part.as_os_str() != "tests"));
     let root = root();

@@ -144,12 +144,13 @@ impl Field {
     }
 }
 
-/// As in Kafka's record format, the size of null is -1.
+/// Formats the length of a key or value. As in Kafka's record format, the size of null is -1.
 fn size(bytes: Option<&[u8]>) -> String {
     bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.len().to_string())
 }
 
-/// Replaces the escapes of a text.
+/// Replaces backslash escapes such as `
+/// ` with the characters that they stand for.
 pub(crate) fn unescape(text: &str) -> Result<String, String> {
     let mut plain = String::new();
     let mut chars = text.chars();

@@ -18,7 +18,7 @@ use super::{Failure, Outcome, cluster, output};
 use crate::confirm::yes_flag;
 use crate::{guard, usage};
 
-/// How long the calculation of a lag waits for a coordinator, and for the leaders of the partitions.
+/// How long to wait for the group coordinator, and for the partition leaders, when calculating consumer lag.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn command() -> Command {

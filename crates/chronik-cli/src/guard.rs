@@ -1,7 +1,8 @@
-//! The safeguards before a command deletes data: it prompts on a terminal, prints a warning in a script, and waits for
-//! the backup to upload the records.
+//! Safeguards that run before a command deletes data. They prompt for confirmation on a terminal, print a warning when
+//! run from a script, and wait for the backup to upload the affected records.
 //!
-//! Invariant: a script is never stopped, even if the affected records cannot be counted.
+//! Invariant: these safeguards never make a non-interactive command fail, even if the affected records cannot be
+//! counted.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ pub(crate) fn warn_or_ask(args: &ArgMatches, lines: &[String], verb: &str) -> Ou
     Ok(())
 }
 
-/// Prompts on a terminal, and prints nothing otherwise. It is meant for a consequence that the command always has, so
+/// Prompts on a terminal, and prints nothing otherwise. Use it when the deletion is the command's obvious purpose, so
 /// that a script needs no warning.
 pub(crate) fn ask(args: &ArgMatches, consequence: &str, verb: &str) -> Outcome {
     if asks(args) {
@@ -48,7 +49,8 @@ pub(crate) async fn preview_deletion(client: &Client, names: &[String]) -> Vec<S
     }
 }
 
-/// Warns or prompts before a topic takes over a table, because the topic's retention then applies to the table's rows.
+/// Warns or prompts before a topic is set to resume an existing table, because the topic's table retention then applies
+/// to the table's existing rows.
 pub(crate) async fn before_takeover(args: &ArgMatches, client: &Client, topic: &String) -> Outcome {
     let count = async {
         let configs = client.describe_topic_configs(topic).await?;
@@ -87,8 +89,8 @@ pub(crate) async fn before_settings(
         before_takeover(args, client, topic).await?;
     }
     let (mut lines, at_risk) = preview_settings(client, target, changes).await;
-    // Prompts for a shorter backup window even if standard error is redirected, because operators of 0.4.0 rely on this
-    // prompt behind `2>&1 | tee`.
+    // If the change shortens the backup window, prompt even when standard error is redirected. Release 0.4.0 prompts in
+    // that case, and operators who run the command with `2>&1 | tee` rely on it.
     let is_window = changes
         .iter()
         .any(|change| change.name() == ShorterWindow::SETTING);
@@ -124,7 +126,8 @@ pub(crate) async fn preview_settings(
     }
     let count = async {
         match client.validate_configs(target, changes).await {
-            // No preview is needed, because the change itself will fail with the same error.
+            // The broker rejects the change as invalid. Skip the preview, because applying the change will fail with
+            // the same error.
             Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {
                 return Ok(Vec::new());
             }

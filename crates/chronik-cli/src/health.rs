@@ -84,7 +84,8 @@ async fn report(args: &ArgMatches) -> Outcome {
     };
     if is_healthy || args.get_flag("json") {
         let json = json!({ "check": probe.route, "healthy": is_healthy, "detail": detail });
-        // A closed pipe must not turn a failed check into the exit code 0.
+        // Use an output that does not exit on a closed pipe, and ignore write errors. Otherwise a closed pipe could
+        // turn a failed check into exit code 0.
         let mut out = output::Output::with_clean_up();
         let written = if args.get_flag("json") {
             out.json(&json)
@@ -180,7 +181,8 @@ fn tls(
     if let Some(ca) = ca {
         tls.truststore = Some(Store::File(ca.into()));
     }
-    // A node's certificate names its advertised hosts, and rarely the loopback address.
+    // Skip the host name check on loopback, because a node's certificate names its advertised hosts and rarely the
+    // loopback address.
     tls.skip_host_name_check = endpoint.is_loopback();
     let config = tls.client_config();
     config.map(Some).map_err(|error| usage(error.to_string()))

@@ -1,4 +1,4 @@
-//! The top-level help: a first step, and then the commands by task.
+//! The top-level `--help` text: a suggested first command, followed by all commands grouped by task.
 
 use clap::Command;
 
@@ -29,7 +29,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Other", &["version", "completions", "man", "kubernetes"]),
 ];
 
-/// clap has one heading for all subcommands, so the groups go into its template.
+/// Makes the help of `root` list its subcommands in groups. The groups are written into the help template, because clap
+/// supports only one heading for subcommands.
 pub(crate) fn grouped(root: Command) -> Command {
     let mut template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{FIRST_STEP}");
     for (heading, names) in GROUPS {

@@ -22,7 +22,7 @@ pub(crate) struct Watched<'a, T> {
     pub(crate) time: &'a str,
 }
 
-/// A status that could not be read.
+/// The output of `cluster status --watch` when the cluster's status could not be read.
 #[derive(Serialize)]
 pub(crate) struct Unreachable<'a> {
     pub(crate) healthy: bool,

@@ -1,4 +1,5 @@
-//! `chronik kubernetes`: the steps of the Helm chart that other images would implement as shell scripts.
+//! `chronik kubernetes`: helper commands that the Helm chart runs in its pods, in place of the shell scripts that other
+//! images use.
 //!
 //! Out of scope: a long-running Kubernetes controller. Each command runs to completion, and is safe to repeat.
 

@@ -1,7 +1,8 @@
-//! The command line, with one file per command. The node settings come from the single settings table.
+//! The `chronik` command line, with one file per command. The flags and variables for node settings are derived from
+//! the settings table in `chronik-settings`.
 //!
-//! Out of scope: the node. The binary passes the node in as a [`Server`], so that editing the node does not recompile
-//! this crate.
+//! Out of scope: running a node. The binary passes in the node's entry points as a [`Server`], so that editing the
+//! node's code does not recompile this crate.
 
 mod acl;
 mod alerts;
@@ -70,7 +71,8 @@ pub use remote::{open_shared_store, open_store};
 pub use start::{Start, Summary};
 pub use time::rfc3339;
 
-/// The parts of the node, linked into the same binary, that the commands need.
+/// The node's entry points that the commands need. The binary supplies them, because it links both this crate and the
+/// node.
 pub struct Server {
     /// The text of `--version`.
     pub version: &'static str,
@@ -186,14 +188,14 @@ pub fn run(args: Vec<OsString>, server: &Server) -> ExitCode {
             } else {
                 Code::Success
             };
-            // A closed pipe is no reason to fail.
+            // Ignore a failure to print, such as a closed pipe, so that it does not change the exit code.
             let _ = error.print();
             return exit(code);
         }
     };
     match dispatch(&matches, server) {
         Ok(()) => exit(Code::Success),
-        // The reader of standard output has closed the pipe.
+        // A failure with the code `Success` means that the reader of standard output closed the pipe, so exit silently.
         Err(failure) if failure.code == Code::Success => exit(Code::Success),
         Err(failure) => {
             output::note(&format!("chronik: {}", failure.message));

@@ -1,7 +1,7 @@
 //! The parts that `chronik bench` and `chronik verify` share: a temporary topic, and a file for the result.
 //!
-//! The command deletes its topic on success, failure and interruption, and prints the topic's name if it
-//! cannot. The first SIGINT, SIGTERM or SIGHUP stops the run; a second one skips the deletion.
+//! Each command deletes its topic on success, failure and interruption. If the deletion fails, it prints the topic's
+//! name. The first SIGINT, SIGTERM or SIGHUP stops the run; a second one skips the deletion.
 
 use std::fs::File;
 use std::time::Duration;
@@ -62,7 +62,8 @@ pub(crate) async fn with_topic<T>(
     signals: &Signals,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    // The first signal does not interrupt the creation, because the deletion could otherwise overtake it.
+    // Only a second signal interrupts the topic's creation. If the first did, the deletion could reach the cluster
+    // before the creation, and the topic would be left behind.
     let created = tokio::select! {
         created = topic.create(client) => created,
         () = signals.wait_for(2) => Err(ClientError::Stopped),
@@ -84,7 +85,7 @@ pub(crate) async fn with_topic<T>(
     result
 }
 
-/// Runs a step of the clean-up, and gives up at a timeout or at a further signal.
+/// Runs one clean-up step. Gives up after a timeout, or on a signal other than the one that stopped the run.
 pub(crate) async fn clean_up(
     signals: &Signals,
     step: impl Future<Output = Result<(), ClientError>>,
@@ -96,8 +97,8 @@ pub(crate) async fn clean_up(
     }
 }
 
-/// A file for a result. It is opened before the run, so that a wrong path does not waste a run. An existing file keeps
-/// its contents until there is a result.
+/// The file to which a run's result is written. It is opened before the run, so that a wrong path is reported before
+/// any time is spent. An existing file keeps its contents until the result is written.
 pub(crate) struct ResultFile {
     path: String,
     is_new: bool,

@@ -1,5 +1,5 @@
-//! `chronik log dump|check PATH`: inspects the files of a stopped node without changing them. Only `salvage` changes
-//! files.
+//! `chronik log dump|check PATH`: inspects the files of a stopped node without changing them. Only the third
+//! subcommand, `log salvage`, changes files.
 
 mod salvage;
 
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
     let inspection = inspect_path(Path::new(path), |line| match (print, as_json) {
         (false, _) => Ok(()),
         (true, false) => out.line(line),
-        // The entries of a file are indented below its name.
+        // In the dump, an unindented line names a file, and the indented lines after it are that file's entries.
         (true, true) if line.starts_with("  ") => {
             out.json(&json!({ "file": file, "entry": line.trim_start() }))
         }

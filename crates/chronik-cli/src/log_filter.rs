@@ -28,8 +28,8 @@ pub fn directives(level: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// Validates one directive of a filter, because `EnvFilter` would treat an unknown word as a logger's name and then log
-/// nothing.
+/// Validates and normalises one directive of a filter. An unknown word is rejected, because `EnvFilter` would treat it
+/// as a logger's name and then log nothing.
 fn directive(text: &str) -> Result<String, String> {
     const LEVELS: &str = "the levels are error, warn, info, debug, trace and off";
     if text.contains('[') {

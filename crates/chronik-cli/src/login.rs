@@ -1,4 +1,4 @@
-//! `chronik login` and `chronik logout`: a person's OAuth tokens, kept with a profile.
+//! `chronik login` and `chronik logout`: obtain and delete a user's OAuth tokens, which are stored with a profile.
 
 mod device_flow;
 
@@ -80,7 +80,7 @@ pub(crate) async fn log_in(args: &ArgMatches) -> Outcome {
         );
     }
     let profile = with_options(&name, profile, args)?;
-    // Wrong settings are refused before the user goes to the browser.
+    // Validate the settings first, so that a mistake is reported before the user logs in with the browser.
     let login = SavedLogin::of(&profile)?;
     let target = Target::of_profile(profile.clone())?;
     if target.security.sasl.is_none() {
@@ -308,7 +308,7 @@ fn save_profile(name: &str, profile: Settings) -> Result<bool, Failure> {
     Ok(file.default.as_deref() == Some(name))
 }
 
-/// Escapes the error's text for the terminal, because it may come from the provider.
+/// Converts an error to a failure. Its text is escaped for the terminal, because it may come from the provider.
 fn explain(error: impl Display) -> Failure {
     failure(printable(&error.to_string()))
 }

@@ -1,4 +1,5 @@
-//! `chronik migrate`: copies topics from Kafka with the same offsets, compares them, and promotes them.
+//! `chronik migrate`: copies topics from a Kafka cluster while preserving their offsets, compares the copies with the
+//! source, and promotes them so that they accept writes.
 //!
 //! `chronik-import` does the work. The source has its own connection settings, so that the target's credentials are
 //! never sent to the source.
@@ -99,14 +100,16 @@ fn replicas_option() -> Arg {
 
 pub(crate) fn rate_option(help: &'static str) -> Arg {
     let parse = |text: &str| match quota_value("consumer_byte_rate", text)? {
-        // A small bare number such as `50` almost always means that the unit is missing.
+        // Reject a rate below 1 kB, because a small number such as `50` almost always means that the unit was
+        // forgotten.
         rate if rate < 1000.0 => Err("the minimum is 1kB; write a unit, as in 50MB".to_owned()),
         rate => Ok(rate as u64),
     };
     option("rate", "BYTES", help).value_parser(parse)
 }
 
-/// The options of a command that waits until the clients have stopped using the cluster that they are leaving.
+/// Returns the options of `promote` and `back`, which both wait until clients have stopped using the cluster that is
+/// being left. The parameters are the help texts of `--idle` and `--no-groups`.
 fn quiet_args(idle: &'static str, no_groups: &'static str) -> [Arg; 3] {
     [
         option("idle", "DURATION", idle)
@@ -161,8 +164,8 @@ async fn connect_source(source: &Target) -> Result<Client, Failure> {
     connected.map_err(|error| explain(Error::Source(error)))
 }
 
-/// Formats an error with advice. Errors of the source get their own advice, because the usual advice names the target's
-/// options.
+/// Converts a migration error to a failure with advice. Errors from the source cluster get their own advice, because
+/// the usual advice names options that apply only to the target cluster.
 pub(crate) fn explain(error: Error) -> Failure {
     failure(match &error {
         Error::Source(cause) => match cause.root() {
@@ -187,7 +190,7 @@ pub(crate) fn selection(args: &ArgMatches) -> Selection {
     };
     let mut selection = Selection {
         names: names("TOPIC"),
-        // The restore command also calls this function, and has no `--match`.
+        // `--match` may be undefined, because the restore command also calls this function and has no such option.
         pattern: args.try_get_one("match").ok().flatten().cloned(),
         ..Selection::default()
     };

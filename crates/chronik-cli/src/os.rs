@@ -25,9 +25,9 @@ pub fn raise_open_files() -> std::io::Result<()> {
 }
 
 /// Makes glibc keep up to 8 MiB of free memory in a heap. By default, glibc returns all free memory above 128 KiB to
-/// the kernel, and the requests of the next group commit then fault it in again. glibc's thresholds adapt to the
-/// largest block that was freed (mallopt(3)), so this function frees one large block. Setting the thresholds directly
-/// would stop them from adapting to larger blocks.
+/// the kernel, so the requests of the next group commit cause page faults to get it back. glibc raises its thresholds
+/// to fit the largest block freed so far (mallopt(3)), so this function allocates and frees one large block. It does
+/// not set the thresholds directly, because they would then stop adapting to larger blocks.
 pub fn keep_free_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
 }

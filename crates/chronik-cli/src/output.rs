@@ -145,7 +145,8 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     escape(text, &[])
 }
 
-/// Escapes control characters and bidirectional overrides as JSON does, so that JSON keeps its meaning.
+/// Escapes control characters and bidirectional overrides, except those in `allowed`. It uses JSON's escape syntax, so
+/// that escaping a JSON text does not change its meaning.
 fn escape<'a>(text: &'a str, allowed: &[char]) -> Cow<'a, str> {
     let is_unsafe = |c: char| {
         (c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'))

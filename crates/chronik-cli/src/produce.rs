@@ -33,9 +33,11 @@ use crate::usage;
 use encoding::Encoding;
 use input::{Input, InputLocation, LineFormat};
 
-/// The minimum time limit of a single attempt. A shorter `--timeout` only rules out retries.
+/// The minimum time allowed for one attempt to connect or to deliver a record. A shorter `--timeout` does not cut the
+/// attempt short; it only prevents retries.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
-/// Added to `--timeout`, so that the client can report the cause of its own timeout first.
+/// Extra time added to `--timeout` for this command's own deadline. The client library then times out first, and its
+/// error names the cause.
 const GRACE: Duration = Duration::from_millis(250);
 /// The maximum time for which the check for a similarly named topic may delay the first record.
 const NOTE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -183,7 +185,8 @@ fn options(args: &ArgMatches) -> ProducerOptions {
         acks,
         idempotent: acks == Acks::All,
         codec: Codec::ALL.iter().find(named).copied().unwrap_or_default(),
-        // Batches are small with acks=0, because no response would report that a batch is too large.
+        // Use small batches with acks=0, because the broker sends no response, so a batch that is too large would be
+        // lost unnoticed.
         batch_bytes: if acks == Acks::None {
             16 << 10
         } else {
@@ -328,15 +331,15 @@ async fn produce(args: &ArgMatches) -> Outcome {
     report(summary)
 }
 
-/// Suggests a similar name if the topic does not exist, because the first record would create even a mistyped topic.
-/// Errors are ignored here; the producer reports them.
+/// Prints a note with a similar topic name if `topic` does not exist, because producing to a mistyped name would create
+/// that topic. Errors are ignored here; the producer reports them.
 async fn note_similar_topic(client: &Client, topic: &str) {
     if client.has_topic(topic).await.unwrap_or(true) {
         return;
     }
     let known = client.all_topics().await.unwrap_or_default();
     let similar = nearest(topic, known.keys().map(String::as_str));
-    // Another client may have created the topic meanwhile.
+    // Do not suggest the topic's own name, which is in the list if another client has just created the topic.
     if let Some(similar) = similar.filter(|similar| *similar != topic) {
         super::output::note(&format!(
             "note: topic {topic} does not exist yet; did you mean {similar}?"
@@ -369,7 +372,8 @@ async fn send_all(
     let mut has_uncommitted = false;
     while let Some(batch) = pieces.recv().await {
         for (location, piece) in batch {
-            // Input after a failure is not produced, because the order of the records would then differ from the input.
+            // Stop at the first failure, because producing later records would put them ahead of the failed one, out of
+            // input order.
             if *is_failed.borrow() {
                 return Ok(());
             }
@@ -395,8 +399,8 @@ async fn send_all(
                 ));
             }
             let sending = send(producer, topic, common, given, now);
-            // Only the first record needs a timeout here: it waits for the topic's metadata, whereas later records wait
-            // only for earlier records.
+            // Only the first send needs a timeout here, because it waits for the topic's metadata. Later sends wait
+            // only for earlier records, whose delivery has its own timeout.
             let sent = if std::mem::take(&mut is_first) {
                 timeout(limit + GRACE, sending).await
             } else {
@@ -413,9 +417,9 @@ async fn send_all(
     Ok(())
 }
 
-/// Sends a record. If the record came from `chronik consume` and this topic lacks its partition, it goes to
-/// `--partition`, or else to the partition of its key. Records without a key that shared a partition stay together, so
-/// that they keep their order.
+/// Sends a record. A record from `chronik consume --json` may name a partition that this topic lacks. It then goes to
+/// `--partition` if given, or else to the partition of its key. Without a key, it goes to its original partition modulo
+/// the partition count, so that records from one partition keep their order.
 async fn send(
     producer: &Producer,
     topic: &str,
@@ -439,8 +443,8 @@ async fn send(
     }
 }
 
-/// Waits for each record's result, in order. The time that a record queues behind others that are
-/// being acknowledged does not count against `limit`.
+/// Waits for each record's delivery result, in input order. A record's time `limit` starts only once the records before
+/// it have been acknowledged, so queueing behind them does not count.
 async fn collect(
     mut deliveries: mpsc::UnboundedReceiver<Sent>,
     limit: Duration,

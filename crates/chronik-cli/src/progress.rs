@@ -8,7 +8,8 @@ use clap::ArgMatches;
 
 use crate::output::note;
 
-/// Progress on standard error: one line that is rewritten on a terminal, else a line per second.
+/// Shows progress on standard error. On a terminal, one line is rewritten in place; otherwise, at most one line is
+/// printed per second.
 pub(crate) struct ProgressLine {
     is_quiet: bool,
     is_terminal: bool,

@@ -12,8 +12,8 @@ use super::output::{self, table};
 use crate::args::{flag, option};
 use crate::failure;
 
-/// Each row has Kafka's entity type, which is also its flag; the flag for the type's default entity; the name of the
-/// flag's value; and the help texts of the two flags.
+/// The quota entity types. The columns are: Kafka's entity type, which is also the name of its flag; the flag that
+/// selects the type's default entity; the placeholder for the first flag's value; and the help texts of the two flags.
 #[rustfmt::skip]
 const ENTITIES: [[&str; 5]; 3] = [
     ["user", "default-user", "NAME", "A user", "Each user that has no quota of its own"],
@@ -202,7 +202,7 @@ fn limits_text(limits: &QuotaLimits) -> String {
     limits.collect::<Vec<_>>().join(", ")
 }
 
-/// In the JSON, the default entity of a type has the name `null`.
+/// Formats an entity and its limits as JSON. The default entity of a type has the name `null`.
 fn to_json(entity: &QuotaEntity, limits: &QuotaLimits) -> Value {
     json!({ "entity": entity, "limits": limits })
 }

@@ -119,7 +119,8 @@ fn section(path: &str, command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let mut text = format!("\n## {path}\n\n{about}.\n\n```text\n{usage}\n```\n");
-    // `config check` has all flags of node settings, which are listed under `chronik start`.
+    // Omit the node setting flags from the section on `config check`, because they are already listed under `chronik
+    // start`.
     let args = command.get_arguments().filter(|arg| arg.get_id() != "help");
     let args = args.filter(|arg| !is_connection_option(arg) && !is_registry_option(arg));
     let (repeated, listed): (Vec<_>, Vec<_>) =
@@ -175,8 +176,8 @@ fn row(arg: &Arg) -> String {
     format!("| {} |\n", cells.join(" | "))
 }
 
-/// Returns the help text of an argument with its possible values, and separately the default that the help text
-/// describes in words.
+/// Returns an argument's help text with its possible values appended. If the help text ends in `[default: ...]`, that
+/// default is removed from it and returned separately.
 fn description(arg: &Arg) -> (String, Option<String>) {
     let help = arg.get_help();
     let help = help.unwrap_or_else(|| panic!("{arg} has no help"));

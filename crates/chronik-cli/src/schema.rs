@@ -63,8 +63,8 @@ async fn connect(args: &ArgMatches) -> Result<Registry, Failure> {
     Box::pin(RegistrySettings::read(args)?.connect(args)).await
 }
 
-/// Warns if the registry is in the mode IMPORT, which a killed import leaves behind. A user who may not read the mode
-/// gets no warning.
+/// Warns if the registry is in IMPORT mode, in which a killed `schema import` leaves it. There is no warning if the
+/// user lacks permission to read the mode.
 async fn warn_of_import_mode(registry: &Registry) {
     if registry.mode("").await.is_ok_and(|mode| mode == "IMPORT") {
         note(

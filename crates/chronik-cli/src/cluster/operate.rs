@@ -1,4 +1,4 @@
-//! The parts that all commands that submit an operation share: their options, the output of the plan, and `--wait`.
+//! Code shared by all commands that submit an operation: their options, the output of the plan, and `--wait`.
 //!
 //! Out of scope: checks of the operation. The controller refuses unsafe operations.
 
@@ -83,7 +83,8 @@ impl Mode {
     }
 }
 
-/// Submits an operation and reports on it. JSON is one line, printed when the command ends.
+/// Submits an operation and prints its plan and outcome. With `as_json`, prints a single line of JSON when the command
+/// ends.
 pub(crate) async fn run(
     client: &Client,
     operation: &Operation,
@@ -128,7 +129,8 @@ pub(crate) async fn run(
     outcome
 }
 
-/// Like [`super::explain`], but for the requests that only recent Chronik versions serve.
+/// Converts a client error to a failure, like [`super::explain`]. Used for requests that only recent Chronik versions
+/// serve: a version error is reported as "needs a newer Chronik".
 pub(super) fn explain(error: ClientError) -> Failure {
     Failure::new(ExitCode::Failure, reason(&error))
 }
@@ -150,7 +152,8 @@ pub(super) fn reason(error: &ClientError) -> String {
     }
 }
 
-/// Shows the controller's message without retry advice, even if its error code is retriable in other APIs.
+/// Converts the controller's refusal to a failure that shows the controller's message. It adds no advice to retry, even
+/// if the error code is retriable in other APIs.
 fn refused(refusal: &ClientError) -> Failure {
     let text = match refusal {
         ClientError::Refused {

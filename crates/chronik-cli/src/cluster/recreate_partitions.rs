@@ -1,4 +1,4 @@
-//! `chronik cluster recreate-partitions`: gives up the records of partitions that have no replica left.
+//! `chronik cluster recreate-partitions`: recreates partitions that have lost all their replicas as empty partitions.
 //!
 //! Out of scope: checks in the command itself; the controller refuses the operation if a named node is running.
 
@@ -68,8 +68,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         let plan = client.operate(&operation, true).await;
         let plan = plan.map_err(operate::explain)?;
         if plan.refusal.is_some() || plan.moves.is_empty() {
-            // The operator confirms nothing here, so the command must change nothing, even if the cluster has changed
-            // since the plan was made.
+            // The plan is refused or empty, so the operator is not prompted. Switch to a dry run, so that nothing is
+            // recreated without confirmation if the cluster has changed since the plan was made.
             mode = Mode::DryRun;
         } else {
             let table = moves_table(&plan.moves);
@@ -84,8 +84,8 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     operate::run(&client, &operation, mode, args.get_flag("json")).await
 }
 
-/// Warns of lost nodes that run an old release. If such a node was only disconnected, it assumes that its replicas were
-/// moved away and deletes their logs.
+/// Prints a warning for each lost node that runs release 0.1.0 or older. If such a node was only disconnected and then
+/// reconnects, it assumes that its replicas were moved away and deletes their logs.
 async fn warn_of_old_nodes(client: &Client, lost: &[NodeId]) {
     // If the cluster does not respond, the operation itself reports the error.
     let Ok(state) = client.poll_operations(false).await else {

@@ -204,8 +204,9 @@ impl StatusPoller<'_> {
         };
         let mut overview = Overview::take(client, &self.target.addresses, words).await?;
         if self.args.contains_id("wait-healthy") {
-            // Findings must not block the wait, because the rolling restart may be the step that replaces a certificate
-            // or an address.
+            // Downgrade reported problems to warnings so that they do not block `--wait-healthy`. The wait is used
+            // during a rolling restart, and that restart may be what fixes the problem, for example by replacing a
+            // certificate.
             for finding in &mut overview.reported.findings {
                 finding.severity = finding.severity.max(Severity::Warning);
             }
@@ -345,7 +346,8 @@ impl StatusReport {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let rows = self.0.overview.nodes.iter().map(|(id, node)| {
             let replica = node.replica.as_ref();
-            // The controller has no time of last contact with itself.
+            // Leave the last contact empty for the controller, because the column shows each node's last contact with
+            // the controller.
             let others = replica.filter(|_| self.0.role(*id, node) != Some(CONTROLLER));
             let heard = others.and_then(|replica| replica.heard_ago);
             let clock = self.0.overview.clock_of(*id);
@@ -384,7 +386,7 @@ fn mode(state: &NodeState) -> Option<String> {
     (!modes.is_empty()).then(|| modes.join(", "))
 }
 
-/// Skew within the measurement error is shown as none.
+/// Formats a node's clock skew. A skew within the measurement error is shown as "none".
 fn clock_text(ahead_ms: i64, error_ms: i64) -> String {
     if ahead_ms.abs() <= error_ms {
         "none".to_owned()

@@ -1,5 +1,5 @@
-//! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered
-//! nodes support, and the highest level of every other feature that this level allows.
+//! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered nodes support. It
+//! also raises every other feature to the highest level that this `chronik.version` allows.
 
 use chronik_client::ClientOptions;
 use chronik_client::health::Levels;

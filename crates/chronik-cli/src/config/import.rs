@@ -18,7 +18,8 @@ use super::super::config_sources::{self, RawSettings, properties};
 use super::super::output::{Output, json_flag, note};
 use super::super::{Failure, Outcome};
 
-/// The settings that a Chronik cluster needs and that a Kafka file may lack. They can be passed as flags.
+/// The settings that `config import` also accepts as flags, because a Chronik cluster needs them and a Kafka file may
+/// lack them.
 const FLAGS: [&str; 4] = [
     "chronik.voters",
     "chronik.join",
@@ -74,7 +75,8 @@ struct Imported {
     remarks: Vec<String>,
 }
 
-/// `flags` are written to the resulting file. `secret` is not written; it is only used for the validation.
+/// Converts the text of a `server.properties` file to TOML and validates the result. The settings in `flags` are added
+/// to the TOML. `secret`, the cluster secret from the environment, is used only for validation.
 fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Imported, String> {
     let mut remarks = Vec::new();
     let given = properties::parse(text);
@@ -102,7 +104,7 @@ fn import(text: &str, flags: RawSettings, secret: RawSettings) -> Result<Importe
         } else {
             adapt(&name, value, &mut remarks)?
         };
-        // The validation below reports every invalid value.
+        // An invalid value is left out of the TOML here. It stays in `kept`, so the validation below reports it.
         if let Ok(plain) = setting.normalize(&value) {
             lines.insert(
                 name.clone(),
@@ -165,7 +167,7 @@ fn adapt(name: &str, value: String, remarks: &mut Vec<String>) -> Result<String,
 fn to_toml(setting: &Setting, plain: String) -> String {
     match (setting.kind, plain.parse::<i64>()) {
         (Kind::Bool, _) => plain,
-        // TOML does not allow leading zeros.
+        // Print the parsed number instead of the original text, because TOML does not allow leading zeros.
         (Kind::Int(..) | Kind::Optional(..), Ok(number)) => number.to_string(),
         _ => toml::Value::String(plain).to_string(),
     }

@@ -1,7 +1,8 @@
 //! Settings in `CHRONIK_*` variables, and in the `KAFKA_*` variables of Kafka's container image.
 //!
-//! An unknown variable stops a node only if it was meant to restrict access, because Kubernetes injects variables with
-//! these prefixes for every Service. Warnings name variables, but never show their values.
+//! Unknown variables are tolerated, because Kubernetes injects variables with these prefixes for a Service of the same
+//! name. Startup fails only on an unknown variable that was meant to restrict access. Warnings name variables, but
+//! never show their values.
 
 mod escapes;
 mod image;
@@ -56,7 +57,8 @@ pub(super) fn read(
             (name, Source::Environment)
         } else if let Some(suffix) = variable.strip_prefix("KAFKA_") {
             let name = kafka_name(suffix);
-            // An empty value turns host name verification off. For every other setting, it means "not set".
+            // An empty variable counts as not set. The exception is `ssl.endpoint.identification.algorithm`, where an
+            // empty value turns host name verification off.
             let is_unset =
                 value.is_empty() && !name.ends_with("ssl.endpoint.identification.algorithm");
             if is_unset || !kafka::is_known(&name) {
@@ -84,8 +86,9 @@ pub(super) fn read(
     Ok(given)
 }
 
-/// Whether a variable looks like a service link that Kubernetes or Docker injects. No setting's name contains these
-/// words.
+/// Whether a variable looks like a service link that Kubernetes or Docker injects. Such a variable ends in
+/// `_SERVICE_HOST` or contains the word `PORT`. No setting has such a name, except through a listener's name in its
+/// prefix.
 fn is_service_link(variable: &str) -> bool {
     let has_port = variable.split('_').any(|word| word == "PORT");
     variable.ends_with("_SERVICE_HOST") || (has_port && !variable.contains("_LISTENER_NAME_"))

@@ -139,7 +139,8 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Adds Kafka's default listeners, because a Kafka configuration that advertises an address relies on them.
+    /// Sets `listeners` to Kafka's default if a Kafka configuration has advertised listeners or voters but no
+    /// `listeners`. Such a configuration relies on Kafka's default, which differs from Chronik's.
     fn default_listeners(&mut self) {
         let (listeners, source) = match self.get(ADVERTISED).or_else(|| self.get(VOTERS)) {
             // Kafka's image listens on every interface at the advertised ports.
@@ -276,7 +277,8 @@ impl Translation<'_> {
         let Some((listener, own)) = controller.zip(Endpoint::parse(own).ok()) else {
             return Ok(());
         };
-        // By default, a voter listens on the address of its own entry in the voter list.
+        // By default, a voter listens on the address of its own entry in the voter list. So the internal listener needs
+        // explicit settings only if Kafka's controller listener has a different address.
         if listener.port != own.port || !(listener.is_wildcard() || listener.host == own.host) {
             let advertised = own.address().to_ascii_lowercase();
             self.set_default("chronik.internal.listener", listener.address(), source);

@@ -1,7 +1,7 @@
 //! Expands the paths that no shell has expanded: paths in files, in environment variables and after `--flag=`.
 //!
-//! A data directory that already exists under the literal name stays in use, because a node must not
-//! start empty next to its data.
+//! If a data directory already exists under the unexpanded name, the node keeps using it. Otherwise the node would
+//! start with an empty directory and ignore its existing data.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

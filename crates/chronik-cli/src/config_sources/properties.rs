@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// any line ending. The last value of a name wins. Values are trimmed, as in Kafka.
 pub(crate) fn parse(text: &str) -> BTreeMap<String, String> {
     let mut given = BTreeMap::new();
-    // Files that were concatenated have a byte order mark in the middle.
+    // Remove byte order marks everywhere, not only at the start, because concatenated files can have one in the middle.
     let text = text.replace("\r\n", "\n").replace('\u{feff}', "");
     let mut lines = text.split(['\n', '\r']).map(str::trim_start);
     while let Some(line) = lines.next() {
@@ -75,7 +75,8 @@ fn name_length(line: &str) -> usize {
 }
 
 fn unescape(text: &str) -> String {
-    // `\u` escapes are UTF-16 code units, of which a character may take two.
+    // Collect UTF-16 code units instead of characters, because a `\u` escape is one code unit and a character may need
+    // two of them.
     let mut units = Vec::new();
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

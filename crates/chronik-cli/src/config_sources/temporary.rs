@@ -11,7 +11,8 @@ const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run"];
 /// The name prefix of a directory that systemd mounts for `PrivateTmp=`.
 const PRIVATE: &str = "/systemd-private-";
 
-/// The paths at which compose files for Kafka mount their volume, and the default data directory of Chronik's image.
+/// The paths at which compose files for Kafka mount their data volume. `IMAGE_DATA` below is the default data directory
+/// of Chronik's image.
 const KAFKA_VOLUMES: [&str; 2] = ["/var/lib/kafka/data", "/var/lib/kafka"];
 const IMAGE_DATA: &str = "/var/lib/chronik/data";
 
@@ -110,7 +111,7 @@ fn lifetime(path: &Path, mounts: &[Mount]) -> Lifetime {
     else {
         return Lifetime::Permanent;
     };
-    // A mount hides the earlier mounts at and below its mount point.
+    // Use the last mount that contains the path, because a mount hides the earlier mounts at and below its mount point.
     match mounts.iter().rfind(|mount| path.starts_with(&mount.at)) {
         Some(mount) if mount.root.contains(PRIVATE) => Lifetime::UntilStop,
         Some(mount) if mount.at.len() > directory.len() && !mount.is_in_memory => {

@@ -34,8 +34,8 @@ pub(crate) fn explain(error: &ClientError) -> Option<String> {
     }
 }
 
-/// Like [`explain`], but for a group member. The advice names Read, which a member needs even if the denied request
-/// needs only Describe.
+/// Like [`explain`], but for a group member that was denied access to its group. The advice always names the Read
+/// permission, because a member needs Read even if the denied request needs only Describe.
 pub(crate) fn explain_to_member(error: &ClientError, group: &str) -> Option<String> {
     let code = ErrorCode::GroupAuthorizationFailed;
     let advice = refusal(ApiKey::JoinGroup, group, code).filter(|_| error.code() == Some(code));
@@ -73,7 +73,7 @@ fn remedy(error: &SecurityError) -> Option<&'static str> {
         SecurityError::LoginRejected { user: None, .. } => {
             "check the token's expiry, issuer and audience"
         }
-        // Each token source puts its own advice into the error.
+        // No remedy is added here, because each token source already includes its own advice in the error.
         SecurityError::NoToken(_) => return None,
         SecurityError::InvalidServerSignature | SecurityError::Sasl(_) => {
             "check that the address belongs to your cluster"
@@ -97,7 +97,7 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
                 &format!("--transactional-id {}", shell_word(subject)),
             ));
         }
-        // The permission to write to any topic includes the permission to get a producer id.
+        // Suggest Write on a topic instead of a cluster ACL, because Write on any topic is enough to get a producer id.
         ErrorCode::ClusterAuthorizationFailed if api == ApiKey::InitProducerId => {
             return Some(missing("write", "any topic", "--topic TOPIC"));
         }
@@ -112,7 +112,7 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     };
     let topic = subject.rsplit_once('-').map_or(subject, |(topic, _)| topic);
     let name = match api {
-        // For these APIs, the subject of the error is a partition.
+        // For these APIs, the error's `subject` is a partition (`topic-N`), so use only its topic name.
         ApiKey::Produce | ApiKey::Fetch | ApiKey::ListOffsets | ApiKey::DeleteRecords => topic,
         ApiKey::OffsetCommit
         | ApiKey::OffsetFetch
@@ -125,7 +125,8 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
             topic
         }
         ApiKey::OffsetCommit | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => "",
-        // For these APIs, the subject of the error is the group, even if access to a topic was denied.
+        // For these APIs, the error's `subject` is the group even if access to a topic was denied, so the topic's name
+        // is unknown.
         ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ConsumerGroupDescribe
         | ApiKey::ShareGroupHeartbeat
@@ -148,8 +149,9 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     ))
 }
 
-/// Formats the advice for a missing ACL. `<PRINCIPAL>` is an error in a shell, so that a command pasted unchanged
-/// cannot grant the permission to a user named after the placeholder.
+/// Formats the advice for a missing ACL, with the command that adds it. The placeholder `<PRINCIPAL>` deliberately
+/// fails in a shell, so that pasting the command unchanged cannot grant the permission to a user named after the
+/// placeholder.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
     format!(
         "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add \

@@ -86,7 +86,8 @@ const REGISTRY_SETTINGS: [(&str, &str); 9] = [
     ("ssl.key.password", s::REGISTRY_KEY_PASSWORD),
 ];
 
-/// Properties that restrict a connection, but that this client does not apply.
+/// Properties that this client ignores. Each one gets a warning, because the user may rely on it to secure the
+/// connection.
 const UNSUPPORTED: [&str; 3] = [
     "ssl.crl.location",
     "ssl.engine.factory.class",
@@ -171,7 +172,8 @@ fn translate(given: &BTreeMap<String, String>) -> Result<Settings, String> {
         .map_err(|failure| failure.message)
 }
 
-/// Applies the schema registry properties. It never fails, because most commands do not use the registry.
+/// Applies the schema registry properties. Invalid ones cause no error here, because most commands do not use the
+/// registry.
 fn apply_registry(given: &BTreeMap<String, String>, settings: &mut Settings) {
     let get = |name: &str| {
         given
@@ -235,7 +237,8 @@ fn apply_jaas(jaas: &str, settings: &mut Settings) -> Result<(), String> {
                             = aws configure export-credentials --profile NAME`".to_owned());
             }
             "tokenauth" => settings.set(s::DELEGATION, &value.to_lowercase()),
-            // As in Kafka, the properties take precedence over these three options.
+            // As in Kafka, the JAAS options `clientId`, `clientSecret` and `scope` apply only if the matching
+            // `sasl.oauthbearer.*` property is not set.
             "clientId" if settings.get(s::CLIENT_ID).is_none() => settings.set(s::CLIENT_ID, value),
             "clientSecret" if settings.get(s::CLIENT_SECRET).is_none() => {
                 settings.set(s::CLIENT_SECRET, value)

@@ -1,5 +1,5 @@
-//! IAM logins to Amazon MSK: a request presigned with Signature Version 4 is sent through `AWS_MSK_IAM` or as an OAuth
-//! token.
+//! IAM logins to Amazon MSK. The credential is a request presigned with AWS Signature Version 4. It is sent either
+//! through the SASL mechanism `AWS_MSK_IAM` or as an OAuth token.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -51,7 +51,8 @@ fn region_of(address: &str) -> Option<&str> {
 pub(super) fn signer(settings: &Settings) -> Result<Arc<Signer>, Failure> {
     let mut access = cloud_access(settings.is_on(AWS_INSTANCE));
     if let Some(profile) = settings.get(AWS_PROFILE) {
-        // In Amazon's library, a named profile takes precedence over the environment variables.
+        // Drop the credentials from the environment variables, so that the named AWS profile takes precedence, as it
+        // does in Amazon's library.
         let others = [
             "AWS_ACCESS_KEY_ID",
             "AWS_SECRET_ACCESS_KEY",
@@ -103,7 +104,7 @@ fn encoded(query: &Query) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// The parameters of `GET https://<host>/`, with their signature.
+/// Returns the query parameters of a presigned `GET https://<host>/` request, including the signature.
 fn presign(keys: &AwsKeys, region: &str, host: &str, now_ms: i64) -> Query {
     let time = format!("{:.15}Z", rfc3339(now_ms).replace(['-', ':'], ""));
     let scope = [&time[..8], region, SERVICE, "aws4_request"];

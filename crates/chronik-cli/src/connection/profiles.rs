@@ -1,4 +1,5 @@
-//! The file of named connection settings. Only its owner can read it, and a write replaces the whole file.
+//! The profiles file, which stores named sets of connection settings. Only its owner can read it, and a write replaces
+//! the whole file.
 //!
 //! ```toml
 //! default = "prod"
@@ -34,7 +35,7 @@ pub(crate) struct Profiles {
 }
 
 impl Profiles {
-    /// `None` for a process without a home directory.
+    /// Returns the path of the profiles file, or `None` if neither `XDG_CONFIG_HOME` nor `HOME` is set.
     fn path() -> Option<PathBuf> {
         let directory = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         let config = directory("XDG_CONFIG_HOME").map(PathBuf::from);
@@ -50,7 +51,8 @@ impl Profiles {
         };
         let invalid = |reason: String| usage(format!("{}: {reason}", path.display()));
         let text = text_file::read(&path, decode_config).map_err(usage)?;
-        // The parser's message would quote the line, which may hold a password.
+        // Report only the line number, because the TOML parser's own message quotes the line, which may hold a
+        // password.
         let file: Self = toml::from_str(&text).map_err(|error| {
             let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start)];
             let line = before.split(|byte| *byte == b'\n').count();

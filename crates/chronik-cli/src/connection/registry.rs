@@ -1,7 +1,8 @@
 //! Which schema registry a command uses, and how it logs in there.
 //!
-//! Invariant: the Kafka login and certificate are sent to a registry only if the user passes `--registry-kafka-login`,
-//! or if the cluster names the registry and the connection to it is secure.
+//! Invariant: the Kafka login and client certificate are sent to a registry in only two cases. Either the user passes
+//! `--registry-kafka-login`, or the registry was discovered from the brokers' settings and the connection to it is
+//! secure.
 
 mod discovery;
 
@@ -22,7 +23,8 @@ use super::settings::{self as s, Settings};
 use super::{Target, layered, oauth, secret};
 use crate::{failure, usage};
 
-/// The timeout is longer than the time that a registry waits for a new leader.
+/// The timeout of a registry request. It exceeds the time for which a registry may hold a request while it waits for a
+/// new leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The settings that describe a registry. `prefix` is the prefix of their flag names.
@@ -70,15 +72,15 @@ impl RegistrySettings {
         self.settings.get(s::REGISTRY_URL).is_some()
     }
 
-    /// Whether the registry is named for these commands. A URL in a client.properties does not count, because it may be
-    /// meant for an application.
+    /// Whether a registry URL was configured specifically for `chronik` commands. A URL from a client.properties does
+    /// not count, because that file may be meant for an application.
     pub(crate) fn is_named_for_commands(&self) -> bool {
         let url = self.settings.get(s::REGISTRY_URL);
         url.is_some() && url != self.settings.get(s::REGISTRY_URL_IN_FILE)
     }
 
-    /// Connects to the registry, for a command that needs the cluster only to find the registry or to reuse the Kafka
-    /// login.
+    /// Connects to the registry, for a command that otherwise does not use the Kafka cluster. The cluster's settings
+    /// are used only to discover the registry or to reuse the Kafka login.
     pub(crate) async fn connect(&self, args: &ArgMatches) -> Result<Registry, Failure> {
         if self.is_named() && !self.settings.is_on(s::REGISTRY_KAFKA_LOGIN) {
             return self.open_named(None);
@@ -147,7 +149,8 @@ impl RegistrySettings {
         self.access(urls, shared)?.open(urls)
     }
 
-    /// The registry's own login and certificates take precedence over those of `shared`.
+    /// Builds the TLS settings and the login for the registry at `urls`. `shared` holds the Kafka connection's security
+    /// settings if they may be reused. The registry's own login and certificates take precedence over them.
     fn access(&self, urls: &str, shared: Option<&Security>) -> Result<Access, Failure> {
         let bases = HttpTransport::parse_urls(urls).map_err(usage)?;
         let has_tls = bases

@@ -57,7 +57,7 @@ pub(super) fn from_settings(
     }
 }
 
-/// Prompts without echo. `None` if the command does not run on a terminal.
+/// Prompts for a secret without echoing it. Returns `None` if standard error is not a terminal.
 pub(crate) fn prompt(text: &str) -> Result<Option<Secret>, Failure> {
     if !io::stderr().is_terminal() {
         return Ok(None);
@@ -69,7 +69,8 @@ pub(crate) fn prompt(text: &str) -> Result<Option<Secret>, Failure> {
     }
 }
 
-/// Collects the environment variables, in which cloud credentials are then looked up.
+/// Returns the inputs for looking up cloud credentials: the environment variables, and whether the machine's own
+/// identity may be used.
 pub(crate) fn cloud_access(allows_instance_credentials: bool) -> chronik_buckets::Access {
     let variables = std::env::vars_os();
     let variables =

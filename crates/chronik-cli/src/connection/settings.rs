@@ -46,7 +46,7 @@ pub(super) const CLIENT_SECRET_FILE: &str = "sasl-client-secret-file";
 pub(crate) const SCOPE: &str = "sasl-scope";
 pub(crate) const LOGIN_ISSUER: &str = "login-issuer";
 pub(crate) const LOGIN_AUDIENCE: &str = "login-audience";
-/// The name of the file with the tokens of `chronik login`.
+/// The setting that names the file in which `chronik login` stores its tokens.
 pub(crate) const LOGIN_TOKENS: &str = "login-tokens";
 pub(super) const URL_ENCODE: &str = "sasl-url-encode";
 pub(super) const DELEGATION: &str = "sasl-delegation-token";
@@ -100,7 +100,7 @@ enum Kind {
     Text(&'static str),
     File,
     Switch,
-    /// A secret has no flag, because other users can read a command line.
+    /// A secret, such as a password. It has no flag, because other users of the machine can read a command line.
     Secret,
 }
 
@@ -215,7 +215,7 @@ pub(crate) fn has_variable(name: &str) -> bool {
     TABLE.iter().any(|(_, variable, ..)| *variable == name)
 }
 
-/// The values of the settings, by name. It has no `Debug`, because some values are secret.
+/// The values of the settings, by name. It does not implement `Debug`, because some values are secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Settings(BTreeMap<String, String>);
@@ -272,7 +272,7 @@ impl Settings {
         names.iter().any(|name| self.0.contains_key(*name))
     }
 
-    /// Whether `chronik login` would replace another kind of login.
+    /// Whether these settings hold a login of another kind, which `chronik login` would replace.
     pub(crate) fn has_other_login(&self) -> bool {
         self.has_any(&[USERNAME, TOKEN, TOKEN_FILE, TOKEN_URL, COMMAND_CONFIG])
             && !self.has_any(&[LOGIN_ISSUER])
@@ -296,7 +296,8 @@ impl Settings {
         })
     }
 
-    /// Adds TLS and SASL to a protocol as far as these settings imply them.
+    /// Returns `protocol` with TLS added if these settings include a TLS option, and with SASL added if they include a
+    /// login.
     fn extend(&self, protocol: SecurityProtocol) -> SecurityProtocol {
         let tls = [CA, CA_PEM, CERT, CERT_PEM, KEY, KEY_PEM];
         let has_tls = self.has_any(&tls) || self.is_on(TLS) || self.is_on(ANY_HOST);
@@ -362,14 +363,15 @@ impl Settings {
         }
     }
 
-    /// Ensures that a registry's login is never sent to another URL, and that its password is never used for another
-    /// user.
+    /// Removes the registry credentials that the `later` layer invalidates. This ensures that a registry's login is
+    /// never sent to another URL, and that a password is never used for another user.
     fn forget_replaced_registry_login(&mut self, later: &Self) {
         let urls = |settings: &Self| settings.get(REGISTRY_URL).map(HttpTransport::parse_urls);
         let is_moved = match (urls(self), urls(later)) {
             (Some(Ok(own)), Some(Ok(named))) => !named.iter().all(|url| own.contains(url)),
             (Some(_), Some(_)) => true,
-            // The earlier layer allowed the Kafka login only for the registry of its own cluster.
+            // The earlier layer allowed sending the Kafka login only to its own cluster's registry. Withdraw that
+            // permission, because the later layer names a registry URL.
             (None, Some(_)) if self.get(BOOTSTRAP).is_some() => {
                 self.remove(&[REGISTRY_KAFKA_LOGIN]);
                 false
@@ -396,8 +398,8 @@ impl Settings {
         }
     }
 
-    /// Discards the registry settings if `profile` names another cluster, because the same ids refer to different
-    /// schemas there.
+    /// Discards the registry settings if `profile` names a different cluster. That cluster's schema ids would resolve
+    /// to the wrong schemas in this registry.
     pub(super) fn forget_registry_of_other_cluster(&mut self, profile: &Self) {
         if self
             .get(BOOTSTRAP)

@@ -11,7 +11,8 @@ profiles.main.bootstrap = "main.example:9092"
 profiles.named.bootstrap = "named.example:9092"
 "#;
 
-/// Every argument accepts one of these values, or one of the possible values that it declares.
+/// Candidate values for flags. Every flag accepts at least one of them, or else one of the possible values that it
+/// declares.
 const VALUES: [&str; 11] = [
     "1",
     "100",
@@ -42,7 +43,7 @@ fn commands(command: &Command) -> Vec<(Vec<&str>, &Command)> {
 fn parse(command: &Command, flag: &Arg, more: &[&str]) -> ArgMatches {
     let name = format!("--{}", flag.get_long().unwrap());
     let possible = flag.get_possible_values();
-    // These two flags are validated only after parsing, so they need a valid value.
+    // These two flags need a real value, because clap accepts any text for them and they are validated only later.
     let own = match name.as_str() {
         "--security-protocol" => Some("SSL"),
         "--sasl-mechanism" => Some("PLAIN"),
@@ -72,7 +73,7 @@ fn no_unrelated_flag_overrides_the_cluster_of_the_default_or_named_profile() {
     let root = crate::command("0");
     let mut walked = 0;
     for (words, command) in commands(&root) {
-        // This test's own environment must not choose a cluster.
+        // Ignore environment variables, so that the environment in which the test runs cannot select a cluster.
         let command = command.clone().mut_args(|arg| arg.env(None::<&str>));
         for flag in command
             .get_arguments()
@@ -80,7 +81,8 @@ fn no_unrelated_flag_overrides_the_cluster_of_the_default_or_named_profile() {
         {
             let is_node_file = words[0] == "cluster" && flag.get_long() == Some("config");
             let choosing = [BOOTSTRAP, COMMAND_CONFIG, "profile"];
-            // `profile set` stores its options instead of using them.
+            // Skip the flags that do select a cluster. Also skip the `profile` commands, because `profile set` stores
+            // its options instead of connecting with them.
             if choosing.contains(&flag.get_id().as_str()) || words[0] == "profile" {
                 continue;
             }

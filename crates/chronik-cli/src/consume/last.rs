@@ -14,7 +14,8 @@ use chronik_types::{Offset, PartitionId};
 
 use super::selection::Selection;
 
-/// The number of partitions that are read together. It limits the memory to N records for each of them.
+/// The number of partitions that are read together. It limits memory use, because up to N records are buffered for each
+/// of them.
 const PARTITIONS_AT_ONCE: usize = 16;
 
 /// A partition and the offsets that it holds.

@@ -27,15 +27,17 @@ use super::Plan;
 use super::printer::Printer;
 use crate::failure;
 
-/// The session timeout is short, because the next run waits this long for a member that was killed.
+/// The group session timeout. It is short, because if this process is killed, the next run of the command must wait
+/// until the old session expires.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The group leader checks for new partitions after this many heartbeats.
 const HEARTBEATS_PER_REFRESH: u32 = 5;
-/// Kafka's `max.poll.interval.ms`: a member whose output is blocked for longer lets its session expire.
+/// How long a member keeps sending heartbeats while its output is blocked. After that, it lets its session expire. This
+/// corresponds to Kafka's `max.poll.interval.ms`.
 const BLOCKED_MAX: Duration = Duration::from_secs(300);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// The timeout for the last commit, and separately for leaving the group.
+/// The timeout for each step of closing: the last commit, and leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Member {
@@ -45,10 +47,11 @@ pub(super) struct Member {
     stop: Stop,
     options: FetcherOptions,
     assignment: Option<Assignment>,
-    /// The committed offset and the position of each partition when its assignment ended. If the output is read slowly,
-    /// a rebalance can happen before a commit; without these positions, the same records could be printed forever.
+    /// The committed offset and the position of each partition when the previous assignment was revoked. If the
+    /// committed offset is unchanged after rejoining, reading resumes at that position. Without this, slow output could
+    /// let a rebalance precede every commit, and the same records would be printed forever.
     printed: BTreeMap<(String, PartitionId), (Option<Offset>, Offset)>,
-    /// The time of the first of the current consecutive failures.
+    /// When the current run of consecutive failures began.
     failing_since: Option<Instant>,
 }
 
@@ -125,7 +128,8 @@ impl Member {
                 self.revoke();
                 self.membership.forget_member_id();
             }
-            // A rebalance waits for the slowest member, which may take minutes.
+            // Retry a timed-out JoinGroup without limit, because a rebalance waits for the slowest member, which may
+            // take minutes.
             (_, ClientError::TimedOut { api, .. }) if *api == ApiKey::JoinGroup => {}
             _ => {
                 let since = *self.failing_since.get_or_insert_with(Instant::now);
@@ -161,7 +165,8 @@ impl Member {
                 continue;
             };
             let generation = assignment.generation;
-            // A member without partitions waits for a rebalance.
+            // A member that follows the topic but has no partitions does not fetch. It only sends heartbeats until the
+            // next rebalance.
             let has_work = !assignment.partitions.is_empty() || self.stop != Stop::Never;
             let next = tokio::select! {
                 biased;
@@ -176,7 +181,8 @@ impl Member {
                         printed?;
                         continue;
                     }
-                    // The flush below waits for the record's schema, and sends heartbeats meanwhile.
+                    // A heartbeat became due while the record was waiting for its schema. The flush below finishes
+                    // printing the record, and sends heartbeats meanwhile.
                     _ = ticks.tick() => false,
                 },
                 Some(Ok(None)) => break,
@@ -215,8 +221,8 @@ impl Member {
             .await?;
         let committed = loop {
             match self.membership.fetch_offsets(coordinator, &own).await {
-                // An open transaction has a pending offset commit. Retries here, because rejoining would rebalance the
-                // group.
+                // An open transaction has a pending offset commit. Retry the offset fetch here instead of returning the
+                // error, because rejoining would rebalance the group.
                 Err(error) if error.code() == Some(ErrorCode::UnstableOffsetCommit) => {
                     self.membership
                         .heartbeat(coordinator, generation.id)
@@ -247,7 +253,8 @@ impl Member {
         })
     }
 
-    /// Each partition starts at its committed offset, if that is still in the log.
+    /// Returns the range to read for each partition of `topic`. A range starts at the committed offset if that is still
+    /// in the log.
     async fn ranges(
         &self,
         topic: &str,
@@ -279,7 +286,8 @@ impl Member {
         Ok(ranges.collect())
     }
 
-    /// Writes the rest of the output, and keeps the session alive for the last commit.
+    /// Writes the rest of the output. Sends heartbeats meanwhile, so that the session is still alive for the last
+    /// commit.
     pub(super) async fn drain(&self, printer: &mut Printer) -> Outcome {
         let flush = Flush::start();
         while flush.needs_heartbeat(printer).await? {
@@ -292,7 +300,7 @@ impl Member {
                     .heartbeat(&coordinator, assignment.generation)
                     .await
             };
-            // If the session is lost, the last commit reports it.
+            // Ignore a failed heartbeat: if the session is lost, the last commit fails and reports it.
             let _ = timeout(CLOSE_TIMEOUT, heartbeat).await;
         }
         Ok(())
@@ -361,8 +369,8 @@ impl Assignment {
     }
 }
 
-/// A wait for the output to be written. During its first [`BLOCKED_MAX`], the wait is interrupted regularly for
-/// heartbeats.
+/// Tracks one wait for the output to be written. For up to [`BLOCKED_MAX`], the wait is interrupted regularly so that
+/// the caller can send a heartbeat.
 struct Flush {
     heartbeats_until: Instant,
 }
@@ -394,7 +402,7 @@ async fn counts(
             Ok(known) => {
                 counts.insert(topic.to_owned(), known.partitions.len());
             }
-            // Another member may subscribe to a topic that does not exist.
+            // Skip the topic instead of failing, because another member may subscribe to a topic that does not exist.
             Err(ClientError::UnknownTopic(_)) => {}
             Err(error) => return Err(error),
         }

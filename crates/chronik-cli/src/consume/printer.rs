@@ -30,8 +30,8 @@ pub(super) struct Printer {
     pub(super) selection: Selection,
     style: Style,
     null: String,
-    /// A record that is waiting for its schemas. A group member may commit its offset, so every flush prints this
-    /// record first.
+    /// A fetched record that is waiting for its schemas before it can be printed. Every flush finishes printing it
+    /// first, because a group member may commit its offset after the flush.
     decoding: Option<BoxFuture<'static, (FetchedRecord, Decodings)>>,
     /// Output that is not being written yet.
     buffer: Vec<u8>,

@@ -197,8 +197,8 @@ impl Selection {
         }
     }
 
-    /// Returns a copy of the record in which the key and value are replaced by their decoded text, if they have an
-    /// encoding or a schema id. Returns `None` if neither has one.
+    /// Returns a copy of the record for text output, with its key and value replaced by their decoded text. Only a part
+    /// that has an explicit format or a schema id is replaced. Returns `None` if neither part has one.
     pub(super) fn as_text(
         &self,
         record: &FetchedRecord,
@@ -220,8 +220,8 @@ impl Selection {
         Some(decoded)
     }
 
-    /// Reports filter fields that no record had, because a misspelt field matches nothing, which would look like a
-    /// correct result.
+    /// Prints a note that lists the filter's fields that no record had. A misspelt field matches nothing, and the empty
+    /// output would otherwise look like a correct result.
     pub(super) fn note_missing_fields(&self) {
         let missing = self.filter.missing_fields().join(", ");
         if self.has_read && !missing.is_empty() {

@@ -18,9 +18,9 @@ use super::super::{Failure, Outcome};
 use super::printer::Printer;
 use crate::failure;
 
-/// Kafka's default `max.poll.records`.
+/// The maximum number of records to request in one poll. It equals Kafka's default `max.poll.records`.
 const RECORDS_PER_POLL: u32 = 500;
-/// The timeout for the last acknowledgements, and separately for leaving the group.
+/// The timeout for each step of closing: sending the last acknowledgements, and leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ShareMember {
@@ -52,7 +52,8 @@ impl ShareMember {
             }
             for record in polled.map_err(|error| self.explain(error))? {
                 if !printer.is_done() {
-                    // The record is counted first, because the final flush still prints it if `print` is cancelled.
+                    // Count the record before printing it. If `print` is cancelled, the final flush still prints the
+                    // record, so it must be accepted too.
                     self.unflushed += 1;
                     printer.print(record).await?;
                 }

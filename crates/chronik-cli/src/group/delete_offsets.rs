@@ -1,5 +1,5 @@
-//! `chronik group delete-offsets`: deletes a group's committed offsets for one topic, with OffsetDelete,
-//! or the state of a share group, with DeleteShareGroupOffsets.
+//! `chronik group delete-offsets`: deletes a group's committed offsets for one topic. It sends OffsetDelete for a
+//! consumer group, and DeleteShareGroupOffsets for a share group.
 //!
 //! The command prints the deleted offsets, so that `reset-offsets` can restore them.
 

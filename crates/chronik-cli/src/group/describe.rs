@@ -1,7 +1,8 @@
 //! `chronik group describe`: state, members, offsets and lag of a group, and why it rebalanced.
 //!
-//! The group's coordinator keeps the events in memory, so they are lost when another node takes over. Only the end
-//! offsets come from the partition leaders; everything else is shown even if the leaders do not respond.
+//! The group's coordinator keeps the group's recent events only in memory, so they are lost when another node becomes
+//! the coordinator. The partition leaders are needed only for the end offsets, so everything else is shown even if they
+//! do not respond.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +44,7 @@ pub(super) fn command() -> Command {
         .arg(cluster::bootstrap())
 }
 
-/// The details that are shown for a group in addition to its state.
+/// The optional parts of a group's description. A part is `None` if it was not requested or does not apply.
 struct Shown<'a> {
     members: Option<&'a [GroupMember]>,
     rows: Option<Vec<Progress<'a>>>,
@@ -221,7 +222,7 @@ fn print(out: &mut Output, described: &DescribedGroup, shown: &Shown<'_>) -> Out
         printable(&described.group),
         described.coordinator
     ))?;
-    // These findings are omitted, because the lines below already show the same information.
+    // Omit the findings whose information the tables and notes below already show.
     let is_shown_below = |finding: &Finding| {
         [
             code::NO_MEMBERS,
@@ -347,9 +348,9 @@ fn table_of_partitions(rows: &[Progress<'_>], insight: &GroupInsight, is_shared:
     table(&header, &numbers, rows)
 }
 
-/// Returns advice for the partitions whose committed offset is beyond the end offset: what consumers will do, and the
-/// command that resets them to the start. The command resets only those partitions, and names the cluster that was
-/// queried.
+/// Returns advice if some committed offsets are beyond the end offset of their partition. The advice says what
+/// consumers will do, and gives a command that resets only those partitions to the earliest offset. The command
+/// includes `--bootstrap`, so that it runs against the same cluster.
 fn advice(described: &DescribedGroup, rows: &[Progress<'_>]) -> Option<String> {
     let mut beyond: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let is_beyond = |row: &&Progress<'_>| row.lag().is_some_and(|lag| lag < 0);

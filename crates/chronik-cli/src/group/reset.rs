@@ -1,8 +1,8 @@
 //! `chronik group reset-offsets`: resets the committed offsets of an empty group.
 //!
 //! The command only shows the new offsets unless `--execute` is passed. As in Kafka's tool, an offset outside a
-//! partition's range is clamped to the nearest end, and a line reports that. With `--all-topics`, partitions that no
-//! longer exist are skipped and listed on standard error.
+//! partition's range is replaced by the earliest or latest offset, and the output says so. With `--all-topics`,
+//! partitions that no longer exist are skipped and listed on standard error.
 
 use std::cmp::Ordering;
 
@@ -139,7 +139,8 @@ async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
         Failure::new(ExitCode::Failure, text)
     };
     if plan.offsets.is_empty() {
-        // A group without committed offsets may still have members that have not committed yet.
+        // There is nothing to commit, so the coordinator cannot reject the reset. Check for active members here,
+        // because a group without committed offsets may still have members.
         let described = client.describe_group(group).await.map_err(explain)?;
         return if described.members.is_empty() {
             Ok(())

@@ -1,7 +1,8 @@
 //! `chronik kubernetes configure`: adds the settings that come from the Kubernetes API to a pod's configuration.
 //!
-//! The command runs in an init container, so the node itself has no service account token. A missing label or address
-//! is an error, because without them replicas would be placed wrongly, or the node would be unreachable from outside.
+//! The command runs in an init container, so that the Chronik container needs no service account token. It fails if the
+//! rack label or the external address is missing. Without the label, replicas would be placed wrongly; without the
+//! address, the node would be unreachable from outside.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -70,7 +71,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let from: PathBuf = value(args, "from");
     let to: PathBuf = value(args, "to");
     let shared = text_file::read(from, decode_config).map_err(usage)?;
-    // A JSON string is also a TOML string.
+    // Quote names and values as JSON strings, which are also valid TOML strings.
     let lines = settings.iter();
     let lines = lines.map(|(name, setting)| format!("{} = {}", json!(name), json!(setting)));
     let added = lines.collect::<Vec<_>>().join("\n");
@@ -105,7 +106,8 @@ async fn wait_for_address(
     }
 }
 
-/// `None` while the Service lacks a host or a port that is reachable from outside.
+/// Returns the Service's external `HOST:PORT`, or `None` if it has no externally reachable host or port yet. `host`
+/// overrides the load balancer's host.
 fn external_address(service: &Value, host: Option<&str>) -> Option<String> {
     let spec = &service["spec"];
     let port = match spec["type"].as_str() {

@@ -1,7 +1,7 @@
 //! `chronik kubernetes grow-volumes`: raises the size that `PersistentVolumeClaim`s request.
 //!
-//! A `StatefulSet` cannot do this, because its template for claims is immutable.
-//! Out of scope: waiting for the storage driver, whose progress is in the claim's events.
+//! The claims are patched directly, because a `StatefulSet`'s volume claim template is immutable. Out of scope: waiting
+//! for the storage driver, which reports its progress in the claim's events.
 
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;

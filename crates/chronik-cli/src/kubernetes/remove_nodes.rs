@@ -1,7 +1,8 @@
 //! `chronik kubernetes remove-nodes`: removes the nodes whose pods a scale-down is about to delete.
 //!
-//! Unlike `cluster remove-node`, it skips a node that is not a member, such as one whose pod never
-//! started, and it checks the replication factors against all removals before it begins the first.
+//! It differs from `cluster remove-node` in two ways. It skips a node that is not a member, such as one whose pod never
+//! started. And before it removes any node, it checks that the remaining nodes are enough for every topic's replication
+//! factor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,9 +57,9 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     Ok(())
 }
 
-/// Fails if a topic has more replicas than nodes would remain. Internal topics are exempt, because they adapt to the
-/// cluster size automatically. Replicas that a move is adding do not count, so that the command can be repeated during
-/// a removal.
+/// Fails if a topic has more replicas than the number of nodes that would remain. Internal topics are exempt, because
+/// they adapt to the cluster size automatically. Replicas that a reassignment is still adding do not count, so that the
+/// command can be repeated while a removal is in progress.
 fn check_replication_factors(
     topics: &BTreeMap<String, ReplicatedTopic>,
     remaining: usize,

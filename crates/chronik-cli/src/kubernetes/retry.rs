@@ -1,6 +1,7 @@
 //! `chronik kubernetes retry`: runs commands in order, each until it succeeds.
 //!
-//! A Job can then run all commands in one container, whose log shows what the Job is waiting for.
+//! This lets a Kubernetes Job run all its commands in one container, whose log shows which command the Job is waiting
+//! for.
 
 use std::io::Write as _;
 use std::process::{self, Stdio};

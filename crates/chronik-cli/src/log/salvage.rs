@@ -120,8 +120,8 @@ async fn salvage(dir: &Path) -> Result<Report, String> {
     })
 }
 
-/// Checks the directory's format and owner, because the new files must have the same format and belong to the node's
-/// user.
+/// Checks that `dir` is a data directory of the current disk format, and that the current user owns it. Salvage writes
+/// new files, which must have the directory's format and belong to the user that runs the node.
 fn check_directory(dir: &Path) -> Result<(), String> {
     let path = dir.join("meta.properties");
     let unreadable = |error: std::io::Error| {

@@ -9,11 +9,12 @@ use tokio::time::{Instant, sleep};
 use crate::output::{note, printable};
 
 const ENDPOINT: &str = "device_authorization_endpoint";
-/// The RFC's default poll interval, which is also the amount added after `slow_down`.
+/// The default poll interval of RFC 8628. The interval also grows by this amount after each `slow_down` response.
 const INTERVAL: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(1800);
 
-/// Returns the response with the tokens.
+/// Runs the device flow: prints a URL and a code, and polls until the user confirms the code. Returns the token
+/// endpoint's response.
 pub(super) async fn run(
     provider: &Provider,
     client: Registration<'_>,

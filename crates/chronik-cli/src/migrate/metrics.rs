@@ -111,7 +111,7 @@ impl Metrics {
 mod tests {
     use super::*;
 
-    /// A restore reports the partitions that it retries, but not how many are running.
+    /// This case occurs during a restore, which reports the partitions that it retries but not how many are running.
     #[test]
     fn more_retrying_than_running_partitions_count_as_none_copying() {
         let metrics = Metrics::default();

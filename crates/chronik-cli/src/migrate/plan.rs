@@ -41,7 +41,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
         let source = connect_source(&source).await?;
         let is_named = target.addresses != [cluster::DEFAULT_ADDRESS]
             || args.value_source(BOOTSTRAP) > Some(ValueSource::DefaultValue);
-        // The default address is only a guess: no broker may listen there yet, or it may be the source itself.
+        // If the user named no target, the default address is only a guess. Plan without a target if no broker listens
+        // there, or if the broker there belongs to the source cluster.
         let target = match cluster::connect_to(&target, ClientOptions::default()).await {
             connected if is_named => Some(connected?),
             connected => connected
@@ -148,7 +149,7 @@ fn line(finding: &Finding) -> String {
     } = finding;
     let line = match (names.is_empty(), *kind) {
         (true, _) => format!("- {kind}: {text}"),
-        // All names are listed, because each user and each broker needs an action.
+        // List all names instead of only a few, because the operator must act on each user and each broker.
         (false, "users" | "brokers") => format!("- {kind}: {text}: {}", names.join(", ")),
         (false, _) => format!("- {kind}: {text}: {}", some_of(names)),
     };

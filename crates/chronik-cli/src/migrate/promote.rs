@@ -1,4 +1,5 @@
-//! `chronik migrate promote`, both with the source and, with `--force`, without it.
+//! `chronik migrate promote`: opens the copied topics for writes. With `--force`, it does so without contacting the
+//! source cluster.
 
 use chronik_import::{Forced, Migration, PromoteOptions, Stalest, Standby};
 use chronik_io::Clock;

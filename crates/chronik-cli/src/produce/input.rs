@@ -12,7 +12,7 @@ use super::json_objects::without_position;
 pub(super) enum Input {
     /// Lines of standard input.
     Lines(LineFormat),
-    /// A record for each file.
+    /// Files, each of which becomes one record.
     Files(Vec<String>),
 }
 

@@ -1,7 +1,9 @@
-//! Splits the input of `produce --json` into objects: one on each line, indented, or in an array.
+//! Splits the input of `produce --json` into JSON objects. Objects may be written one per line, indented over several
+//! lines, or as the elements of an array.
 //!
-//! An object on one line is passed on unchanged. An indented object loses the white space between its tokens, so that
-//! it gives the same record as its one-line form. A truncated line is detected when the next object starts.
+//! An object on one line is passed on unchanged. In an indented object, the white space between tokens is removed, so
+//! that it produces the same record as its one-line form. An object that was cut off is reported when the next object
+//! starts.
 
 use chronik_io::text::BOM;
 use serde::de::IgnoredAny;
@@ -34,7 +36,8 @@ impl JsonObjects {
     /// Adds the objects that end on this line to `found`. If the line has an error, only that error is added.
     pub(super) fn push(&mut self, number: u64, line: &[u8], found: &mut Vec<Found>) {
         let count = found.len();
-        // Concatenated files have a byte order mark on later lines too.
+        // Strip a byte order mark from every line, not only the first, because concatenated files can have one in the
+        // middle.
         let line = line.strip_prefix(BOM).unwrap_or(line);
         if let Err((location, reason)) = self.scan(number, line, found) {
             found.truncate(count);

@@ -1,4 +1,4 @@
-//! The thread that reads standard input or files, because reading blocks.
+//! Reads standard input or files on a dedicated thread, because these reads block.
 //!
 //! Standard input is converted to UTF-8 if it is text in another encoding. Files are passed on unchanged.
 
@@ -12,11 +12,11 @@ use super::json_objects::{Found, JsonObjects};
 use crate::output::note;
 
 const PIECES_AT_ONCE: usize = 1000;
-/// The number of initial lines that are checked for signs of another format.
+/// The number of initial lines that are checked for signs of an unintended format, such as UTF-16.
 const CHECKED_LINES: u64 = 10;
 
-/// Starts the reader thread, which sends the pieces in batches of as many as it can read without waiting. The thread
-/// ends at the end of its input, at the first error, or when the receiver is dropped.
+/// Starts the reader thread and returns its channel. Each batch holds as many pieces as the thread could read without
+/// waiting. The thread ends at the end of its input, at the first error, or when the receiver is dropped.
 pub(super) fn start(input: &Input) -> mpsc::Receiver<Vec<Found>> {
     let (sender, pieces) = mpsc::channel(4);
     let started = match input {
@@ -85,7 +85,8 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
     let _ = sender.blocking_send(pieces);
 }
 
-/// Returns a warning if the input lines are probably not the records that the user intends. They are produced anyway.
+/// Returns a warning if the input seems to have a format in which a line is not a record, such as UTF-16 or indented
+/// JSON. The lines are produced anyway.
 fn warning(number: u64, line: &[u8], has_unused_mark: bool) -> Option<&'static str> {
     if has_unused_mark || resembles_utf16(line) {
         return Some(

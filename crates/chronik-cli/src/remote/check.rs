@@ -32,7 +32,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
                 cluster_url(&client, "--url").await?
             }
         };
-        // The put would create a missing directory with this user as its owner, but the nodes may run as another user.
+        // Require the directory to exist. Otherwise the test's put would create it with the current user as its owner,
+        // and the nodes may run as another user.
         if matches!(&url, StoreUrl::Directory(path) if !path.is_dir()) {
             return Err(failure(format!("{url} is no directory on this machine")));
         }

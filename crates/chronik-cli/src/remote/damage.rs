@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::output::printable;
 
-/// Counts distinct objects, because one object can be listed with several ranges.
+/// Formats the number of damaged objects. It counts distinct URLs, because one object can be listed once for each of
+/// several offset ranges.
 pub(super) fn count(damaged: &[DamagedObject]) -> String {
     let urls: BTreeSet<_> = damaged
         .iter()

@@ -1,4 +1,4 @@
-//! `chronik remote list`. `chronik-import` does the work.
+//! `chronik remote list`: lists the clusters and topics in a backup store. `chronik-import` does the work.
 
 use chronik_import::{ListedCluster, ListedTopic, list_backups};
 use chronik_io::Clock;
@@ -68,7 +68,7 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     }))
 }
 
-/// Returns `None` for a time of 0, which means that there is no time.
+/// Returns a timestamp in milliseconds, or `None` for 0, which stands for an unset time.
 pub(super) fn millis(time: Timestamp) -> Option<i64> {
     Some(time.as_millis()).filter(|millis| *millis > 0)
 }

@@ -18,7 +18,8 @@ pub(super) fn time_option(name: &'static str, help: &'static str) -> Arg {
     option(name, "TIME", help).allow_hyphen_values(true)
 }
 
-/// Parses the option, and prints the time that it resolves to.
+/// Parses the time option `name`, and prints the absolute time that it resolves to. Returns `None` if the option was
+/// not given.
 pub(super) fn moment(args: &ArgMatches, name: &str) -> Result<Option<Moment>, Failure> {
     let Some(text) = args.get_one::<String>(name) else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! `chronik remote restore`. `chronik-import` does the work.
+//! `chronik remote restore`: restores topics from a backup into a running cluster. `chronik-import` does the work.
 
 use chronik_client::ClientOptions;
 use chronik_import::{
@@ -141,8 +141,8 @@ async fn restore(
     let opened = Restore::open(&store, &source, client, console).await;
     let mut restore = opened.map_err(explain)?;
     let plan = restore.plan(options).await.map_err(explain)?;
-    // `--all` implies users, ACLs, quotas and settings only in the first restore, because afterwards the missing ones
-    // may have been removed on purpose.
+    // `--all` restores users, ACLs, quotas and settings only if no topic has been restored before. After an earlier
+    // restore, any of them that are missing may have been removed on purpose.
     let is_first = plan
         .iter()
         .all(|topic| topic.state != TargetState::Restored);
@@ -185,7 +185,7 @@ async fn restore(
     )
 }
 
-/// `restored` is `None` for a dry run.
+/// Prints the result of a restore, and fails if a topic could not be restored. `restored` is `None` for a dry run.
 fn report(
     args: &ArgMatches,
     cluster: &str,

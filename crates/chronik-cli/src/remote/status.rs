@@ -51,8 +51,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     })
 }
 
-/// Reads the backup state, and returns it with whether the backup has caught up. With `wait`, starts an upload round
-/// and polls until every node has finished a round that began after the first poll.
+/// Reads the cluster's backup state. Also returns whether the backup has caught up. With `wait`, it triggers an upload
+/// round, and polls for up to that long until each node has finished an upload round that began after the first poll.
 async fn observe(
     client: &Client,
     wait: Option<Duration>,

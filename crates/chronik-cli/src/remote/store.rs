@@ -14,7 +14,7 @@ pub fn open_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
     chronik_buckets::open(url, cloud_access(allows_instance_credentials))
 }
 
-/// Like [`open_store`], but for files that other programs read.
+/// Like [`open_store`], but for a store whose files other programs also read.
 #[must_use]
 pub fn open_shared_store(url: &StoreUrl, allows_instance_credentials: bool) -> Store {
     chronik_buckets::open_shared(url, cloud_access(allows_instance_credentials))

@@ -1,4 +1,4 @@
-//! `chronik remote verify`. `chronik-import` does the work.
+//! `chronik remote verify`: reads and checks all backup data that a restore would need. `chronik-import` does the work.
 
 use chronik_import::{Verified, VerifiedTopic, VerifyOptions, verify_backups};
 use chronik_io::Clock;

@@ -1,5 +1,5 @@
-//! Describes the data that a shorter restore window would delete from the backup, before `chronik config` sets the
-//! window.
+//! Builds the warning that `chronik config` shows before it shortens the restore window. The warning describes the data
+//! that would be deleted from the backup.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use chronik_types::words::span;
 use super::store::{cluster_url, open_store};
 
 const WINDOW: &str = ShorterWindow::SETTING;
-/// The timeout for reading the store, to which this shell may have no access.
+/// The timeout for reading the backup store. It is needed because the machine that runs the command may have no access
+/// to the store.
 const STORE_WAIT: Duration = Duration::from_secs(5);
 
 /// Returns the restore window after the changes, in milliseconds. If the setting is deleted, this is the smallest value

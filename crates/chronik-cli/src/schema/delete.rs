@@ -1,4 +1,4 @@
-//! `chronik schema delete`: a subject or one version, softly or permanently.
+//! `chronik schema delete`: soft-deletes or permanently deletes a subject or one of its versions.
 
 use chronik_registry_client::{Deleted, Registry, RegistryError};
 use chronik_types::words::shell_word;

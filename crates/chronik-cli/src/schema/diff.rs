@@ -105,8 +105,8 @@ async fn before_latest(registry: &Registry, subject: &str) -> Result<i32, Failur
     })
 }
 
-/// Converts the file's schema to its canonical text, so that formatting does not show up as a difference. If the file
-/// has no references, it inherits the references of `old`.
+/// Converts the `new` schema, which was read from a file, to its canonical text, so that formatting does not show up as
+/// a difference. If it has no references, it inherits those of `old`.
 async fn as_stored(
     registry: &Registry,
     subject: &str,

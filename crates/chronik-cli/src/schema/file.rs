@@ -68,7 +68,8 @@ fn parse_reference(text: &str) -> Result<Reference, &'static str> {
     let parts = text.split_once('=');
     let parts = parts.filter(|(name, target)| !name.is_empty() && !target.is_empty());
     let (name, target) = parts.ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
-    // The text after the last colon is not always a version, because a subject in a context also contains colons.
+    // Treat the text after the last colon as a version only if it parses as one, because a subject with a context, such
+    // as `:.eu:orders`, also contains colons.
     let numbered = target.rsplit_once(':');
     let numbered = numbered
         .and_then(|(subject, version)| Some((subject, super::parse_version(version).ok()?)));

@@ -1,8 +1,8 @@
 //! `chronik schema import`: copies another registry, with the same ids and version numbers.
 //!
 //! Invariants: the source is only read; conflicts are found before the first change; a second run continues an
-//! interrupted one; and if the command leaves a scope in the mode IMPORT, it reports that. Out of scope: deleting
-//! schemas that only the target has.
+//! interrupted one; and the command reports any subject, context or registry that it leaves in IMPORT mode. Out of
+//! scope: deleting schemas that only the target has.
 
 mod plan;
 mod snapshot;
@@ -115,8 +115,8 @@ async fn prepare(
     Ok(Plan::new(wanted, &existing))
 }
 
-/// Runs the plan. Afterwards it sets the final modes if the import succeeded, and restores the former modes after a
-/// failure or a signal.
+/// Runs the plan, and then takes the target out of IMPORT mode. After a successful import it sets the planned final
+/// modes; after a failure or a signal it restores the previous modes.
 async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outcome {
     let signals = Signals::install()?;
     if !plan.opened.is_empty() {
@@ -136,8 +136,8 @@ async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outc
     let mut problems = Vec::from_iter(copied.err().map(|failure| failure.message));
     let mut stuck = Vec::new();
     let mut is_down = false;
-    // The scopes are visited in reverse order, so that subjects come before their context, whose mode may override
-    // theirs.
+    // Set the modes in reverse order, so that each subject is handled before its context, because a context's mode may
+    // override the modes of its subjects.
     for (scope, mode) in modes.iter().rev() {
         let set = async {
             target
@@ -167,8 +167,9 @@ async fn execute(plan: &Plan, target: &Registry, progress: ProgressLine) -> Outc
     Err(failure(problems.join("; ")))
 }
 
-/// Copies the schemas and settings. `tried` counts the scopes whose mode may have changed. The first signal stops the
-/// copy only between two requests, so that no request in flight races with the restoration of the modes.
+/// Copies the schemas and settings. `tried` counts the scopes that may have been switched to IMPORT mode, so that the
+/// caller can restore them. The first signal stops the copy only between two requests, so that no request is still in
+/// flight when the caller restores the modes.
 async fn copy(
     plan: &Plan,
     target: &Registry,

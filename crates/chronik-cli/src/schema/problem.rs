@@ -3,7 +3,8 @@
 use chronik_registry_client::Finding;
 use serde::Serialize;
 
-/// An incompatibility message. A rule and a path can be parsed only from Chronik's messages.
+/// An incompatibility message. `rule` and `path` are set only for messages from Chronik's registry, because other
+/// registries' messages cannot be parsed.
 #[derive(Serialize, Debug, PartialEq)]
 pub(super) struct Problem<'a> {
     rule: Option<&'a str>,

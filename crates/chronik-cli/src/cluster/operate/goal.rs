@@ -1,4 +1,4 @@
-//! What `--wait` waits for: which moves belong to an operation, and whether it ended complete or
+//! Defines the goal of `--wait`: which moves belong to an operation, and whether the operation was completed or
 //! cancelled.
 //!
 //! The cluster keeps no history of operations. A move that is no longer listed was either completed or cancelled, and
@@ -156,8 +156,8 @@ impl Goal {
     }
 }
 
-/// Whether a partition is back on its original replicas. A move does not count as reverted if the controller changed
-/// its target, for example because a node was removed.
+/// Whether the partition of a move is back on its original replicas. Merely missing the planned target does not count,
+/// because the controller may change a move's target, for example when a node is removed.
 fn is_reverted(planned: &Move, topics: &BTreeMap<String, ReplicatedTopic>) -> bool {
     let topic = topics.get(&planned.topic);
     let partition = topic.and_then(|topic| topic.partitions.get(&planned.partition));

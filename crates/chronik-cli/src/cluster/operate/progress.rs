@@ -28,8 +28,8 @@ pub(super) struct Progress {
     leaving: Vec<NodeId>,
     /// The time since the start and the bytes copied, at each poll within the rate's window.
     samples: VecDeque<(Duration, u64)>,
-    /// The time at which the number of remaining moves or bytes last reached a new low, and the two numbers at that
-    /// time.
+    /// The last time that the operation made progress, and the remaining moves and bytes at that time. Progress means
+    /// that the number of remaining moves changed, or that the remaining bytes reached a new low.
     best: (Duration, usize, u64),
     pub(super) stall: Option<String>,
 }

@@ -80,8 +80,8 @@ async fn follow(client: &Client, goal: &Goal, progress: &mut Progress) -> Result
                 goal.check_node(&operations).map_err(failure)?;
                 progress.update(started.elapsed(), goal, &operations);
                 if progress.has_ended() {
-                    // Reads the replicas from the node that reported the end, because another node might not have
-                    // applied the end of the last move yet.
+                    // Reads the replicas from the same node that reported that all moves have ended. Another node's
+                    // metadata might not show the end of the last move yet.
                     match client.describe_replicas(Some(&operations.source)).await {
                         Ok(topics) => {
                             let checked = goal.check_replicas(progress.moves(), &topics);
@@ -115,7 +115,8 @@ enum Display {
 impl Display {
     fn new() -> Self {
         let bar = ProgressBar::new(1);
-        // The bar is also hidden on a terminal without cursor control.
+        // Falls back to plain lines if standard error is not a terminal, or is a terminal without cursor control, which
+        // hides the bar.
         if !std::io::stderr().is_terminal() || bar.is_hidden() {
             return Self::Lines(None);
         }

@@ -1,8 +1,9 @@
 //! Decides whether the backslashes in a `KAFKA_*` value are escapes of a properties file.
 //!
-//! Kafka's image writes its variables into a properties file, so users continue lines with a backslash and double other
-//! backslashes. A value that makes sense without unescaping is left unchanged, so a password or a path is taken
-//! literally. `chronik-tls` tries both forms of a store's password.
+//! Kafka's image writes its variables into a properties file, so its users end a continued line with a backslash and
+//! write a literal backslash as two. A value that makes sense without unescaping is left unchanged, so a password or a
+//! path is taken literally. For the password of a key store or trust store, `chronik-tls` tries both the literal and
+//! the unescaped form.
 
 use chronik_settings::sasl::is_jaas_entry;
 use chronik_settings::{Kind, Setting};
@@ -21,8 +22,9 @@ pub(super) fn is_escaped(name: &str, value: &str) -> bool {
         return true;
     }
     let any = |is_so: fn(&Run<'_>) -> bool| runs(value).any(|run| is_so(&run));
-    // In mapping rules and `super.users`, a single backslash that is not an escape shows that the user did not double
-    // any backslash.
+    // Mapping rules and `super.users` use backslashes in their own syntax. They count as escaped only if some
+    // backslashes look like properties escapes and there is no other single backslash, which would show that the user
+    // did not double backslashes.
     match (name, row.map(|row| row.kind)) {
         ("ssl.principal.mapping.rules", _) => {
             any(|run| run.is_in_pattern() && run.is_doubled_in_pattern())
@@ -72,11 +74,13 @@ impl Run<'_> {
         !rule.replace("\\/", "").contains('/')
     }
 
-    /// Whether the backslashes in a pattern were doubled. Taken literally, `\\` matches a backslash, which a
-    /// certificate subject contains only before a few special characters.
+    /// Whether these backslashes in a regular expression were doubled for a properties file. Without unescaping, `\\`
+    /// matches a backslash, and a certificate subject has a backslash only before a few special characters. So `\\w`,
+    /// for example, must have been meant as `\w`.
     fn is_doubled_in_pattern(&self) -> bool {
         match self.count {
-            // `\\.` as one alternative is the usual pattern for any escaped character.
+            // `\\.` at the end of an alternative, as in `(\\.|[^,])`, is the usual pattern for any escaped character,
+            // so it does not count as doubled.
             2 if self.precedes(".") => !self.after[1..].starts_with(['|', ')']),
             2 => self.precedes("wWdDsSbBpP/-@"),
             4 => self.precedes(","),
@@ -84,8 +88,9 @@ impl Run<'_> {
         }
     }
 
-    /// Whether the backslashes in a principal are an escape. Taken literally, `\\` is an escaped backslash, which no
-    /// certificate subject follows with the text tested here.
+    /// Whether these backslashes in a principal are a properties-file escape. Without unescaping, `\\` in a certificate
+    /// subject is an escaped backslash. It counts as doubled if the text after it could not follow an escaped backslash
+    /// in a valid subject.
     fn is_escape_in_principal(&self) -> bool {
         let principal = self.before.rsplit(';').next().unwrap_or_default();
         match self.count {

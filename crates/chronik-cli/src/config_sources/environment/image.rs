@@ -16,8 +16,8 @@ const SECRETS: &str = "/etc/kafka/secrets";
 const KEY_STORE: [&str; 2] = ["ssl.keystore.location", "ssl.keystore.certificate.chain"];
 const TRUST_STORE: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
 
-/// Each row has a variable that names a file in the secrets directory, the setting that receives the file's path or
-/// content, and the settings of the store that it belongs to.
+/// The image's variables that name a file in the secrets directory. Each row holds the variable, the setting that
+/// receives the file's path or content, and the settings that can supply the same store.
 #[rustfmt::skip]
 const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location", KEY_STORE),
@@ -29,8 +29,8 @@ const SECRET_FILES: [(&str, &str, [&str; 2]); 5] = [
 
 type Variables = Vec<(OsString, OsString)>;
 
-/// Returns the variables with the values that Kafka would see, without the variables that [`add_image_stores`] handles.
-/// Warnings never show a value.
+/// Rewrites the variables' values to those that Kafka would see in its image. Also removes the variables that
+/// [`add_image_stores`] handles. Warnings never show a value.
 pub(super) fn rewrite(mut variables: Variables, warnings: &mut Vec<String>) -> Variables {
     variables.retain(|(variable, _)| SECRET_FILES.iter().all(|(name, ..)| variable != *name));
     for (variable, value) in &mut variables {
@@ -83,8 +83,9 @@ fn add_stores(
         };
         let is_location = setting == store[0];
         let other = given.iter().find(|(name, _, origin)| {
-            // A password may belong to a store whose location comes from another `KAFKA_*` variable, so that location
-            // is no conflict.
+            // Ignore the variable if this setting or its store is already configured. One exception: a password is
+            // still used if the store's location comes from another `KAFKA_*` variable, because it may belong to that
+            // store.
             let is_of_image = *origin == Source::KafkaEnvironment && !is_location;
             name == setting || (!is_of_image && store.iter().any(|end| name.ends_with(end)))
         });

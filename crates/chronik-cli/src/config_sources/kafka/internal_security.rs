@@ -80,7 +80,8 @@ impl Translation<'_> {
                 )
             )
         };
-        // A setting without a listener prefix belongs to the controller listener if no other listener could use it.
+        // Settings without a listener prefix are also removed if only the controller listener could use them, because
+        // no client listener has SASL or TLS.
         let only_controller_has = |has: fn(SecurityProtocol) -> bool| {
             let mut clients = items(self.text(LISTENERS)).map(listener_name);
             protocol_of(&controller).is_some_and(has)
@@ -130,7 +131,8 @@ impl Translation<'_> {
         });
         let copies: Vec<_> = copies.collect();
         self.given.extend(copies);
-        // Kafka applies `ssl.client.auth` without a listener prefix only to listeners without SASL.
+        // In Kafka, `ssl.client.auth` without a listener prefix does not apply to a SASL listener. If the original
+        // listener has SASL, keep that setting from applying to the internal listener too.
         if protocol.has_sasl() && self.get("ssl.client.auth").is_some() {
             self.set_default(&internal("ssl.client.auth"), "none".to_owned(), source);
         }

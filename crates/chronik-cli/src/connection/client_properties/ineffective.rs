@@ -1,7 +1,7 @@
 //! Detects settings in a `--command-config` file that have no effect: names with Spring's or Connect's prefixes, names
 //! spelled as environment variables or as YAML, typos, and files in another format.
 //!
-//! A message quotes only a name that resembles a property, because any other text may be a secret.
+//! Messages quote a name from the file only if it resembles a known property, because any other text may be a secret.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use super::{OTHER_PROPERTIES, SETTINGS, UNSUPPORTED};
 
 const BOOTSTRAP: &str = "bootstrap.servers";
 const ADDRESSES: [&str; 2] = [BOOTSTRAP, "metadata.broker.list"];
-/// The prefixes of other clients, whose settings often share a file with Kafka's.
+/// The property prefixes of other clients, such as the schema registry's. Their settings often share a file with
+/// Kafka's, so they are not reported as mistakes.
 const OTHER_CLIENTS: [&str; 2] = ["schema.registry.", "confluent."];
 const TYPO_EDITS_MAX: usize = 2;
 

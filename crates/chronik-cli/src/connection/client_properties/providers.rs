@@ -1,6 +1,7 @@
 //! Replaces `${provider:path:key}` in a `client.properties`, as Kafka's three built-in config providers do (KIP-421).
 //!
-//! As in Java, only a name in `config.providers` is a provider, so another `${...}` stays part of its value.
+//! As in the Java client, a placeholder is replaced only if its provider is listed in `config.providers`. Any other
+//! `${...}` stays in the value unchanged.
 
 use std::collections::BTreeMap;
 

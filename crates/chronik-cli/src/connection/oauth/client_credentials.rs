@@ -1,8 +1,8 @@
 //! Fetches access tokens with the client credentials grant (RFC 6749, section 4.4).
 //!
-//! All connections of a command share one token. The token is replaced after half of its lifetime, which is before a
-//! session re-authenticates. If the endpoint fails then, the old token is used until it expires. Out of scope: client
-//! assertions, client certificates, SASL extensions and proxies.
+//! All connections of a command share one token. It is replaced after half of its lifetime, so that a new token is
+//! ready when a session re-authenticates. If the token endpoint fails at that point, the old token is used until it
+//! expires. Out of scope: client assertions, client certificates, SASL extensions and proxies.
 
 use std::fmt;
 use std::time::Duration;
@@ -50,7 +50,7 @@ struct State {
 }
 
 impl ClientCredentials {
-    /// Prompts for the secret if the settings have none.
+    /// Reads the client's credentials from the settings, and prompts for the client secret if they have none.
     pub(super) fn new(url: &str, settings: &Settings) -> Result<Self, Failure> {
         let invalid =
             "the token endpoint's URL must begin with https:// or http://, and name no user";
@@ -68,8 +68,8 @@ impl ClientCredentials {
             ))
         })?;
         let encode = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
-        // The RFC URL-encodes the id and the secret, but many providers do not expect that, so Kafka encodes them only
-        // if configured to.
+        // URL-encode the client id and secret only if configured to, as Kafka does. RFC 6749 requires the encoding, but
+        // many providers do not expect it.
         let pair = if settings.is_on(s::URL_ENCODE) {
             format!("{}:{}", encode(id), encode(client_secret.expose()))
         } else {
@@ -128,7 +128,7 @@ impl TokenSource for ClientCredentials {
     }
 }
 
-/// Shows no secret.
+/// Prints only the endpoint's address, so that no secret appears in debug output.
 impl fmt::Debug for ClientCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ClientCredentials for {}", self.url.address())

@@ -58,14 +58,15 @@ pub(super) fn read_token(response: &Value) -> Option<(Secret, Duration)> {
     Some((Secret::new(token), lifetime))
 }
 
-/// Returns `None` for an opaque token, and for a token that has expired according to this machine's clock.
+/// Returns the seconds until a JWT expires. Returns `None` for an opaque token, and for a token that has expired
+/// according to this machine's clock.
 fn seconds_left(jwt: &str) -> Option<u64> {
     let expiry = unverified_claims(jwt)?["exp"].as_i64()?;
     let now = Clock::real().wall().as_millis() / 1000;
     u64::try_from(expiry.checked_sub(now)?).ok()
 }
 
-/// `None` for an opaque token.
+/// Decodes a JWT's claims without verifying its signature. Returns `None` for an opaque token.
 pub(crate) fn unverified_claims(jwt: &str) -> Option<Value> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?).ok()
 }

@@ -1,4 +1,5 @@
-//! The tokens of `chronik login`: their file beside the profiles, and their refresh.
+//! Stores and refreshes the tokens that `chronik login` obtained. Each profile has one token file, in a directory next
+//! to the profiles file.
 //!
 //! A provider may accept a refresh token only once, so commands refresh under a file lock.
 
@@ -29,7 +30,8 @@ use crate::output::{note, printable};
 use crate::{Failure, Outcome, failure, usage};
 
 const VERSION: u8 = 1;
-/// The timeout of one request. A refresh needs two requests, and a broker waits ten seconds for a login.
+/// The timeout of one request to the provider. A refresh takes two requests, and both must fit within the ten seconds
+/// that a broker allows for a login.
 const REQUEST_MAX: Duration = Duration::from_secs(4);
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(8);
 const LOCK_POLL: Duration = Duration::from_millis(20);
@@ -37,21 +39,21 @@ const LOCK_POLL: Duration = Duration::from_millis(20);
 /// provider.
 const BACKOFF: Duration = Duration::from_secs(10);
 
-/// The content of a token file. It has no `Debug`, because it is secret.
+/// The content of a token file. It does not implement `Debug`, so that the tokens cannot be printed by accident.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Tokens {
     version: u8,
     issuer: String,
     pub(crate) access_token: String,
     pub(crate) refresh_token: Option<String>,
-    /// In milliseconds since 1970.
+    /// When the access token was issued, in milliseconds since the Unix epoch.
     issued_ms: i64,
     expiry_ms: i64,
 }
 
 impl Tokens {
-    /// Whether a refresh is due. That is the case after half of the token's lifetime, which is before a connection
-    /// re-authenticates.
+    /// Whether a refresh is due. It is due after half of the token's lifetime, so that a new token is ready when a
+    /// connection re-authenticates.
     fn is_due(&self) -> bool {
         !(self.issued_ms..self.issued_ms.midpoint(self.expiry_ms)).contains(&now_ms())
     }
@@ -64,7 +66,7 @@ pub(crate) struct TokenFile {
 }
 
 impl TokenFile {
-    /// `None` if `chronik login` has never used the profile.
+    /// Returns the token file of the profile in `settings`, or `None` if `chronik login` has never used that profile.
     pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, Failure> {
         let Some(profile) = settings.get(s::LOGIN_TOKENS) else {
             return Ok(None);
@@ -94,8 +96,8 @@ impl TokenFile {
         }
     }
 
-    /// Locks the directory instead of the file, because a write replaces the file. Returns `None` if the directory does
-    /// not exist or does not support locks.
+    /// Takes the lock that serialises token refreshes between commands. The lock is on the directory, because each
+    /// write replaces the token file. Returns `None` if the directory does not exist or does not support locks.
     pub(crate) async fn lock(&self) -> Result<Option<File>, String> {
         let Some(directory) = self.path.parent().and_then(|path| File::open(path).ok()) else {
             return Ok(None);
@@ -227,7 +229,8 @@ impl SavedLogin {
     }
 
     async fn refresh(&self, state: &mut State) -> Result<Tokens, TokenError> {
-        // A command that has never had a token fails without retrying.
+        // Errors are retriable only once this command has obtained a token, so that a command that never had one fails
+        // at once.
         let is_retriable = state.has_served;
         let explain = |error: ProviderError| {
             if error.is_final() {
@@ -294,7 +297,7 @@ impl TokenSource for SavedLogin {
     }
 }
 
-/// Shows no secret.
+/// Prints only the profile's name, so that no secret appears in debug output.
 impl fmt::Debug for SavedLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "SavedLogin of {}", self.file.profile)

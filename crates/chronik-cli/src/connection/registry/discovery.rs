@@ -1,6 +1,7 @@
 //! Finds the registry of a cluster in its brokers' settings.
 //!
-//! The port is never guessed, because another cluster's registry would map the same ids to different schemas.
+//! The registry's port is never guessed. A guess could reach another cluster's registry, which maps the same ids to
+//! different schemas.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const URLS_MAX: usize = 3;
 /// The registry listener of one broker.
 pub(super) struct Found {
     pub(super) url: String,
-    /// Whether the connection to the registry protects the Kafka login as well as the connection to the brokers does.
+    /// Whether the Kafka login may be sent to this registry. It may if both the registry and the brokers use TLS, or if
+    /// the registry is on loopback.
     pub(super) may_receive_login: bool,
 }
 
@@ -72,7 +74,8 @@ pub(super) fn not_found(reason: &str) -> Failure {
     ))
 }
 
-/// The registry of the broker that clients reach at `advertised`.
+/// Derives a broker's registry URL from its settings in `entries`. `advertised` is the broker's advertised address.
+/// Returns `None` if the broker runs no registry.
 fn locate(entries: &[ConfigEntry], advertised: &str, path: Path) -> Result<Option<Found>, String> {
     let get = |name: &str| {
         let entry = entries.iter().find(|entry| entry.name == name);

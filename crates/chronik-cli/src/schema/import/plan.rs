@@ -20,7 +20,8 @@ const CONFLICTS_SHOWN_MAX: usize = 10;
 /// The steps of an import, which run in the order of the fields.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// The scopes that are switched to the mode IMPORT, each with the mode that is currently set on it, if any.
+    /// The scopes (the registry, contexts or subjects) to switch to IMPORT mode, each with its current mode, if it has
+    /// one.
     pub(super) opened: BTreeMap<String, Option<String>>,
     /// The placeholder subjects that a killed run has left behind.
     pub(super) leftovers: Vec<String>,
@@ -29,7 +30,8 @@ pub(super) struct Plan {
     pub(super) versions: Vec<Version>,
     pub(super) deletions: Vec<Key>,
     pub(super) configs: BTreeMap<String, Config>,
-    /// The final mode of each opened scope and of each scope whose mode changes. No final mode is IMPORT.
+    /// The mode to set after the import, for each scope in `opened` and each scope whose mode differs from the
+    /// target's. None of these modes is IMPORT.
     pub(super) modes: BTreeMap<String, Option<String>>,
     pub(super) changed_modes: usize,
     /// The number of source versions that the target already has.
@@ -66,7 +68,8 @@ impl Plan {
                 None => plan.versions.push(version),
             }
         }
-        // A referenced version can be deleted only after the versions that refer to it.
+        // Delete in the reverse of the import order, because a referenced version can be deleted only after the
+        // versions that refer to it.
         plan.deletions.reverse();
         plan.configs = source.configs;
         plan.configs.retain(|scope, config| {
@@ -82,8 +85,8 @@ impl Plan {
         plan
     }
 
-    /// Reserves the source's highest id of each context in the target, because records may still carry the ids of
-    /// versions that the source has removed or hides.
+    /// Plans placeholders that reserve each context's highest source id in the target. Existing records may still carry
+    /// ids of versions that the source has removed or hides, so the target must not assign those ids to new schemas.
     fn reserve_ids(&mut self, source: &Snapshot, target: &Snapshot) {
         let mut highest = target.highest_ids.clone();
         for version in source.versions.values() {
@@ -111,8 +114,8 @@ impl Plan {
         }
     }
 
-    /// Chooses the scopes to switch to IMPORT. The whole context is switched, so that no producer takes an id that the
-    /// import needs.
+    /// Chooses the scopes to switch to IMPORT mode. A subject's whole context is switched, so that no producer can
+    /// register a schema under an id that the import needs.
     fn open_scopes(&mut self, target: &Snapshot) {
         let subjects = self.versions.iter().chain(&self.placeholders);
         let subjects = subjects
@@ -166,8 +169,9 @@ impl Plan {
     }
 }
 
-/// Orders the versions so that each comes after the versions that it refers to. The highest id comes first, so that
-/// after an interruption the target assigns only higher ids.
+/// Returns the order in which to import the versions. Each version comes after the versions that it refers to. Subject
+/// to that, each context's highest id comes first, so that after an interruption the target cannot assign an id that
+/// the import still needs.
 fn order(source: &Snapshot) -> Vec<Key> {
     let mut roots: Vec<_> = source.versions.iter().collect();
     roots.sort_by_key(|(_, version)| Reverse(version.id));
@@ -202,7 +206,8 @@ fn order(source: &Snapshot) -> Vec<Key> {
     order
 }
 
-/// Fails if a version number or an id of the source means something else in the target.
+/// Fails if the target already uses one of the source's version numbers with another id, or one of the source's ids for
+/// another schema.
 pub(super) async fn check_conflicts(
     source: &Snapshot,
     target: &Snapshot,
@@ -243,8 +248,8 @@ pub(super) async fn check_conflicts(
     )))
 }
 
-/// Whether `holder` has the same schema as `definition`. If the texts differ, the target registry decides, because
-/// registries print the same schema differently.
+/// Whether `holder`, a version in the target, has the same schema as `definition`. If the texts differ, the schema is
+/// looked up in the target registry, because different registries format the same schema differently.
 async fn has_content(
     registry: &Registry,
     holder: &Version,
@@ -265,7 +270,8 @@ async fn has_content(
         .await
     {
         Ok(found) if found.as_ref().is_some_and(|found| found.id == holder.id) => Ok(true),
-        // The lookup found the schema under another id, or did not find it.
+        // The lookup found the schema under another id, or not at all. It still counts as the same schema if the
+        // version that was found has the same text and references as `holder`.
         Ok(found) => Ok(found.is_some_and(|found| {
             (&found.definition.schema, &found.definition.references)
                 == (&own.schema, &own.references)

@@ -27,8 +27,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Reads a snapshot. A registry cannot list its settings, so they are read one by one for the subjects, the
-    /// contexts and `more_scopes`.
+    /// Reads a snapshot. A registry cannot list its settings, so they are requested separately for each subject, each
+    /// context and each of `more_scopes`.
     pub(super) async fn read(
         registry: &Registry,
         more_scopes: &[String],
@@ -127,7 +127,7 @@ impl Snapshot {
         subject: &str,
     ) -> Result<(), RegistryError> {
         let all = match registry.versions(subject, Deleted::Included).await {
-            // Karapace also lists a subject that has only a configuration.
+            // Treat "not found" as no versions, because Karapace also lists subjects that have only a configuration.
             Err(error) if error.is_not_found() => Vec::new(),
             all => all?,
         };
@@ -139,7 +139,7 @@ impl Snapshot {
                 .version(subject, Some(number), Deleted::Included)
                 .await?;
             version.deleted = Some(live.binary_search(&number).is_err());
-            // For an alias, a registry returns the versions of another subject.
+            // Skip versions of another subject, which a registry returns if `subject` is an alias.
             if version.subject == subject {
                 self.versions.insert((subject.to_owned(), number), version);
             }
@@ -162,7 +162,8 @@ impl Snapshot {
     }
 }
 
-/// Maps the error of a registry that does not support contexts or modes to `None`.
+/// Returns `None` instead of an error if the registry does not support the request, as with registries that have no
+/// contexts or modes.
 fn supported<T>(result: Result<T, RegistryError>) -> Result<Option<T>, RegistryError> {
     match result {
         Err(error) if matches!(error.status(), Some(404 | 405 | 422 | 501)) => Ok(None),
