@@ -23,7 +23,7 @@ pub(crate) struct Groups {
     pub(crate) commits: BTreeMap<String, Commits>,
     /// The groups that have members, regardless of which topics the members consume.
     pub(crate) with_members: BTreeSet<String>,
-    /// The share groups, whose offsets are start offsets.
+    /// The share groups. Their entries in `commits` are start offsets instead of committed offsets.
     pub(crate) shares: BTreeSet<String>,
     /// The share groups whose start offsets could not be read, each with the reason.
     unread: Vec<String>,
@@ -79,8 +79,9 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Like [`Self::read`], but also fails while a partition of `__consumer_offsets` has no leader, because no broker
-    /// lists its groups then. This check has no effect if the user may not describe `__consumer_offsets`.
+    /// Like [`Self::read`], but also fails while a partition of `__consumer_offsets` has no leader, because the groups
+    /// stored in that partition would be missing from the result. This check has no effect if the user may not describe
+    /// `__consumer_offsets`.
     pub(crate) async fn read_whole(
         client: &Client,
         topics: &BTreeSet<&str>,
@@ -187,8 +188,8 @@ impl Endpoint {
             if let Some(starts) = plan.commits.remove(name)
                 && let Err(error) = set_start_offsets(client, name, &starts).await
             {
-                // The cluster may not support share groups at all. That only causes a warning, so that the topics can
-                // still be moved.
+                // The cluster may not support share groups at all. A non-retriable error therefore only causes a
+                // warning, so that the topics can still be moved.
                 if error.root().is_retriable() {
                     return Err(self.error(error));
                 }

@@ -15,7 +15,8 @@ use crate::selection::Selection;
 const NO_SUCH_TOPIC: &str = "__no_such_topic";
 
 impl Endpoint {
-    /// Reports the topics that are, or may be, missing from a selection among this source's `visible` topics.
+    /// Reports the topics that the selection misses or may miss, for example because the source hides them. `visible`
+    /// holds the topics that the source lists to its user.
     pub(crate) async fn check_selection(
         &self,
         selection: &Selection,
@@ -41,7 +42,7 @@ impl Endpoint {
         visible: &BTreeMap<String, Topic>,
     ) -> Result<(Vec<String>, Option<String>), Error> {
         let client = &self.client;
-        // DescribeLogDirs lists topics regardless of the user's ACLs on them.
+        // DescribeLogDirs reveals hidden topics, because it lists topics regardless of the user's ACLs on them.
         let stored = client.stored_topics().await;
         let others = stored
             .iter()
@@ -81,7 +82,8 @@ impl Endpoint {
 }
 
 impl Migration<'_> {
-    /// Warns about the topics that the selection leaves out. Returns the blockers as one message, if there are any.
+    /// Warns about the topics that the selection leaves out. Returns the findings that block the migration as one
+    /// message, if there are any.
     pub async fn check_selection(
         &self,
         selection: &Selection,
@@ -104,7 +106,7 @@ impl Migration<'_> {
         Ok(self.warn_of(&findings))
     }
 
-    /// Reports each note as a warning. Returns the blockers as one message, if there are any.
+    /// Reports each non-blocking finding as a warning. Returns the blocking findings as one message, if there are any.
     pub(crate) fn warn_of(&self, findings: &[Finding]) -> Option<String> {
         let (blockers, notes): (Vec<_>, Vec<_>) =
             findings.iter().partition(|finding| finding.is_blocker);

@@ -3,8 +3,8 @@
 //! ```text
 //! source ─ Fetch ─► copy ─ ImportBatches ─► target: importing ─ promote ─► writable ─ back ─► source
 //! ```
-//! Invariant: only `back` writes to the source, and all state is in the clusters, so every step can be
-//! interrupted and run again. Absent from a migration: users, whose passwords no request returns.
+//! Invariant: only the `back` step writes to the source. All state is kept in the clusters, so every step can be
+//! interrupted and run again. A migration does not copy users, because no Kafka request returns their passwords.
 
 mod back;
 mod brokers;

@@ -1,4 +1,4 @@
-//! The two clusters of a migration. Its steps are in their own modules.
+//! Defines [`Migration`], which holds the source and target clusters. Each step of a migration is in its own module.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use crate::endpoint::Endpoint;
 use crate::observer::Observer;
 use crate::route::Side;
 
-/// A source, a target, and the receiver of messages for the operator.
+/// A migration from a source cluster to a target cluster. Messages for the operator go to `observer`.
 pub struct Migration<'a> {
     pub(crate) source: Endpoint,
     pub(crate) target: Endpoint,

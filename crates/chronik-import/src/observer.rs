@@ -53,6 +53,6 @@ pub struct CopyProgress {
 pub struct Followed {
     /// The number of new topics that cannot be copied, plus the topics whose new partitions cannot be copied.
     pub skipped_topics: usize,
-    /// The start of the last round that copied the offsets of all groups.
+    /// The start time of the last periodic synchronization that copied the offsets of all groups.
     pub groups_copied_at: Option<Timestamp>,
 }

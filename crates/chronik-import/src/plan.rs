@@ -28,7 +28,7 @@ use crate::target::{in_requests, new_topics};
 use crate::topic_copy::{TopicCopy, count};
 use crate::topics::{Defaults, Survey, replication_factor};
 
-/// The copies should leave this share of the target's free space, in percent.
+/// The percentage of the target's free disk space that should remain free after the topics are copied.
 const SPARE_PERCENT: u64 = 20;
 /// The number of concurrent fetches per broker when checking message formats.
 const FORMAT_READS_AT_ONCE: usize = 32;

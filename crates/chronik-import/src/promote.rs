@@ -4,8 +4,9 @@
 //! observe the source ─► copy ─► verify ─► observe again ─► offsets ─► ids ─► promote ─► compare
 //!          ▲────────────── it has changed ──────┘
 //! ```
-//! Invariant: group offsets are written only before a topic's promotion, so a second run rewinds no group.
-//! Out of scope: fencing the source, which is only read; a write after the last observation is reported.
+//! Invariant: group offsets are written only before a topic's promotion, so a second run does not rewind any group.
+//! Out of scope: fencing the source. A promotion only reads from the source, so it cannot prevent writes there after
+//! the last observation. It only reports them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,8 +34,9 @@ pub struct PromoteOptions {
     pub replication_factor: Option<i16>,
     /// How to wait for the source's clients to stop.
     pub quiet: QuietOptions,
-    /// Whether retention settings and the records of compacted topics are compared first. Only the copy of a compacted
-    /// topic can miss a deletion.
+    /// Whether to compare the clusters before the promotion. This covers the retention settings and the records of
+    /// compacted topics. Other topics' records are not compared, because only the copy of a compacted topic can miss a
+    /// deletion.
     pub verifies: bool,
     /// Whether the transactional ids are copied, with the outcomes of their last transactions.
     pub brings_transactions: bool,
@@ -74,7 +76,8 @@ impl Migration<'_> {
         }
         let mut copied: Option<(Pending, (Vec<Bounds>, Groups))> = None;
         let (earlier, pending, quiet) = loop {
-            // This also picks up the topics, partitions and settings that were added at the source during the wait.
+            // The topics are opened again in each iteration, to pick up the topics, partitions and settings that were
+            // added at the source during the wait.
             let topics = self
                 .open(selection, IfAbsent::Create(options.replication_factor))
                 .await?;
@@ -139,7 +142,8 @@ impl Migration<'_> {
         }
         let checked = async {
             self.target.await_promotion(&partitions).await?;
-            // A copy that is still running may have imported a late transaction without its marker.
+            // Abort any transaction that is still open. A concurrent `migrate copy` may have imported a late
+            // transaction without its end marker.
             self.target.abort_imported_transactions(&partitions).await?;
             let scope = Scope {
                 has_groups: options.quiet.brings_groups,
@@ -171,8 +175,8 @@ impl Migration<'_> {
             )));
         }
         if options.brings_transactions && quiet.is_none() {
-            // The topics were promoted by an earlier run, which may have lacked the permission or the feature level to
-            // copy the ids.
+            // The topics were promoted by an earlier run. Copy the transactional ids anyway, because that run may have
+            // lacked the permission or the feature level to do so.
             promoted.transactions = Box::pin(self.copy_transactions()).await?;
         }
         let unrecorded = earlier
@@ -241,7 +245,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// Returns once the source is quiet, and the target has its records and its groups' offsets.
+    /// Waits until the source's clients have stopped, and copies the remaining records and the groups' offsets to the
+    /// target.
     async fn finish_copy(
         &self,
         pending: &Pending,

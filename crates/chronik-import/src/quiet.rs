@@ -34,7 +34,7 @@ pub struct QuietOptions {
 pub(crate) struct Observation {
     pub(crate) at: Instant,
     pub(crate) bounds: Vec<Bounds>,
-    /// `Err` while offsets are pending in a transaction, or a coordinator is loading.
+    /// The groups and their offsets. `Err` while offsets are pending in a transaction, or a coordinator is loading.
     pub(crate) groups: Result<Groups, ClientError>,
     readers: Vec<String>,
 }
@@ -73,7 +73,8 @@ impl Pending {
         found.peek().is_some().then(|| some_of(found))
     }
 
-    /// Returns the reasons why a single observation is not quiet.
+    /// Returns the reasons to keep waiting that a single observation shows: open transactions, active consumers, or
+    /// unreadable group offsets.
     pub(crate) fn reasons_to_wait(&self, seen: &Observation) -> Vec<String> {
         let open = self.partitions_where(|at| seen.bounds[at].stable < seen.bounds[at].end);
         let readers = (!seen.readers.is_empty()).then(|| some_of(&seen.readers));

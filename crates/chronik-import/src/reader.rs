@@ -15,8 +15,8 @@ use crate::route::{Fault, Partition};
 
 const FETCH_BYTES: i32 = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
-/// An older Kafka can compact away the last batches of a log. After this many empty responses in a row, each taking
-/// `EMPTY_RESPONSE_WAIT`, the rest of the range counts as missing.
+/// The number of consecutive empty responses after which the rest of the range counts as missing. Each takes
+/// `EMPTY_RESPONSE_WAIT`. The limit is needed because an older Kafka can compact away the last batches of a log.
 const EMPTY_RESPONSES_MAX: u32 = 6;
 const EMPTY_RESPONSE_WAIT: Duration = Duration::from_millis(500);
 
@@ -92,8 +92,8 @@ impl<'a> Reader<'a> {
                 clock.sleep_until(requested + EMPTY_RESPONSE_WAIT).await;
                 empty_responses += 1;
             } else if clock.now().since(progressed) > self.endpoint.client.options().patience {
-                // A leader also returns empty responses while it loads records from tiered storage, so the read fails
-                // only after a timeout.
+                // Empty responses fail the read only after this timeout, because a healthy leader returns them while it
+                // loads records from tiered storage.
                 let side = self.endpoint.side;
                 let text = format!("{side}: the leader returns no records at offset {before}");
                 return Err(ReadError::Failed(text));

@@ -183,7 +183,8 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    /// Changes nothing, and returns the partition's offsets once all of its log is committed.
+    /// An import without batches. It changes nothing, and its response has the partition's offsets once all of the log
+    /// is committed.
     pub(crate) const PROBE: Self = Self {
         expected_end: -1,
         log_start: -1,
@@ -198,7 +199,8 @@ pub(crate) struct Imported {
     pub(crate) end: i64,
 }
 
-/// Sends the request now, so that the imports of a connection keep their order.
+/// Sends an ImportBatches request immediately, instead of when the returned future is polled, so that the imports on a
+/// connection keep their order.
 pub(crate) fn import<I: Iterator<Item = (Partition, Import)>>(
     connection: &Connection,
     imports: I,

@@ -3,8 +3,8 @@
 //! ```text
 //! plan ─► ACLs, settings ─► topics ─► records ─► end open transactions ─► group offsets ─► users, quotas ─► promote
 //! ```
-//! Invariant: the store is only read, and a topic takes writes only once it has all its records and offsets. All
-//! state is the target's, so every step can be interrupted and run again.
+//! Invariant: the store is only read, and a topic accepts writes only once it has all its records and offsets. All
+//! state is kept in the target cluster, so every step can be interrupted and run again.
 
 mod checks;
 mod damage;
@@ -71,9 +71,10 @@ impl From<ArchiveError> for Error {
 /// A backup, and the cluster to fill from it.
 pub struct Restore<'a> {
     backup: Backup,
-    /// See [`Moment::age`].
+    /// The value of `--at` in milliseconds, if it was given as an age. See [`Moment::age`].
     at_age: Option<i64>,
-    /// The topics in the target's own backup, if the same store holds that in addition to `backup`.
+    /// The topics in the target cluster's own backup, if the store holds such a backup besides the one being restored.
+    /// Used to warn that the wrong backup may have been chosen.
     own_topics: Vec<String>,
     target: Endpoint,
     observer: &'a dyn Observer,
@@ -91,7 +92,8 @@ pub struct Restored {
     pub groups: Vec<String>,
     /// The dynamic settings that were set.
     pub settings: SettingsPlan,
-    /// The tables among `topics`. A table is stopped if its folder still has the rows of the former topic.
+    /// The topics among `topics` that have a table. Such a table is stopped if its folder still holds rows from the
+    /// original topic.
     pub tables: Vec<String>,
     /// The topics that are still read-only, each with the reason.
     pub failed: BTreeMap<String, String>,
@@ -199,11 +201,12 @@ impl<'a> Restore<'a> {
             .filter(|topic| topic.state != TargetState::Restored)
             .collect();
         let mut restored = Restored::default();
-        // The offsets are read before anything is created, because a damaged snapshot needs the operator's decision.
+        // The groups' offsets are read before anything is created, because the operator must decide how to proceed if
+        // an offsets snapshot is damaged.
         let offsets = self.read_offsets(&plan, options).await?;
         self.create_acls(security).await?;
-        // Cluster settings come before the topics, so that these inherit the same defaults as before. Group settings
-        // come after the topics, because they can name a topic.
+        // Cluster settings are restored before the topics, so that the topics inherit the same defaults as in the
+        // original cluster. Group settings are restored after the topics, because they can refer to a topic.
         self.set_settings(settings, true, &mut restored.settings)
             .await?;
         self.create(&plan, options).await?;
@@ -282,8 +285,8 @@ impl<'a> Restore<'a> {
             let (_, entries) = planned.settings();
             let mut settings =
                 settings::translate(&entries, &defaults.configs, replicas, defaults.can_tier);
-            // A renamed topic would start a second table, and a topic without its schemas would start a table with
-            // wrong columns.
+            // Keep the table settings only if the topic keeps its name and its schemas are available. A renamed topic
+            // would start a second table, and a topic without its schemas would start a table with wrong columns.
             if planned.name == planned.original.name
                 && has_schemas
                 && let Some(mode) = planned.original.setting(table::MODE)

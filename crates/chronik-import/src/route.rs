@@ -94,8 +94,8 @@ impl Fault {
                 ..
             }
             | ClientError::Malformed { .. } => Self::Refused(text),
-            // The source may be another Kafka implementation with its own errors, such as for a quota, so they do not
-            // count as permanent.
+            // An unrecognized error from the source does not count as permanent. The source may be another Kafka
+            // implementation with its own error codes, such as for an exceeded quota.
             ClientError::Refused { .. } if side == Side::Source => Self::Refused(text),
             _ => Self::Permanent(text),
         }

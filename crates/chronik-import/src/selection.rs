@@ -46,8 +46,8 @@ pub struct Pattern(Regex, String);
 impl Pattern {
     /// Parses a pattern. The error says what is wrong with the expression.
     pub fn parse(text: &str) -> Result<Self, String> {
-        // The text is first compiled on its own, because an expression such as `a)|(b` is valid only inside the anchors
-        // and would escape them.
+        // The text is first compiled on its own, to reject an expression such as `a)|(b`. That expression would be
+        // valid once wrapped in `^(?:...)$`, but would no longer be anchored at both ends.
         let whole = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
         whole
             .map(|whole| Self(whole, text.to_owned()))
@@ -58,9 +58,9 @@ impl Pattern {
 /// The topics that a command applies to.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// `None` selects all topics that match `pattern`.
+    /// The topics that are selected by name. `None` selects all topics that match `pattern`.
     pub names: Option<BTreeSet<String>>,
-    /// `None` matches every name.
+    /// The pattern that topic names must match. `None` matches every name.
     pub pattern: Option<Pattern>,
     /// The topics to leave out, even if they are named or match `pattern`.
     pub excluded: BTreeSet<String>,

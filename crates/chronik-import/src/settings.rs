@@ -1,4 +1,4 @@
-//! Which of a source topic's settings its copy gets.
+//! Decides which settings of a source topic are applied to its copy.
 //!
 //! The copy should behave like the original, so it gets the topic's own settings, plus the source's broker defaults
 //! that differ from the target's. Every setting that is changed or left out is reported.
@@ -175,7 +175,8 @@ pub(crate) fn differences(
     } = translate(original, &BTreeMap::new(), replicas, is_tiered);
     for (name, theirs) in &configs {
         let ours = copy.iter().find(|entry| entry.name == *name);
-        // A default `segment.bytes` is not compared, because the target caps it by the size of the volume.
+        // `segment.bytes` is not compared if the copy uses the default, because the target limits that default
+        // according to the size of its volume.
         let ours =
             ours.filter(|entry| name != SEGMENT_BYTES || entry.source != ConfigSource::Default);
         if let Some(ours) = ours
@@ -254,7 +255,8 @@ impl Translated {
     ) {
         let number = value.parse::<i64>().ok();
         let fitted = match (name, number) {
-            // Kafka's default of 1 suits any replication factor, and copying it would weaken the target's default.
+            // Do not copy an inherited `min.insync.replicas` of 1. Kafka has that default because it suits any
+            // replication factor, and copying it would override the target's stricter default.
             (MIN_ISR, Some(1)) if source != ConfigSource::Topic => return,
             (MIN_ISR, Some(count)) if count > i64::from(replicas) => replicas.to_string(),
             (SEGMENT_BYTES, Some(bytes)) if bytes < SEGMENT_BYTES_MIN => {

@@ -1,7 +1,7 @@
 //! Operations that work without the source: the status of the copies, and a forced promotion.
 //!
-//! Out of scope: a promotion that is atomic across partitions. Each partition ends where its copy had got to, so a
-//! transaction may be committed in one partition and aborted in another.
+//! Out of scope: a promotion that is atomic across partitions. Each partition ends at the last offset that was copied,
+//! so a transaction may be committed in one partition and aborted in another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub struct TopicStatus {
     pub lag: Option<u64>,
     /// The greatest timestamp at the target.
     pub newest: Option<Timestamp>,
-    /// See [`Stalest`].
+    /// The partition whose newest record is the oldest. See [`Stalest`].
     pub stalest: Option<Stalest>,
 }
 
@@ -64,7 +64,8 @@ pub struct Status {
     pub findings: Vec<Finding>,
 }
 
-/// The non-empty partition of a copy whose newest record is the oldest. Copying may have stopped at that record's time.
+/// The stalest partition of a copied topic: among the non-empty partitions, the one whose newest record is the oldest.
+/// Copying may have stopped at that record's time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stalest {
     /// The partition's index.
@@ -363,7 +364,7 @@ impl Standby {
     /// Promotes the topics in their current state, aborts the transactions that the copy has left open, and rewinds
     /// group offsets that lie beyond the log end offsets.
     pub async fn force(&self, forced: &Forced) -> Result<(), Error> {
-        // The copies are read again, because the operator may have taken a long time to confirm.
+        // Read the topics' state again, because it may have changed while the operator was confirming the plan.
         let names = forced.copies.iter().map(|copy| copy.name.clone());
         let copies = self.copies(&Selection::of(names)).await?;
         let mut pending = copies.clone();

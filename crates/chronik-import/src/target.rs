@@ -16,8 +16,8 @@ use crate::route::{Bounds, Fault, Partition, without_arguments};
 use crate::settings::Translated;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy};
 
-/// A controller accepts at most 10,000 metadata records per request, and each topic, partition and setting takes one
-/// record.
+/// The maximum number of partitions to create in one request. A controller accepts at most 10,000 metadata records per
+/// request, and each topic, partition and setting takes one record.
 const PARTITIONS_PER_REQUEST: i32 = 4_000;
 
 /// A topic to create for an import.
@@ -33,8 +33,8 @@ pub(crate) struct NewCopy {
 }
 
 impl Endpoint {
-    /// Creates the copies, and returns sentences on how they differ from their originals. A large topic gets its
-    /// remaining partitions from [`Self::add_partitions`].
+    /// Creates the copies, and returns messages that describe how they differ from their originals. A topic is created
+    /// with at most `PARTITIONS_PER_REQUEST` partitions, and [`Self::add_partitions`] adds the rest.
     pub(crate) async fn create(&self, copies: Vec<NewCopy>) -> Result<Vec<String>, Error> {
         let (topics, remarks) = new_topics(copies);
         for topics in in_requests(&topics) {
@@ -173,8 +173,8 @@ impl Endpoint {
     }
 }
 
-/// Returns the topics for CreateTopics, and a map from each difference from the originals to the names of the affected
-/// topics.
+/// Builds the topics for CreateTopics. Also returns how they differ from their originals, as a map from a description
+/// of each difference to the names of the affected topics.
 pub(crate) fn new_topics(copies: Vec<NewCopy>) -> (Vec<NewTopic>, BTreeMap<String, Vec<String>>) {
     let mut topics = Vec::new();
     let mut remarks = BTreeMap::<String, Vec<String>>::new();
@@ -201,7 +201,7 @@ pub(crate) fn new_topics(copies: Vec<NewCopy>) -> (Vec<NewTopic>, BTreeMap<Strin
     (topics, remarks)
 }
 
-/// Splits topics into runs that one CreateTopics request can hold.
+/// Splits the topics into groups that each fit into one CreateTopics request.
 pub(crate) fn in_requests(topics: &[NewTopic]) -> impl Iterator<Item = &[NewTopic]> {
     let records = |topic: &NewTopic| {
         let configs = i32::try_from(topic.configs.len()).unwrap_or(0);

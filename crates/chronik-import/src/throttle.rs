@@ -6,7 +6,8 @@ use chronik_types::{ByteRate, Instant};
 
 /// The most idle time that is credited towards later reads. It covers a round trip, and bounds the burst after a pause.
 const CREDIT: Duration = Duration::from_millis(250);
-/// Responses are sized so that all lanes together need this many rounds of responses per second to reach the rate.
+/// The number of responses per second that each lane (the fetches from one source broker) needs for all lanes together
+/// to reach the rate limit. This determines the response size.
 const ROUNDS_PER_SECOND: u64 = 4;
 const RESPONSE_BYTES_MIN: i32 = 16 << 10;
 
@@ -16,7 +17,7 @@ pub(crate) struct Throttle(ByteRate);
 impl Throttle {
     pub(crate) fn new(rate: u64, now: Instant) -> Self {
         let mut limit = ByteRate::new(Some(rate));
-        // Credit accumulates only from now on.
+        // Spend zero bytes to start the accounting now, so that earlier time does not count as credit.
         limit.spend(now, 0);
         Self(limit)
     }

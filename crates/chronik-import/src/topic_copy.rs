@@ -29,8 +29,8 @@ pub struct TopicCopy {
     pub(crate) promotion: Option<Promotion>,
     /// The target's values of the [`settings::RETENTION`] settings.
     pub(crate) retention: Vec<ConfigEntry>,
-    /// Describes the difference if the settings have diverged since the copy was created, such that the copy would lose
-    /// records.
+    /// Describes the retention setting that would make the copy delete records that the original keeps, if there is
+    /// one. Settings can diverge like this after the copy was created.
     pub(crate) keeps_less: Option<String>,
     /// The source's settings when they were last copied, if the target has recorded them.
     pub(crate) followed: Option<Overrides>,
@@ -107,8 +107,8 @@ impl TopicCopy {
         (!id.contains('/')).then_some(cluster)
     }
 
-    /// Whether the source's topic of this name is the one that was copied. A copy without a source topic id always
-    /// matches, because the source may have assigned ids in a later upgrade.
+    /// Whether `original` is the topic that was copied, and not a later topic of the same name. A copy that recorded no
+    /// source topic id always matches, because the source may have gained topic ids in a later upgrade.
     pub(crate) fn is_copy_of(&self, original: &Topic) -> bool {
         self.source_id.is_none() || original.id == self.source_id
     }

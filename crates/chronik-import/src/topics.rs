@@ -22,10 +22,11 @@ use crate::settings::Overrides;
 use crate::target::NewCopy;
 use crate::topic_copy::{TOPICS_PER_REQUEST, TopicCopy, count, identity};
 
-/// The Metadata version that Kafka 1.0 added. That release also has all the other requests that a copy needs.
+/// The oldest supported version of Metadata, which Kafka 1.0 added. That release also has all the other requests that a
+/// copy needs.
 const METADATA_MIN: i16 = 5;
-/// The first leader epoch of a copy is this far above the source's, because the source may keep holding elections for
-/// months.
+/// The first leader epoch of a copy is this far above the source's. The source may keep holding elections for months
+/// during the copy, and its epoch must not overtake the copy's.
 const EPOCH_MARGIN: i32 = 1_000_000;
 const EPOCH_MAX: i32 = 2_000_000_000;
 
@@ -55,7 +56,7 @@ pub(crate) struct Defaults {
     pub(crate) configs: BTreeMap<String, String>,
     /// Whether a topic may have `remote.storage.enable=true`.
     pub(crate) can_tier: bool,
-    /// See [`Endpoint::keeps_state`].
+    /// Whether the feature level allows importing leader epochs and transactional ids. See [`Endpoint::keeps_state`].
     pub(crate) keeps_state: bool,
 }
 
@@ -322,15 +323,15 @@ impl Migration<'_> {
         ))
     }
 
-    /// Returns the source's cluster id.
+    /// Checks that the target can import from the source, and returns the source's cluster id.
     pub(crate) async fn check_clusters(&self) -> Result<String, Error> {
         let id = self.source.source_id().await?;
         self.target.check_target(&id).await?;
         Ok(id)
     }
 
-    /// Waits until the target's metadata has the new topics. Checks them again, because another command may have
-    /// created the same names.
+    /// Waits until the target's metadata has the new topics. Also checks that they are copies from this source, because
+    /// another command may have created topics with the same names.
     async fn await_creation(
         &self,
         cluster: &str,

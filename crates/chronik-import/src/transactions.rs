@@ -42,8 +42,9 @@ impl Endpoint {
         Ok(Finding::note("rights", text, hidden))
     }
 
-    /// Clears the stored outcomes of producers whose last transaction this target is about to abort. An earlier
-    /// promotion may have imported their ids with the outcome of a previous transaction.
+    /// Clears the stored transaction outcomes of these producers, whose last transaction this target is about to abort.
+    /// An earlier promotion may have imported their transactional ids with the outcome of a previous transaction, which
+    /// would then be wrong.
     pub(crate) async fn forget_outcomes(&self, producer_ids: Vec<ProducerId>) -> Result<(), Error> {
         if producer_ids.is_empty() || !self.keeps_state().await? {
             return Ok(());

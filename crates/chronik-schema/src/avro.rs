@@ -29,11 +29,11 @@ use print::Style;
 pub(crate) struct Parsed {
     types: Types,
     root: Id,
-    /// The top-level types of the references, which the text names without defining them.
+    /// The top-level types of the referenced schemas. This schema's text uses them by name without defining them.
     imported: Vec<Id>,
     canonical: String,
-    /// The first invalid name or default. It does not fail parsing, because registries still hold such schemas from
-    /// before they checked for this.
+    /// The first invalid name or default. It does not fail parsing, because registries still hold such schemas, which
+    /// were registered before these checks existed.
     flaw: Option<Invalid>,
 }
 
@@ -122,7 +122,7 @@ impl Parsed {
 
     pub(crate) fn encode(&self, json: &Json) -> Result<Vec<u8>, Invalid> {
         let payload = encode::encode(&self.types, self.root, json)?;
-        // The payload is validated, because the broker would reject one that exceeds the limits for reading.
+        // Validate the result, because the broker would reject a payload that exceeds the decoding limits.
         self.validate(&payload).map(|()| payload)
     }
 

@@ -236,7 +236,7 @@ struct Limiter {
     client_lines_max: u32,
     window_end: Instant,
     lines: u32,
-    /// Lines in this window. Only a line that is written adds an entry.
+    /// The number of lines per client in this window. Dropped events add no entry, which bounds the size of the map.
     by_client: BTreeMap<(IpAddr, Principal), u32>,
     /// The number of events dropped since the last report.
     dropped: u64,

@@ -20,7 +20,7 @@ pub(super) struct Denial {
     pub(super) operation: &'static str,
     pub(super) resource_type: &'static str,
     pub(super) resource: String,
-    /// The deciding ACL, or the lack of one.
+    /// The ACL that denied the operation, or a note that no ACL allows it.
     pub(super) rule: String,
 }
 
@@ -51,7 +51,8 @@ impl Denials {
                 "operation": denial.operation,
                 "resource_type": denial.resource_type,
                 "resource": denial.resource,
-                // The rule is omitted for a restricted client, because it reveals an ACL that the client may not read.
+                // The rule is omitted when a client sees only its own denials, because it reveals an ACL that the
+                // client may not read.
                 "rule": only.is_none().then_some(&denial.rule),
             })
         });

@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub struct Security {
     pub tls: tls::NodeTls,
     pub sasl: sasl::Sasl,
-    /// `None` without single sign-on.
+    /// The OpenID Connect client. `None` if single sign-on is not configured.
     pub oidc: Option<oidc::Oidc>,
     pub sessions: sessions::Sessions,
     pub quotas: Arc<quota::Quotas>,

@@ -1,7 +1,9 @@
-//! The console's client of an OpenID Connect provider: logins, and the refreshes that confirm a session.
+//! The OpenID Connect client for the console's single sign-on. It performs logins, and confirms existing sessions with
+//! token refreshes.
 //!
-//! Other kinds of login never wait for the provider. Upholds invariant I14: the number and duration of requests are
-//! limited. Out of scope: a list of redeemed codes, because the provider must reject a code's second use.
+//! Other kinds of login never wait for the provider. Upholds invariant I14: the number and duration of requests to the
+//! provider are limited. Out of scope: tracking which authorization codes have been redeemed, because the provider must
+//! reject a code's second use.
 
 pub mod account;
 mod attempt;
@@ -38,7 +40,8 @@ const KEPT_KIB_MAX: usize = 16;
 pub struct Oidc {
     pub config: OidcConfig,
     env: Env,
-    /// Locked during a fetch, so that concurrent logins share it.
+    /// The latest fetch of the discovery document and the keys. The lock is held during a fetch, so that concurrent
+    /// logins share one fetch.
     latest: Mutex<Option<Fetch>>,
     proxies: Proxies,
     slots: Slots,
@@ -84,7 +87,7 @@ pub struct SignOn {
 }
 
 impl OidcError {
-    /// The metric's `result`, and the reason.
+    /// Returns the value of the login metric's `result` label, and the reason for the audit log.
     pub fn for_audit(&self) -> (&'static str, String) {
         match self {
             Self::Refused(why) => ("invalid_credentials", why.clone()),
@@ -179,7 +182,7 @@ impl Oidc {
         provider.authorization_url(&parameters)
     }
 
-    /// Redeems the code in the callback's query.
+    /// Finishes a login by redeeming the authorization code in the callback's query.
     pub async fn finish(
         &self,
         client: &Origin,
@@ -256,8 +259,8 @@ impl Oidc {
         }
     }
 
-    /// Confirms an account with the provider, and returns its current principal. A rotated `refresh_token` is replaced
-    /// even if a later step fails.
+    /// Confirms with the provider that an account is still valid, and returns its current principal. If the provider
+    /// rotates the refresh token, `refresh_token` is updated even if a later step fails.
     pub async fn refresh(
         &self,
         principal: &Principal,
@@ -303,8 +306,9 @@ impl Oidc {
             Some(id_token) => Some(self.verify(discovery, id_token).await?),
             None => None,
         };
-        // If the login did not record what UserInfo returned, rely on the standard, which says that UserInfo has the
-        // claims of each requested scope.
+        // Work out which claims to expect from UserInfo. If the login did not record what UserInfo returned, expect
+        // groups if the `groups` scope is requested: the standard says that UserInfo has the claims of each requested
+        // scope.
         let has_scope = self.uses_user_info(provider)
             && self
                 .scope(provider)
@@ -392,8 +396,9 @@ impl Oidc {
         }
     }
 
-    /// Merges UserInfo into the claims, because some providers send the name or the groups only there. If the claims
-    /// are incomplete and that request fails, the login fails, because a DENY could be missed.
+    /// Merges UserInfo into the claims, because some providers send the name or the groups only there. If the ID token
+    /// lacks the name or the groups and the UserInfo request fails, the login fails, because a DENY ACL could otherwise
+    /// be missed.
     async fn with_user_info(
         &self,
         provider: &Provider,
@@ -416,8 +421,8 @@ impl Oidc {
                 Ok((merged, Some(parts)))
             }
             Err(error) if is_incomplete => Err(error.into()),
-            // The ID token has all the needed claims, so a failure is ignored. AD FS rejects its own access tokens at
-            // the UserInfo endpoint.
+            // The ID token has all the needed claims, so a UserInfo failure is ignored. AD FS needs this, because it
+            // rejects its own access tokens at the UserInfo endpoint.
             Ok(_) | Err(_) => Ok((claims, None)),
         }
     }
@@ -486,7 +491,8 @@ impl Oidc {
         provider.scope(self.config.scope.as_deref())
     }
 
-    /// Without `chronik.oidc.console.url`, the secret carries the URL to the node that finishes the login.
+    /// Generates the secret of a login. If `chronik.oidc.console.url` is not set, `console_url` is appended, so that
+    /// the node that finishes the login can build the same redirect URI.
     fn new_secret(&self, console_url: &str) -> String {
         if self.config.console_url.is_empty() {
             format!("{} {console_url}", random_secret())
@@ -512,7 +518,7 @@ impl Oidc {
     }
 }
 
-/// Reads the secret's file and the trust store. Blocks on the file system.
+/// Checks that the client secret file and the trust store can be read. Blocks on the file system.
 pub fn check_files(disk: &dyn Disk, config: &OidcConfig) -> Result<(), String> {
     if let ClientSecret::File(path) = &config.client_secret {
         decode_secret(read_file(disk, path))

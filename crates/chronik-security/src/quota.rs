@@ -38,7 +38,7 @@ pub struct Quotas {
     windows: QuotaWindows,
     produce: Table<ClientKey, SampledRate>,
     fetch: Table<ClientKey, SampledRate>,
-    /// The part of `fetch` that went to consumers at the end of their logs.
+    /// The part of the `fetch` usage that went to consumers reading at the end of the log.
     live_fetch: Table<ClientKey, SampledRate>,
     request_time: Table<ClientKey, SampledRate>,
     mutations: Table<ClientKey, TokenBucket>,
@@ -156,8 +156,8 @@ impl Quotas {
         let family = scrape.family(MetricType::Gauge, "quota_usage_ratio", help);
         for (key, buckets) in fullest {
             for (ClientKey { user, client_id }, usage) in buckets {
-                // An absent label means that all names share the bucket. Prometheus treats an empty label as absent, so
-                // an empty client id gets a placeholder.
+                // An absent `user` or `client_id` label means that all users or all client ids share the bucket.
+                // Prometheus treats an empty label as absent, so an empty client id is reported as `<empty>`.
                 let mut labels = vec![("quota", key.name())];
                 labels.extend(user.as_deref().map(|user| ("user", user)));
                 labels.extend(client_id.as_deref().map(|id| match id {

@@ -1,8 +1,8 @@
 //! SASL: the mechanisms, and the state that a node's logins share.
 //!
-//! `scram`, `plain`, `oauthbearer`, `jwt` and `keys` are pure. No secret reaches `Debug`, an error or
-//! a metric. Out of scope: the order of steps (`broker::authentication`), framing
-//! (`listener::kafka::login`), and Kerberos.
+//! `scram`, `plain`, `oauthbearer`, `jwt` and `keys` do no I/O. No secret appears in `Debug` output, an error or a
+//! metric. Out of scope: the order of a login's steps (see `broker::authentication`), framing (see
+//! `listener::kafka::login`), and Kerberos.
 
 pub mod download;
 pub mod failure;
@@ -133,8 +133,8 @@ pub struct Identity {
 /// Where the credential of a login is kept.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CredentialSource {
-    /// This user's SCRAM credential in the metadata log. The stored key is included if the login was over HTTP or may
-    /// have used outdated metadata.
+    /// This user's SCRAM credential in the metadata log. If the login was over HTTP or may have used outdated metadata,
+    /// the credential's stored key is included, so that a password change revokes the login.
     Scram(String, ScramMechanism, Option<SecretBytes>),
     /// The metadata log has the delegation token with this id.
     DelegationToken(String),
@@ -143,8 +143,9 @@ pub enum CredentialSource {
 }
 
 impl CredentialSource {
-    /// Whether the credential was deleted or has expired. A password change revokes it only if the login was over HTTP,
-    /// or may have happened after the change.
+    /// Whether the credential was deleted or has expired. A password change also counts as a revocation in two cases:
+    /// the login was over HTTP, or it used outdated metadata and so may have accepted the old password after the
+    /// change.
     pub fn is_revoked(&self, stored: &Credentials, now: Timestamp) -> bool {
         match self {
             Self::Scram(user, mechanism, unconfirmed) => {

@@ -24,7 +24,7 @@ use super::sasl::CredentialSource;
 use super::tls::NodeTls;
 
 const LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// A node usually holds the sessions of three nodes.
+/// The maximum number of sessions on a node. A node usually holds its own sessions and replicas from two other nodes.
 const SESSIONS_MAX: usize = 3 * 1024;
 /// The limit per user and login node. Beyond it, a login evicts the same user's oldest session instead of another
 /// user's.
@@ -89,8 +89,9 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// Whether this node's HTTP listener trusts every entry that the login's listener trusted. All are required,
-    /// because any missing entry may be the one that verified the certificate.
+    /// Whether the client certificate of the login, if any, is also trusted on this node. That requires this node's
+    /// HTTP trust store to have every entry that the login node's had, because it is not known which entry verified the
+    /// certificate.
     pub fn is_trusted(&self, tls: &NodeTls) -> bool {
         self.trusted.as_ref().is_none_or(|then| {
             trusted_for_http(tls).is_some_and(|now| then.iter().all(|entry| now.contains(entry)))
@@ -113,9 +114,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Whether a request may use a session that was created from this origin. The address may differ for the same
-    /// forwarded client, because a load balancer may have several addresses. A loopback address never matches a
-    /// non-loopback one, because loopback may allow weaker logins.
+    /// Whether a request may use a session that was created from this origin. The request must come from the same
+    /// address, or a proxy must report the same client for both, because a load balancer may have several addresses. A
+    /// loopback address never matches a non-loopback one, because loopback may allow weaker logins.
     pub fn admits(&self, request: &Self) -> bool {
         self.address == request.address
             || (self.forwarded_for.is_some()
@@ -135,7 +136,7 @@ pub struct Sessions {
 struct Entry {
     expiry: Instant,
     session: Session,
-    /// Used only if the session has a renewal.
+    /// The refresh state of a single sign-on session. Used only if the session has a `renewal`.
     confirmation: Confirmation,
 }
 
@@ -204,7 +205,8 @@ impl Sessions {
             .min()
     }
 
-    /// Claims the refresh of the session whose turn has been due longest on this node, whose id is `own`.
+    /// Starts the most overdue of the refreshes that are scheduled on this node, whose id is `own`. Returns the session
+    /// with this node's claim to refresh it, or `None` if no refresh is due.
     pub fn begin_refresh(&self, own: NodeId, now: Instant) -> Option<(Digest, Session, Claim)> {
         let mut entries = self.entries.lock();
         let due = entries

@@ -31,7 +31,7 @@ const WARNING_SECONDS: u64 = 30 * DAY_SECONDS;
 pub struct NodeTls {
     /// The internal listener comes first.
     listeners: Vec<Arc<TlsListener>>,
-    /// The digests that all files had when the latest completed check began.
+    /// The digests of all TLS files, as they were at the start of the latest completed check.
     checked: watch::Sender<Vec<u8>>,
     is_check_wanted: Notify,
     /// Whether `chronik.internal.tls` is `connect` or `require`.
@@ -60,7 +60,7 @@ struct Logged {
 /// The state of a node's TLS files, as far as it affects a restart.
 #[derive(PartialEq, Eq, Debug)]
 pub struct TlsStatus {
-    /// Why files are rejected, each as the end of a sentence about the node.
+    /// The reasons why changed files were rejected. Each is phrased to follow the node's name in a sentence.
     pub faults: Vec<String>,
     /// Whether `faults` describes the files as they are now.
     pub is_checked: bool,
@@ -156,7 +156,7 @@ impl NodeTls {
     /// Records that the files with these digests have been checked, and waits until the next check is due.
     pub async fn wait_for_next_check(&self, digests: Vec<u8>) {
         self.checked.send_replace(digests);
-        // A timeout is the ordinary case.
+        // The timeout is ignored, because it only means that the next periodic check is due.
         let _ = tokio::time::timeout(RELOAD_INTERVAL, self.is_check_wanted.notified()).await;
     }
 
@@ -312,7 +312,8 @@ impl TlsListener {
         }
     }
 
-    /// Logs why the certificate that the node started with would be refused by a node with the same settings.
+    /// Warns that a node with the same settings would reject the certificate that this node started with, and logs the
+    /// reason.
     pub fn warn_of_refusal(&self, why: &str) {
         tracing::warn!(
             target: "chronik_server::security::tls",

@@ -19,7 +19,8 @@ const PLUGINS: [&str; 7] = [
     "principal.builder.class",
     "sasl.server.callback.handler.class",
 ];
-/// Settings that grant access without ACLs. Kafka lists them only if they are set, and hides their values.
+/// Settings that grant access without ACLs. Only their presence can be checked: Kafka lists them only if they are set,
+/// and hides their values.
 const ACCESS: [&str; 2] = ["allow.everyone.if.no.acl.found", "super.users"];
 /// The packages of Kafka's own classes, for which Chronik has built-in equivalents.
 const STANDARD_PACKAGES: [&str; 2] = ["org.apache.kafka.", "kafka."];

@@ -10,8 +10,8 @@ use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::groups::for_each;
 
-/// The operations needed on each topic at the target. Create is checked by validating the new topics instead, because
-/// it may be granted on the cluster.
+/// The operations needed on each topic at the target. Create is not listed, because it may be granted on the cluster
+/// instead of the topic. It is checked by validating the creation of the new topics.
 const AT_TARGET: [(AclOperation, &str); 4] = [
     (Read, "Read"),
     (Alter, "Alter"),

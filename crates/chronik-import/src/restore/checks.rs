@@ -125,7 +125,8 @@ impl Restore<'_> {
             ));
         }
         if let Some(number) = options.generation.filter(|_| !plan.is_empty()) {
-            // The end time is shown because numbers shift: when a generation expires, the later ones get lower numbers.
+            // Show the generation's end time, because its number is not stable: when a generation expires, the later
+            // ones get lower numbers.
             let points = plan.iter().flat_map(|topic| &topic.points);
             let chosen = points.filter_map(|point| point.earlier.get(number.checked_sub(1)?));
             let Some(ended) = chosen.map(|generation| generation.ended).max() else {
@@ -161,8 +162,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Whether the backup is another cluster's and has a schema registry. The target's registry may then use the schema
-    /// ids in the restored records for other schemas.
+    /// Whether the backup comes from another cluster that had a schema registry. If so, the schema ids in the restored
+    /// records may refer to different schemas in the target's registry.
     pub(super) fn has_other_schemas(&self) -> bool {
         self.backup
             .catalog

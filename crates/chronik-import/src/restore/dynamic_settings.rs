@@ -1,7 +1,7 @@
 //! Restores the dynamic settings of the cluster, its groups and its client metrics subscriptions.
 //!
-//! Invariant: no value that is set at the target is replaced, and no restored default deletes records of another topic.
-//! Each skipped setting is reported in a warning, with its value.
+//! Invariant: a value that is already set at the target is never replaced. A cluster default is not restored if it
+//! could delete records of a topic outside this restore. Each skipped setting is reported in a warning, with its value.
 
 use std::time::Duration;
 
@@ -36,7 +36,8 @@ impl SettingsPlan {
 }
 
 fn text(target: &ConfigTarget, name: &str, value: &str) -> String {
-    // The value of an unknown setting is hidden too, because it may be a plug-in's password.
+    // Hide the values of sensitive broker settings. An unknown setting counts as sensitive, because it may be a
+    // plug-in's password.
     let is_hidden = matches!(target, ConfigTarget::Cluster | ConfigTarget::Broker(_))
         && broker_config(name).is_none_or(|row| row.sensitive);
     format!(
@@ -192,8 +193,9 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Restores the record of what the `chronik.apply` files had declared, so that an older file does not bring back a
-    /// password or a topic. Nodes whose files are waiting for the restore then treat those files as applied.
+    /// Restores the metadata that records which items the `chronik.apply` files had declared, so that an older file
+    /// does not bring back a password or a topic. A node may be waiting for the restore before it applies its files.
+    /// After this call, it treats those files as applied.
     pub(super) async fn release_files(&self) {
         let image = MetadataImage::decode(&self.backup.catalog.image).unwrap_or_default();
         let mut rounds = AppliedFiles(&image).rounds();
@@ -220,8 +222,8 @@ impl Restore<'_> {
     }
 }
 
-/// Separates a rejection by the target, whose reason becomes the inner error, from any other failure, which ends the
-/// restore.
+/// Splits the errors of a request into two kinds. A rejection by the target becomes the inner error, which holds the
+/// reason. Any other failure becomes the outer error, which ends the restore.
 pub(super) fn refusal<T>(result: Result<T, ClientError>) -> Result<Result<T, String>, Error> {
     match result {
         Err(error @ ClientError::Refused { .. }) if !error.is_retriable() => {

@@ -33,8 +33,8 @@ impl Restore<'_> {
             .unwrap_or(original);
         let mut erasures = Erasures::parse(newest.setting(ERASURES).unwrap_or_default());
         let is_noted = !erasures.0.is_empty();
-        // A renamed table gets an entry for its original name even without known erasures. The backup may lack the
-        // latest ones, and release 0.6.0 did not record any.
+        // If a topic with a table is renamed, add an entry for its original name even if no erasures are known. There
+        // may still have been erasures: the backup may lack the latest ones, and release 0.6.0 did not record any.
         if planned.name != original.name
             && newest
                 .setting(MODE)

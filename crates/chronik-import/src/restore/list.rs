@@ -58,7 +58,8 @@ pub(super) async fn describe_topics(
     topics.sort_by_cached_key(|topic| (topic.name.clone(), topic.deleted.is_none(), topic.deleted));
     backup.recall(&topics).await?;
     let cataloged = backup.first_cataloged(&topics).await?;
-    // Damage is not skipped here, because recovering from a damaged manifest would read all its chunks.
+    // Switch to `OnDamage::Fail` for this read, because skipping a damaged manifest would recover it by reading all its
+    // chunks.
     let before = std::mem::replace(&mut backup.on_damage, OnDamage::Fail);
     let points = newest_points(backup, &topics, observer).await;
     backup.on_damage = before;

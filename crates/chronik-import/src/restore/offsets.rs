@@ -1,7 +1,7 @@
 //! Restores the groups' offsets for the restored topics.
 //!
-//! Invariant: no offset lies outside the restored records, because a consumer would reset such an offset. No offset is
-//! set after a topic's promotion.
+//! Invariant: every restored group offset lies within the restored records, because a consumer would reset an offset
+//! that is out of range. No offset is set after a topic's promotion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::error::Error;
 use crate::groups::{self, Groups};
 use crate::topic_copy::TopicCopy;
 
-/// A warning is shown if one topic's older backup sets the groups' offsets back by more than this.
+/// All groups get their offsets as of the oldest backup among the restored topics. A warning is shown if that backup is
+/// older than the newest by more than this.
 const OFFSET_AGE_WARNING_MS: i64 = 600_000;
 
 impl Restore<'_> {
@@ -29,8 +30,8 @@ impl Restore<'_> {
         if !options.brings_groups || plan.is_empty() {
             return Ok(Vec::new());
         }
-        // Topics whose backup has never been complete are ignored, because they would rewind every group to its first
-        // snapshot.
+        // The groups' offsets are read as of the oldest backup among the topics. Topics whose backup has never been
+        // complete are ignored, because they would rewind every group to its first snapshot.
         let whole = plan
             .iter()
             .filter(|topic| topic.covered > Timestamp::default());
@@ -67,7 +68,7 @@ impl Restore<'_> {
         Ok(offsets.groups)
     }
 
-    /// Returns the groups whose offsets were set.
+    /// Sets the groups' offsets, clamped to the range of restored records. Returns the groups whose offsets were set.
     pub(super) async fn set_offsets(
         &self,
         topics: &[(&PlannedTopic, Arc<TopicCopy>)],

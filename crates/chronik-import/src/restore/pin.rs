@@ -1,9 +1,9 @@
-//! The pin, which records in a topic the manifests that its restore reads, so that a resumed run reads the same ones.
-//! No I/O.
+//! Encodes and parses pins. A pin is stored with a restored topic and identifies the manifests that the restore reads,
+//! so that a resumed run reads the same ones. No I/O.
 //!
-//! The pin is stored in `chronik.import.source`, after `backup/<cluster id>/<topic id>/`. Out of scope: fingerprints
-//! for more than 3,200 partitions, because they do not fit in the value. Without them, a manifest that is uploaded late
-//! makes the restore fail.
+//! The pin is stored in `chronik.import.source`, after `backup/<cluster id>/<topic id>/`. It includes a short
+//! fingerprint of each partition's manifest. Out of scope: fingerprints for more than 3,200 partitions, because they do
+//! not fit in the setting's value. Without fingerprints, a manifest that is uploaded late makes the restore fail.
 
 use chronik_remote::{Choice, Fingerprint, PartitionPoint};
 use chronik_types::Timestamp;
@@ -12,7 +12,8 @@ use crc_fast::CrcAlgorithm;
 const FINGERPRINT_DIGITS_MAX: usize = 800;
 const DIGIT_BITS: u32 = 4;
 
-/// The options that choose the records. Each is 0 if it is not given.
+/// The values of `--generation`, `--at` and `--since`, which select the records to restore. Each is 0 if it is not
+/// given.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct RecordOptions {
     pub(super) generation: usize,
@@ -20,7 +21,7 @@ pub(super) struct RecordOptions {
     pub(super) since: i64,
 }
 
-/// The run that created the topic.
+/// Details of the first run of a restore, which created the topic at the target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct FirstRun {
     /// The time of the newest index that the run read.

@@ -39,9 +39,9 @@ pub struct RestoreOptions {
     pub configs: BTreeMap<String, String>,
     /// Whether to set the groups' offsets.
     pub brings_groups: bool,
-    /// Whether a partition that was never backed up is restored empty.
+    /// Whether a partition that was never backed up may be restored as an empty partition.
     pub allows_empty: bool,
-    /// Whether the target's registry may have other schemas under the backup's ids.
+    /// Whether to restore even if the backup's schema ids refer to different schemas in the target's registry.
     pub ignores_schema_ids: bool,
 }
 
@@ -92,7 +92,7 @@ impl PlannedTopic {
             .sum()
     }
 
-    /// The greatest leader epoch of its records.
+    /// The greatest leader epoch of the topic's records.
     pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
         let entries = self
             .points
@@ -130,7 +130,7 @@ impl PlannedTopic {
     }
 }
 
-/// The target's topics by name; `None` for one that was not imported.
+/// The target's topics by name. The value is `None` for a topic that was not imported.
 type Existing = BTreeMap<String, Option<TopicCopy>>;
 
 /// A topic to restore, with the pin of an earlier run.
@@ -302,7 +302,8 @@ impl Restore<'_> {
         options: &RestoreOptions,
         existing: &Existing,
     ) -> Result<Vec<CatalogTopic>, Error> {
-        // A deleted topic that is restored into its own cluster appears in the backup under the same name.
+        // The selection needs each topic's state at the target, because names can be ambiguous: a deleted topic that is
+        // restored into its own cluster appears in the backup again under the same name.
         let state = |topic: &CatalogTopic| {
             self.begun(topic, options, existing)
                 .map_or(TargetState::Absent, |found| found.2)
@@ -362,7 +363,8 @@ impl Restore<'_> {
                 Some((copy, pin, state)) => {
                     topic.state = state;
                     topic.retention = copy.retention.clone();
-                    // The original may have gained partitions since the first run.
+                    // Keep the partition count of the first run, because the original topic may have gained partitions
+                    // since then.
                     topic.original.partitions = pin.partitions.unwrap_or(original.partitions);
                     wanted.push(Wanted {
                         topic,

@@ -25,16 +25,17 @@ use crate::topic_copy::TopicCopy;
 
 /// The number of partitions that are read concurrently.
 const PARTITIONS_AT_ONCE: usize = 16;
-/// Pieces are joined into requests of at least this size.
+/// Batches read from the store are combined into requests of at least this size.
 const REQUEST_BYTES_MIN: usize = 512 << 10;
-/// The request size grows by this much per concurrent read. A partition gets many reads only when it runs alone, so
-/// there is memory for larger requests, which let the target sync less often.
+/// A partition's request size is this many bytes per concurrent store read. Larger requests let the target sync less
+/// often. There is enough memory for them, because a partition gets many concurrent reads only when it is restored
+/// alone.
 const REQUEST_BYTES_PER_READ: usize = 64 << 10;
-/// With a slow store, pieces are sent after this time, so that the restore makes progress and its connection stays
-/// open.
+/// The time after which the batches read so far are sent, even if they do not fill a request. With a slow store, this
+/// keeps the restore progressing and its connection open.
 const JOIN_TIME_MAX: Duration = Duration::from_millis(500);
-/// The lower bound on a partition's limit of requests in flight. The limit is otherwise a quarter of its concurrent
-/// reads.
+/// A partition may have a quarter as many requests in flight as it has concurrent reads, but is always allowed at least
+/// this many.
 const REQUESTS_IN_FLIGHT_MIN: usize = 3;
 /// The number of concurrent store reads for all partitions together, and the maximum for one partition. Each read holds
 /// up to about 1 MiB.
@@ -54,7 +55,7 @@ pub(super) struct Job<'a> {
     original: &'a str,
     /// The damage that is not reported yet, because the next piece may extend it.
     damage: RefCell<Vec<Damage>>,
-    /// The damage that begins below this offset is known, so a further attempt does not report it again.
+    /// Damage that begins below this offset has already been recorded, so a retry does not report it again.
     damage_end: Cell<Option<Offset>>,
     /// The last known log end offset at the target.
     end: Cell<i64>,
@@ -76,8 +77,8 @@ impl Job<'_> {
     }
 }
 
-/// Returns a function from a partition's size to its number of concurrent reads, given that partitions of these `sizes`
-/// are read `at_once` at a time.
+/// Returns a function that maps a partition's size to its number of concurrent store reads. `sizes` are the sizes of
+/// all partitions, and `at_once` is the number of partitions that are read at the same time.
 pub(super) fn reads_ahead(
     sizes: impl Iterator<Item = u64>,
     at_once: usize,
@@ -216,7 +217,8 @@ impl Pipeline<'_> {
 }
 
 impl Restore<'_> {
-    /// Returns the bytes imported, and the first failure of each topic that is incomplete.
+    /// Imports the records of all topics. Returns the number of bytes imported, and the first failure of each
+    /// incomplete topic.
     pub(super) async fn import_records(
         &self,
         topics: &Topics<'_>,
@@ -418,7 +420,8 @@ impl Restore<'_> {
         }
     }
 
-    /// Imports into each partition, unless its log end offset already differs from the expected one.
+    /// Sends each import to its partition, unless the partition's log end offset differs from the expected one. A
+    /// repeated run therefore does not append twice.
     pub(super) async fn append_once(
         &self,
         partitions: &[Partition],

@@ -1,8 +1,9 @@
 //! The largest request that a restore sends to one partition.
 //!
-//! A node closes the connection if a request is too large, which looks like a network fault. The limit is therefore
-//! halved when a connection closes before the target has stored anything, and doubled again after successful requests.
-//! If the larger requests fail again, the node does have a limit, so the next increase is tried much later.
+//! A node closes the connection if a request is too large, which the client cannot distinguish from a network fault.
+//! The limit is therefore halved when a connection closes before the target has stored anything, and doubled again
+//! after successful requests. If the larger requests fail again, the node probably does limit the request size, so the
+//! next increase is tried much later.
 
 /// Requests are not halved below this size.
 const BYTES_MIN: usize = 32 << 10;
@@ -12,7 +13,8 @@ const BACKOFF: u32 = 8;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestLimit {
     bytes: usize,
-    /// The limit before the last doubling. Cleared once the target stores a larger request.
+    /// The limit before the last doubling, which is restored if a larger request fails. Cleared once the target stores
+    /// a larger request.
     proven: Option<usize>,
     successes: u32,
     successes_needed: u32,

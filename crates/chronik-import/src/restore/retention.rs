@@ -16,8 +16,8 @@ use super::{PlannedTopic, Restore, RestoreOptions, TargetState};
 /// The number of partitions per topic that are checked concurrently.
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// Settings under which a topic deletes nothing. The first must not be applied to `_schemas`, which is always
-/// compacted.
+/// Settings under which a topic deletes no records. The `cleanup.policy` entry must not be applied to `_schemas`, which
+/// is always compacted.
 const NO_DELETION_SETTINGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),

@@ -1,7 +1,7 @@
-//! Refuses to restore records that the target's registry would decode with other schemas.
+//! Refuses to restore records whose schema ids refer to different schemas in the target's registry.
 //!
-//! Out of scope: a check for a topic that is selected by name and whose subjects do not begin with that name, and for a
-//! registry whose topic is not `_schemas`.
+//! Out of scope: a registry whose topic is not `_schemas`. Also, when topics are selected by name, only the subjects
+//! that begin with one of those names are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 

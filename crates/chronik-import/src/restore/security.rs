@@ -1,6 +1,7 @@
 //! Restores the users, ACLs and quotas from the catalog's metadata image.
 //!
-//! Invariant: nothing that the target has is changed, and the ACLs exist before any record does.
+//! Invariant: the target's existing users, ACLs and quotas are never changed, and the ACLs are created before any
+//! record is restored.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,7 @@ impl Restore<'_> {
         })?;
         let client = &self.target.client;
         let mut plan = SecurityPlan::default();
-        // Earlier releases stored ACLs with invalid hosts, which the target rejects.
+        // Skip ACLs with invalid hosts. Earlier releases stored such ACLs, but the target rejects them.
         let (invalid, valid): (Vec<_>, Vec<_>) =
             image.acls().iter().partition(|acl| acl.has_invalid_host());
         if !invalid.is_empty() {
@@ -107,7 +108,8 @@ impl Restore<'_> {
                 }
             }
         }
-        // An older node would ignore the stored keys.
+        // Users are restored from their stored SCRAM keys, which an older node would ignore. So check the target's
+        // feature level first.
         if !plan.users.is_empty() {
             let described = client
                 .describe_operations(false)
@@ -134,7 +136,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Runs after the records are restored, so that no client logs in early and no quota slows the restore.
+    /// Creates the planned users and quotas. Called after the records are restored, so that no client logs in early and
+    /// no quota slows the restore.
     pub(super) async fn create_users_and_quotas(&self, plan: &SecurityPlan) -> Result<(), Error> {
         let client = &self.target.client;
         for (entity, limits) in &plan.quotas {
@@ -146,7 +149,8 @@ impl Restore<'_> {
         if plan.users.is_empty() {
             return Ok(());
         }
-        // The users are listed again, because restoring the records may have taken hours.
+        // List the existing users again, because some may have been created since the plan was made. Restoring the
+        // records can take hours.
         let existing = client.users().await.map_err(Error::Target)?;
         let users: Vec<_> = plan
             .users
@@ -154,7 +158,7 @@ impl Restore<'_> {
             .filter(|user| !existing.contains_key(*user))
             .collect();
         for users in users.chunks(ITEMS_PER_REQUEST) {
-            // A request may contain only one credential per user.
+            // Send one request per mechanism, because a request may contain only one credential per user.
             for mechanism in ScramMechanism::ALL {
                 let credentials = users.iter().filter_map(|user| {
                     let stored = plan.image.credentials().scram(user, mechanism)?;

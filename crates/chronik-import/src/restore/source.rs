@@ -61,7 +61,8 @@ impl Source {
     /// Returns the named cluster, or else all clusters in the store. Fails if there is none.
     pub(super) async fn clusters(&self, store: &Store) -> Result<Vec<ClusterId>, Error> {
         let named = self.cluster.as_deref().map(str::trim);
-        // A named cluster is looked up directly, because another program's keys can make a listing of the root fail.
+        // If the operator has named a cluster, look it up directly instead of listing the store's root. Keys written by
+        // another program can make that listing fail.
         if let Some(id) = named.and_then(|id| id.parse().ok()).map(ClusterId::new)
             && Archive::new(store, id, Arc::default()).has_backup().await?
         {

@@ -1,7 +1,7 @@
 //! Wraps the store for a restore: a slow read is sent a second time, and a missing object is double-checked.
 //!
-//! Otherwise a single hanging request would block its partition, or the planning, until it fails. A directory whose
-//! volume is unmounted would also look like a backup that has lost every object.
+//! The second attempt keeps a single hanging request from blocking its partition, or the planning, until it fails. The
+//! double check keeps a directory whose volume is unmounted from looking like a backup that has lost every object.
 
 use std::io;
 use std::ops::Range;
@@ -17,8 +17,8 @@ use futures_util::future::{Either, select};
 use tokio::time::timeout;
 
 const HEDGE_DELAY_MIN: Duration = Duration::from_secs(2);
-/// A read is resent only after this multiple of the last latency, plus the minimum, so that a slow link does not get
-/// every request twice.
+/// A read is resent after `HEDGE_DELAY_MIN` plus this multiple of the last latency, so that requests on a slow link are
+/// not all sent twice.
 const HEDGE_DELAY_FACTOR: u32 = 4;
 
 #[derive(Clone, Debug)]

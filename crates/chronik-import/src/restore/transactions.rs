@@ -1,9 +1,9 @@
 //! Ends the transactions whose markers are missing from a restore, using the outcomes in the chunks' footers.
 //!
-//! Invariant: if the marker of an aborted transaction was among the lost offsets, the transaction does not stay open
-//! past them, so a later commit cannot make it visible. Out of scope: if fewer offsets are lost than transactions are
-//! open, a committed transaction may stay open. If its producer's next transaction then aborts, the committed records
-//! are hidden too.
+//! Invariant: an aborted transaction whose marker was lost with a damaged object is ended within the range of lost
+//! offsets, so a later commit by its producer cannot make its records visible. Out of scope: a lost range with fewer
+//! offsets than there are open transactions. Not all markers fit then, so a committed transaction may stay open. If its
+//! producer's next transaction aborts, the committed records are hidden too.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,7 +26,7 @@ use crate::route::{Fault, Side};
 /// A transaction that is open at the target.
 struct OpenTransaction {
     producer: ActiveProducer,
-    /// The offset of its marker, if it was aborted.
+    /// The offset of the transaction's abort marker, if it was aborted.
     aborted_at: Option<Offset>,
 }
 
@@ -35,8 +35,8 @@ fn key(job: &Job<'_>) -> (String, PartitionId) {
 }
 
 impl Restore<'_> {
-    /// Appends markers after the last record for the transactions that are still open. A manifest can end inside a
-    /// transaction whose outcome was already known.
+    /// Ends the transactions that are still open, by appending their markers after the last record. This is needed
+    /// because a manifest can end in the middle of a transaction, even though the backup records its outcome.
     pub(super) async fn end_transactions(&self, topics: &Topics<'_>) -> Result<(), Error> {
         let jobs = jobs(topics);
         let target = &self.target;
@@ -93,8 +93,8 @@ impl Restore<'_> {
         let mut described = described.map_err(|error| Fault::of(Side::Target, &error))?;
         let producers = described.remove(&key(job)).unwrap_or_default();
         let mut open = self.outcomes(job, producers).await?;
-        // Not all markers may fit. A transaction that is aborted after the gap comes last, because it still gets its
-        // original marker.
+        // The gap may be too small for all markers, so sort them by priority. A transaction that is aborted after the
+        // gap comes last, because its original marker will still be restored.
         open.sort_by_key(|transaction| match transaction.aborted_at {
             Some(at) if at.get() <= gap.end => (0, at),
             None => (1, Offset::ZERO),
@@ -123,8 +123,9 @@ impl Restore<'_> {
         Ok(open)
     }
 
-    /// Returns the offset of the transaction's abort marker, if it was aborted. Reads the chunk with its first record,
-    /// because a later chunk may come from a leader whose log began after the transaction's last record.
+    /// Returns the offset of the transaction's abort marker, if it was aborted. The outcome is read from the chunk that
+    /// holds the transaction's first record. A later chunk may lack it, because that chunk may come from a leader whose
+    /// log began after the transaction's last record.
     async fn aborted_at(
         &self,
         job: &Job<'_>,

@@ -29,8 +29,8 @@ use crate::observer::Observer;
 use crate::throttle::Throttle;
 
 const PARTITIONS_AT_ONCE: usize = 32;
-/// Under a rate limit, there is one concurrent read for each this many bytes per second. It is the approximate size of
-/// a read.
+/// The approximate size of one read. Under a rate limit, the number of concurrent reads is the rate in bytes per second
+/// divided by this size.
 const READ_BYTES: u64 = 1 << 20;
 /// The number of consecutive failed reads after which the check gives up.
 const ATTEMPTS: u32 = 3;
@@ -268,8 +268,9 @@ impl Verifier<'_> {
         }
     }
 
-    /// Checks the users, the ACLs and the group offsets. Reads the offsets that a restore of all topics would use, and
-    /// those for a restore of only the most recently backed-up topic.
+    /// Checks that the users, the ACLs and the group offsets can be read. The offsets that a restore uses depend on its
+    /// topics, so two cases are checked: a restore of all topics, and a restore of only the most recently backed-up
+    /// topic.
     async fn check_groups(
         &self,
         backup: &Backup,
@@ -307,7 +308,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Returns the intact bytes of all generations, and the damage.
+    /// Checks all generations of a partition. Returns the number of intact bytes, and the damaged objects.
     async fn check_partition(
         &self,
         backup: &Backup,

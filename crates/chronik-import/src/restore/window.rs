@@ -24,8 +24,9 @@ pub(super) fn check_time(at: Option<Timestamp>, horizon: Timestamp) -> Result<()
 }
 
 impl Restore<'_> {
-    /// Fails if the requested time or one of the topics has left the restore window. Reads the horizon again, because
-    /// the chosen manifests are only known to be right if no sweep began before they were read.
+    /// Fails if the requested time or one of the topics has left the restore window. The start of the window (the
+    /// horizon) is read from the store again, because the backed-up cluster may have begun to delete expired manifests.
+    /// In that case the wrong manifests may have been chosen.
     pub(super) async fn check_window(&self, topics: &[CatalogTopic]) -> Result<(), Error> {
         let horizon = self.backup.archive.horizon().await?;
         check_time(self.backup.at, horizon)?;
@@ -40,9 +41,9 @@ impl Restore<'_> {
         }
     }
 
-    /// After a failure or damage, checks whether the backup has meanwhile left the restore window, in which case a
-    /// sweep may be the cause. Marks the topics with missing objects as failed then, so that they do not count as
-    /// restored.
+    /// After a failure or damage, checks whether the state being restored has meanwhile left the restore window. If so,
+    /// the backed-up cluster may have deleted its objects as expired. The topics with missing objects are then added to
+    /// `failed`, so that they do not count as restored.
     pub(super) async fn fail_if_expired(
         &self,
         plan: &[&PlannedTopic],

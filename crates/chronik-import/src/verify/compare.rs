@@ -127,12 +127,14 @@ impl Comparison<'_> {
     async fn last_values(&self, keys: &BTreeSet<u128>) -> Result<Found, ReadError> {
         let (source, _) = self.last_records(self.source.endpoint, keys).await?;
         let (target, compacted_end) = self.last_records(self.target.endpoint, keys).await?;
-        // After a promotion, the target may have deleted a key and removed the tombstone too.
+        // A key that is missing at the target may be legitimate after a promotion: a client may have deleted the key
+        // there, and compaction may have removed the tombstone too.
         let may_have_deleted = self.partition.topic.is_promoted() && compacted_end > self.range.end;
         let differences = keys.iter().filter_map(|key| {
             let original = source.get(key);
             let copy = target.get(key);
-            // A record beyond the compared range, which the other side cannot have, may have replaced the value.
+            // Skip the key if its last record lies beyond the compared range. The other side cannot have that record,
+            // which may have replaced the key's value.
             if original
                 .into_iter()
                 .chain(copy)

@@ -37,8 +37,8 @@ pub(super) fn check(
 struct Checker<'a> {
     readers: &'a Types,
     writers: &'a Types,
-    /// The result for each pair of reader's and writer's type. A pair that is still being compared counts as
-    /// compatible.
+    /// The result for each pair of a reader's type and a writer's type. A pair that is still being compared counts as
+    /// compatible, so that the comparison of recursive types terminates.
     verdicts: BTreeMap<(Id, Id), bool>,
     /// The incompatible pairs of `verdicts`, in order. Their causes are in `findings`.
     failures: Vec<(Id, Id)>,
@@ -78,8 +78,8 @@ impl<'a> Checker<'a> {
                  types deep"
             )));
         }
-        // Only named types can be recursive, so only they are cached. Fields that share an unnamed type each get their
-        // own finding.
+        // Only pairs of named types are cached, because only they can be recursive. Unnamed types are compared each
+        // time, so that every field that uses one gets its own finding.
         let is_cached =
             self.readers[reader].named.is_some() && self.writers[writer].named.is_some();
         if is_cached {
@@ -151,7 +151,8 @@ impl<'a> Checker<'a> {
         let findings = self.findings.len();
         let failures = self.failures.len();
         for candidate in candidates {
-            // Only the findings of the last candidate remain, and only if it fails too.
+            // Discard the findings and cached failures of the previous candidate. If all candidates fail, only the last
+            // one's findings are reported.
             let dropped = self.findings.drain(findings..);
             let steps = dropped.map(|finding| 10 + finding.path.len() / 4).sum();
             self.budget.spend_many(steps)?;

@@ -1,7 +1,7 @@
 //! Reads a payload, to validate it or to write it as JSON. Both use the same traversal.
 //!
-//! A null or an empty record takes no bytes, so the number of values needs an explicit limit, which grows with the
-//! payload's size.
+//! A null or an empty record takes no bytes, so a small payload could hold any number of values. Their number therefore
+//! has an explicit limit, which grows with the payload's size.
 
 use indexmap::IndexSet;
 
@@ -39,7 +39,8 @@ struct Reader<'a> {
     types: &'a Types,
     input: Input<'a>,
     values_left: usize,
-    /// `None` during validation, which therefore allocates only for an error or for a decimal beyond 128 bits.
+    /// The JSON being written. `None` during validation, which therefore allocates only for an error or for a decimal
+    /// beyond 128 bits.
     output: Option<Output>,
 }
 
@@ -204,8 +205,8 @@ impl<'a> Reader<'a> {
             }
         };
         if let Some(output) = &mut self.output {
-            // Wrapping a value in its branch's name is always correct, so it is also the fallback when the budget is
-            // exhausted.
+            // Wrap the value in its branch's name, unless the bare value would select the same branch when it is
+            // encoded again. Wrapping is always correct, so it is also the fallback when the budget is exhausted.
             let choice = union::choose(types, branches, &shape, &mut output.budget);
             if choice.ok().flatten() != Some(Choice::Bare(index)) {
                 let name = Json::String(types[id].full_name().to_owned());

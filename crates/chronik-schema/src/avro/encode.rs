@@ -1,4 +1,4 @@
-//! Writes JSON as a payload. The JSON's own limit on nesting bounds the recursion.
+//! Encodes JSON as an Avro payload. The recursion is bounded, because the JSON parser limits nesting.
 
 use indexmap::IndexMap;
 

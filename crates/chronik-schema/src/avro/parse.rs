@@ -1,7 +1,8 @@
 //! Reads the texts of a schema and its references into [`Types`].
 //!
 //! A name can be used before its definition in the same text, and can be defined again if both definitions are equal.
-//! An invalid name or default is recorded without failing, because stored schemas contain them.
+//! An invalid name or default is recorded but does not fail parsing, because schemas that are already registered may
+//! contain such errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -32,9 +33,10 @@ const TYPE_KEYS: &[&str] = &[
 ];
 const FIELD_KEYS: &[&str] = &["aliases", "default", "doc", "name", "order", "type"];
 
-/// Names are limited because reading a payload compares them, so huge names would make it expensive.
+/// The maximum length of a name. Names are compared while a payload is read, so huge names would make reading
+/// expensive.
 const NAME_BYTES_MAX: usize = 4096;
-/// The largest array in Java.
+/// The maximum size of a `fixed` type, which is the size of the largest array in Java.
 const FIXED_BYTES_MAX: usize = i32::MAX as usize - 8;
 
 pub(super) struct Parser {
@@ -112,7 +114,8 @@ impl Parser {
         (self.types, self.flaw)
     }
 
-    /// Replaces the placeholders in the types from `first` on.
+    /// Resolves forward references: replaces each placeholder with the type that it names, in all types from index
+    /// `first` on.
     fn link(&mut self, first: usize, root: Id) -> Result<Id, Invalid> {
         let mut targets = BTreeMap::new();
         for (name, forward) in mem::take(&mut self.forward) {
@@ -134,8 +137,9 @@ impl Parser {
             let target = match self.defined.get(&name) {
                 Some(target) => target,
                 None => {
-                    // Java Avro 1.11 also resolved the name to an enclosing record without a namespace, so that is
-                    // accepted and recorded as a flaw.
+                    // Fall back to the name as written, without the namespace, because Java Avro 1.11 resolved it to an
+                    // enclosing record that has no namespace. Such a schema is accepted, but the error is recorded in
+                    // `flaw`.
                     let target = self.defined.get(&written).ok_or_else(undefined)?;
                     self.flaw.get_or_insert_with(undefined);
                     target
@@ -374,8 +378,8 @@ impl Parser {
         Id(self.types.0.len() - 1)
     }
 
-    /// Checks a full name's length, and charges it to the budget. A long namespace is written only once, but is copied
-    /// into every name within it.
+    /// Checks a full name's length, and charges the length to the budget. The charge is needed because a long namespace
+    /// appears only once in the text, but is copied into every name within it.
     fn charge_name(&mut self, full: &str) -> Result<(), Invalid> {
         if full.len() > NAME_BYTES_MAX {
             return Err(self.invalid(format!(

@@ -28,7 +28,8 @@ pub(super) fn print(
         is_normalizing: style == Style::Normalized,
     };
     let json = printer.any_type(root, None, 0)?;
-    // Inlining definitions at their first use can deepen the nesting, and the result must still be parseable.
+    // Check that the printed text can be parsed again. Inlining definitions at their first use can nest it more deeply
+    // than the original text.
     if nesting(&json) > json::NESTING_MAX {
         return Err(too_deep());
     }

@@ -20,7 +20,7 @@ pub fn is_of_person(config: &OidcConfig, claims: &Value) -> bool {
     let has_own_issuer = claims["iss"]
         .as_str()
         .is_some_and(|issuer| is_same_issuer(issuer, &config.issuer));
-    // Some providers issue access tokens under a second issuer.
+    // The CLI's client id matches with any issuer, because some providers issue access tokens under a second issuer.
     let is_own = |client: &str| {
         client == config.cli_client_id || (has_own_issuer && client == config.client_id)
     };
@@ -42,8 +42,8 @@ fn groups_claim<'a>(config: &'a OidcConfig, claims: &Value) -> Option<&'a str> {
     names.find(|name| groups::has_claim(claims, name))
 }
 
-/// Returns the principal `Oidc:NAME` with its groups. A missing groups claim gives `Groups::Unknown`, so that a scope
-/// that omits the claim cannot evade a DENY.
+/// Returns the principal `Oidc:NAME` with its groups. A missing groups claim gives `Groups::Unknown`, so that a person
+/// cannot evade a group's DENY by requesting a scope that omits the claim.
 pub fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, TokenError> {
     let name = claims[&config.name_claim].as_str();
     let name = name.filter(|name| !name.trim().is_empty() && name.len() <= NAME_BYTES_MAX);
@@ -54,7 +54,8 @@ pub fn principal(config: &OidcConfig, claims: &Value) -> Result<Principal, Token
     }
     let groups = match groups_claim(config, claims) {
         Some(claim) => groups::read(claims, claim)?,
-        // A token that has a link to its groups instead of the groups is rejected.
+        // There is no groups claim. `groups::read` is still called, to reject a token that has a link to its groups
+        // instead of the groups themselves.
         None => groups::read(claims, &config.groups_claim).map(|_| Groups::Unknown)?,
     };
     Ok(Principal::oidc(name).with_groups(groups))
@@ -72,7 +73,8 @@ pub(super) fn display_name(claims: &Value) -> String {
     )
 }
 
-/// Returns which parts a UserInfo response contains. For a disabled account, Authelia's response has neither part.
+/// Returns whether a UserInfo response contains the person's name or email address, and whether it contains groups.
+/// Authelia returns neither for a disabled account.
 pub(super) fn parts(config: &OidcConfig, info: &Value) -> UserInfoParts {
     let mut names = ["name", "preferred_username", "email", "username"].into_iter();
     UserInfoParts {
@@ -100,7 +102,7 @@ pub(super) fn add_signed_groups(
     let signed = match groups::read(signed, signed_claim) {
         Ok(groups) => groups,
         Err(TokenError::TooManyGroups) => return Err(TokenError::TooManyGroups),
-        // A link or a claim in an unsupported format has no groups to add.
+        // The signed claim is only a link to the groups, or has an unsupported format, so there are no groups to add.
         Err(_) => return Ok(()),
     };
     let claim = groups_claim(config, claims).unwrap_or(signed_claim);
@@ -109,7 +111,8 @@ pub(super) fn add_signed_groups(
     let names: BTreeSet<_> = all
         .filter_map(|group| group.strip_prefix(Groups::PREFIX))
         .collect();
-    // A top-level claim whose name is the whole path takes precedence over a nested claim.
+    // `claim` may be a dotted path. Writing it as a top-level claim still works, because a top-level claim with the
+    // whole path as its name takes precedence over a nested claim.
     claims[claim] = names.into_iter().collect();
     Ok(())
 }
@@ -126,8 +129,8 @@ pub(super) fn has_all_groups(config: &OidcConfig, info: &Value, signed: &Value) 
         .all(|group| known.principals().contains(group))
 }
 
-/// Checks a refreshed principal: it must keep its name and groups, and may gain groups. The error says what it has
-/// lost.
+/// Checks that a refreshed principal still has its name and all its groups. It may gain groups. The error describes
+/// what has changed.
 pub(super) fn check_successor(before: &Principal, after: &Principal) -> Result<(), String> {
     if before != after {
         return Err(format!("the account is now {after}"));

@@ -40,7 +40,8 @@ impl Attempt {
                 .find(|(key, _)| key == name)
                 .map(|(_, value)| value)
         };
-        // The state is checked first, so that a crafted link cannot put its own text on the login page.
+        // The state is checked before `error` is read, so that a crafted link cannot put its own error text on the
+        // login page.
         if get("state").is_none_or(|state| state != self.state) {
             return Err(
                 "the state is not that of the login that this browser tab began".to_owned(),

@@ -54,7 +54,8 @@ impl Oidc {
                 "Google has no preferred_username; set chronik.oidc.name.claim=email".to_owned(),
             );
         }
-        // Redeeming a nonexistent code tests the client secret.
+        // Test the client secret by redeeming a nonexistent code. If the secret is right, the provider rejects only the
+        // code.
         let secret = self.new_secret("http://localhost/");
         if let Err(OidcError::Unavailable(why)) =
             self.redeem(&provider, &random_secret(), &secret).await
@@ -80,8 +81,9 @@ impl Oidc {
         Ok(provider)
     }
 
-    /// Tests the client secret with a refresh, which needs no redirect URI. This is necessary because Authentik also
-    /// reports an invalid client if the guessed redirect URI is wrong.
+    /// Tests the client secret with a refresh request, which needs no redirect URI. Without `chronik.oidc.console.url`
+    /// that URI is a guess, and Authentik reports a wrong one as an invalid client. Returns `false` if the console URL
+    /// is set.
     async fn accepts_client_without_url(&self, provider: &Provider) -> bool {
         let Some(secret) = self
             .client_secret()
@@ -238,8 +240,9 @@ impl Oidc {
     }
 }
 
-/// Finds the DENYs that a person can evade on a node with OAUTHBEARER. There, a token that was issued to another client
-/// authenticates the person as a `User:` principal, which may lack the groups.
+/// Finds the DENY ACLs that a person can evade on a node with OAUTHBEARER. On such a node, a token that was issued to
+/// another OAuth client authenticates the person as a `User:` principal instead of an `Oidc:` principal, possibly
+/// without the person's groups.
 pub fn escape_as_user(acls: &Acls, has_groups: bool) -> Option<Finding> {
     let grants = Vec::from_iter(
         acls.iter()
@@ -273,8 +276,8 @@ fn denies_people(acl: &Acl) -> bool {
         && (acl.is_of_group() || acl.principal.starts_with(Principal::OIDC_PREFIX))
 }
 
-/// Whether a DENY and an ALLOW, in this order, can apply to the same request. A DENY of Describe or DescribeConfigs
-/// overlaps with any operation, because other operations imply those two.
+/// Whether the two ACLs can apply to the same request. A DENY of Describe or DescribeConfigs overlaps with an ALLOW of
+/// any operation, because allowing other operations implicitly allows those two.
 fn overlap(deny: &Acl, allow: &Acl) -> bool {
     let covers = |wide: &Acl, narrow: &Acl| match wide.pattern_type {
         PatternType::Literal => wide.name == WILDCARD || wide.name == narrow.name,

@@ -1,8 +1,8 @@
 //! The buckets of one quota. Their number is bounded, because clients choose their own ids and addresses.
 //!
-//! There are two generations, young and old. Using a bucket moves it to the young generation. When that generation
-//! reaches its size or age limit, it replaces the old one. A bucket in use therefore stays, and an unused one expires.
-//! No I/O.
+//! The buckets are kept in two generations, young and old. Using a bucket moves it to the young generation. When that
+//! generation reaches its size or age limit, it becomes the old generation, and the previous old one is dropped. A
+//! bucket in use therefore stays, and an unused one expires. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use chronik_types::Instant;
 
 /// The memory of one generation: about 10,000 buckets with Kafka's default window.
 const GENERATION_BYTES_MAX: usize = 5 << 20;
-/// Kafka also keeps an unused bucket for an hour.
+/// The age limit of the young generation. It matches Kafka, which keeps an unused bucket for an hour.
 const GENERATION_AGE_MAX: Duration = Duration::from_secs(3600);
 /// A bucket's memory without names and samples.
 const BUCKET_BYTES: usize = 200;

@@ -6,8 +6,8 @@
 //! max.connection.creation.rate              the listener pauses for the throttle time
 //! max.connections                           the listener waits until a connection ends
 //! ```
-//! An address is checked first, so that a rejected client uses nothing that other clients share.
-//! Out of scope: the memory budget's limit, and connections of other nodes and of HTTP.
+//! The per-address limits are checked first, so that a client that they reject does not use up the shared limits.
+//! Out of scope: the connection limit of the memory budget, connections from other nodes, and HTTP connections.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -95,7 +95,7 @@ pub struct ConnectionGate {
     config: Arc<NodeConfig>,
     listener: Arc<str>,
     images: watch::Receiver<Arc<MetadataImage>>,
-    /// Read from the image that `images` has last seen.
+    /// The limits from the last metadata image that was read from `images`.
     limits: ConnectionLimits,
     rate: SampledRate,
     held: Arc<Semaphore>,
@@ -150,7 +150,8 @@ impl ConnectionGate {
         Some((socket, permit))
     }
 
-    /// Records the connection for its address, unless that would exceed the quota.
+    /// Records the connection in its address's connection rate. If that would exceed the quota, returns the throttle
+    /// time instead.
     fn throttle_address(&self, address: IpAddr) -> Option<Duration> {
         let limit = self
             .images

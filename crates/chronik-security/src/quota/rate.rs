@@ -4,7 +4,7 @@
 //! W = age of the oldest sample, padded with whole samples to at least (samples - 1) of them
 //! throttle = sum / limit - W
 //! ```
-//! A sample expires a whole window after its last event. Pure.
+//! A sample expires one window length after its last event. No I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::throttle_time;
 /// The recent usage of one bucket.
 #[derive(Debug, Default)]
 pub(super) struct SampledRate {
-    /// The samples, oldest first. There is at most one more than the window has.
+    /// The samples, oldest first. There are at most `window.samples + 1` of them.
     samples: VecDeque<Sample>,
 }
 
@@ -52,8 +52,8 @@ impl SampledRate {
         }
     }
 
-    /// Like [`Self::expire`], but keeps samples until the rate is within the limit. A single amount can then be worth
-    /// many windows without raising the long-term average above the limit.
+    /// Like [`Self::expire`], but keeps old samples for as long as the rate is above the limit. A single large amount,
+    /// even one that is worth many windows, is then throttled in full, so the long-term average stays within the limit.
     pub(super) fn expire_if_within_limit(&mut self, now: Instant, limit: f64, window: Window) {
         while self.is_oldest_expired(now, window) && self.throttle(now, limit, window).is_zero() {
             self.samples.pop_front();

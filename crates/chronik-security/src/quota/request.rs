@@ -13,11 +13,12 @@ use chronik_types::{Instant, Principal};
 
 use super::{ClientKey, Quotas, Table};
 
-/// Longer names are truncated to this length, so those with the same prefix share a bucket. The limit exceeds the
-/// longest name in a quota entity.
+/// User names and client ids are truncated to this length, so long names with the same prefix share a bucket. The limit
+/// is greater than the longest name that a quota can be configured for.
 const NAME_BYTES_MAX: usize = 600;
-/// The longest time for which a connection is muted. A muted connection does not notice that its client is gone, so
-/// under a tiny quota it would otherwise keep its slot for days. Kafka closes it as idle after the same time.
+/// The longest time for which a connection is muted. A muted connection does not notice that its client has
+/// disconnected, so under a tiny quota it would otherwise count towards the connection limits for days. Kafka closes
+/// such a connection as idle after the same time.
 const MUTE_MAX: Duration = Duration::from_secs(600);
 
 /// The share of `consumer_byte_rate` for which live consumers, which read at the log end, have priority over consumers
@@ -92,7 +93,8 @@ impl RequestQuota {
         let window = self.quotas.windows.rates;
         let measured = self.update(key, &self.quotas.fetch, |rate, now, limit| {
             rate.expire_if_within_limit(now, limit, window);
-            // A small remainder is rounded up, so that it does not turn into many tiny responses.
+            // A small remaining quota is rounded up to a tenth of the limit, so that the consumer does not get many
+            // tiny responses.
             let bytes = rate.remaining(now, limit, window).max(limit / 10.0);
             (rate.throttle(now, limit, window), bytes.ceil() as usize)
         });
@@ -101,14 +103,16 @@ impl RequestQuota {
         throttle.is_zero().then_some(bytes)
     }
 
-    /// The greatest backlog with which a consumer counts as live; `None` without a quota for consumers.
+    /// The largest backlog in bytes with which a consumer still counts as live, that is, as reading at the log end.
+    /// `None` if no `consumer_byte_rate` applies.
     pub fn live_bytes_max(&self) -> Option<usize> {
         let quota = self.limits[QuotaKey::ConsumerByteRate as usize]?;
         Some((quota.limit * self.quotas.windows.rates.sample.as_secs_f64()) as usize)
     }
 
-    /// Whether a live consumer's Fetch may read its whole backlog without being throttled. Consumers that are catching
-    /// up are then throttled for longer.
+    /// Returns whether a Fetch from a live consumer, one that reads at the log end, may read its whole backlog without
+    /// being throttled. Those bytes still count towards the quota, so consumers that are catching up are throttled for
+    /// longer instead.
     pub fn admit_live_fetch(&self, backlog_bytes: usize) -> bool {
         let key = QuotaKey::ConsumerByteRate;
         let window = self.quotas.windows.rates;
@@ -148,7 +152,8 @@ impl RequestQuota {
         self.limits[QuotaKey::ControllerMutationRate as usize].is_some()
     }
 
-    /// Records partitions that are to be created or deleted, unless the bucket is overdrawn already.
+    /// Charges partitions that are to be created or deleted to the mutation quota. Returns `false`, and charges
+    /// nothing, if the client is already over that quota.
     pub fn try_record_mutations(&self, partitions: u32) -> bool {
         let key = QuotaKey::ControllerMutationRate;
         let throttle = self.update(key, &self.quotas.mutations, |tokens, now, limit| {
@@ -162,7 +167,8 @@ impl RequestQuota {
         throttle.is_none_or(|throttle| throttle.is_zero())
     }
 
-    /// Records partitions for a request that cannot be refused, and throttles it afterwards.
+    /// Charges partitions to the mutation quota for a request that cannot be rejected. If that exceeds the quota, the
+    /// client is throttled afterwards.
     pub fn record_mutations(&self, partitions: u32) {
         let key = QuotaKey::ControllerMutationRate;
         let throttle = self.update(key, &self.quotas.mutations, |tokens, now, limit| {
@@ -186,7 +192,8 @@ impl RequestQuota {
     /// Runs `work`, and adds its duration to the request's thread time.
     pub fn timed<T>(quota: Option<&Self>, work: impl FnOnce() -> T) -> T {
         let started = quota.and_then(Self::start_timer);
-        // There is only one call of `work`, because it is inlined at every call site.
+        // `work` is called in one place for both the timed and the untimed case, because each call would inline another
+        // copy of it.
         let result = work();
         if let Some((quota, started)) = quota.zip(started) {
             quota.add_thread_time(started);
@@ -233,7 +240,7 @@ impl RequestQuota {
         longest.map_or(Duration::ZERO, |(throttle, _)| throttle)
     }
 
-    /// Ends the request's admission: mutes its connection, and returns the throttle time.
+    /// Applies the quotas: if the request is throttled, mutes its connection. Returns the throttle time.
     pub fn enforce(&self, mute: &Mute) -> Duration {
         self.record_thread_time();
         let Some((throttle, key)) = self.state.lock().throttle else {
@@ -281,7 +288,7 @@ fn truncated(name: &str) -> Arc<str> {
 pub struct Mute(AtomicU64);
 
 impl Mute {
-    /// `None` unless the connection is muted.
+    /// Returns the time at which the mute ends, or `None` if the connection is not muted.
     pub fn until(&self) -> Option<Instant> {
         let nanos = self.0.load(Ordering::Relaxed);
         (nanos != 0).then(|| Instant::from_nanos(nanos))

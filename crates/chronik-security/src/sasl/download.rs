@@ -80,7 +80,7 @@ pub async fn client(
         tokio::time::timeout(READ_MAX, task::blocking(move || tls.web_client_config())).await;
     let tls = match read.map_err(|_| "reading the trust store timed out")? {
         Err(error) if is_https => return Err(error.to_string()),
-        // An `http` URL needs the trust store only after a redirect, so an error is ignored.
+        // An error is ignored for an `http` URL, which needs the trust store only if it redirects to `https`.
         config => config.ok(),
     };
     Ok(Client {

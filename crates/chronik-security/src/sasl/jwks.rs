@@ -1,8 +1,8 @@
 //! Keeps a listener's JSON Web Key Set current, and verifies tokens with it.
 //!
 //! The set is fetched periodically. It is also fetched when a token names an unknown key, at most once a second. Failed
-//! fetches are retried with backoff. Meanwhile the last set stays in use, and a token with an unknown key is not
-//! reported as invalid.
+//! fetches are retried with backoff, and the last set stays in use meanwhile. A token with an unknown key then fails as
+//! unavailable instead of invalid, so that its client retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +39,9 @@ struct State {
 }
 
 impl Jwks {
-    /// Fails if the URL names a file that is not a JWKS. An unreachable server does not prevent the node from starting.
-    /// `of_provider` has the TLS settings of single sign-on, if their trust store applies here too.
+    /// Creates the key set for a listener. Fails if the URL names a file that is not a JWKS. A server is not contacted
+    /// yet, so an unreachable one does not prevent the node from starting. `of_provider` holds the TLS settings of
+    /// single sign-on, if this listener should use their trust store.
     pub(super) fn new(
         env: &Env,
         config: OAuthConfig,

@@ -1,8 +1,8 @@
 //! Verifies a JSON Web Token (RFC 7519) with a JSON Web Key Set (RFC 7517), without I/O.
 //!
-//! Only asymmetric algorithms are accepted, and each only with a key of its type, so `none` and HMAC
-//! with a public key fail. Keys and key URLs in a token's header are ignored.
-//! Out of scope: encrypted tokens, ES512 and RSA keys below 2048 bits.
+//! Only asymmetric algorithms are accepted, and each only with a key of the matching type. This rejects `alg: none`,
+//! and HMAC signatures that use a public key as the secret. Keys and key URLs in a token's header are ignored. Out of
+//! scope: encrypted tokens, ES512 and RSA keys below 2048 bits.
 
 pub mod groups;
 #[cfg(test)]
@@ -188,7 +188,7 @@ impl Key {
             return None;
         }
         let curve = CURVES.iter().find(|(name, ..)| Some(*name) == text("crv"));
-        // Some providers encode a leading sign byte, which the `ring` crate rejects.
+        // Strip leading zero bytes. Some providers encode a sign byte, which the `ring` crate rejects.
         let unsigned = |bytes: Vec<u8>| bytes.into_iter().skip_while(|b| *b == 0).collect();
         let material = match text("kty")? {
             "RSA" => Material::Rsa(RsaPublicKeyComponents {

@@ -1,4 +1,5 @@
-//! The keys of SCRAM (RFC 5802) and of delegation tokens, and decoys for unknown users.
+//! Derives the keys for SCRAM (RFC 5802) and for delegation tokens. Also builds decoys, which are fake credentials that
+//! make an unknown user look like an existing one.
 //!
 //! As in Kafka, a password is its UTF-8 bytes, without SASLprep.
 
@@ -13,7 +14,8 @@ use subtle::ConstantTimeEq;
 
 const BASE36: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const HEX: &[u8] = b"0123456789abcdef";
-/// The maximum number of stored credentials from which a decoy picks its model, the credential that it imitates.
+/// A decoy imitates a stored credential, called its model. This is the maximum number of stored credentials from which
+/// the model is picked.
 const MODELS_MAX: usize = 32;
 
 pub(super) fn hmac(mechanism: ScramMechanism, key: &[u8], data: &[u8]) -> Vec<u8> {
@@ -70,7 +72,8 @@ fn letter(alphabet: &[u8], byte: u8) -> u8 {
     alphabet[usize::from(byte) % alphabet.len()]
 }
 
-/// A candidate for the cluster's decoy key.
+/// Generates a random candidate for the cluster's decoy key, the secret from which fake credentials for unknown users
+/// are derived.
 pub fn new_decoy_key() -> SecretBytes {
     SecretBytes(random::<32>().into())
 }
@@ -124,7 +127,8 @@ pub fn credential_or_decoy(
     mechanism: ScramMechanism,
 ) -> ScramCredential {
     let seed = decoy_seed(stored, "user", user, mechanism);
-    // Rendezvous hashing picks the model, so that adding a user changes the model of only a few decoys.
+    // The decoy imitates one stored credential, its model. The model is picked by rendezvous hashing, so that adding a
+    // user changes only a few decoys.
     let models = stored.users(mechanism).take(MODELS_MAX);
     let model = models.max_by_key(|(name, _)| rank(&seed, name));
     let decoy = decoy(mechanism, &seed, model.map(|(_, model)| model));
@@ -149,8 +153,8 @@ fn rank(seed: &[u8], name: &str) -> u64 {
     })
 }
 
-/// A credential with the model's iteration count and form of salt. Its stored key is
-/// all zeros, for which no preimage is known.
+/// Builds a fake credential with the same iteration count and salt format as `model`. No password matches it, because
+/// its stored key is all zeros, a hash for which no preimage is known.
 fn decoy(
     mechanism: ScramMechanism,
     seed: &[u8],

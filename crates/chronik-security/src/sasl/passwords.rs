@@ -34,7 +34,7 @@ pub struct PasswordChecker {
     clock: Clock,
     /// Locked during a derivation; holds the time before which the next one must not begin.
     worker: Arc<tokio::sync::Mutex<Instant>>,
-    /// Locked while new credentials are derived, which only authenticated requests cause.
+    /// Locked while new credentials are derived. Only authenticated requests take this lock.
     creator: Arc<tokio::sync::Mutex<()>>,
     /// The queue of each address. Only its first entry waits for the worker.
     queues: Mutex<BTreeMap<IpAddr, Arc<tokio::sync::Mutex<()>>>>,
@@ -89,14 +89,15 @@ impl PasswordChecker {
         };
         let turn = tokio::time::timeout(WAIT_MAX, turn).await;
         let (_first_of_address, mut worker) = turn.map_err(|_| BUSY)?;
-        // Another connection of the same client may have been verified meanwhile.
+        // Check the cache again, because another connection may have verified the same password during the wait.
         if let Some(mechanism) = self.find_cached(user, password, &candidates) {
             return Ok(mechanism);
         }
         self.clock.sleep_until(*worker).await;
         let clock = self.clock.clone();
         let owned = password.to_owned();
-        // The closure owns the lock, so the limit holds even if the connection ends.
+        // The closure owns the worker lock, so that only one derivation runs at a time even if the connection closes
+        // and this future is dropped.
         let matched = task::blocking(move || {
             let started = clock.now();
             let matched = candidates.into_iter().find(|(mechanism, stored)| {

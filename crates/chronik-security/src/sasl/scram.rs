@@ -92,7 +92,8 @@ impl Challenge {
         let mut attributes = without_proof.split(',');
         let binding = attribute(attributes.next(), "c=")?;
         let nonce = attribute(attributes.next(), "r=")?;
-        // Kafka does not check the binding, so a client may send `n,,` whatever its header was.
+        // Also accept `biws`, which is `n,,` in base64. Kafka does not check the channel binding, so a client may send
+        // that value regardless of its GS2 header.
         let is_bound = binding == "biws" || binding == STANDARD.encode(&self.first.gs2_header);
         // librdkafka before 2.6.1 repeats its own nonce in front of the combined nonce.
         let is_fresh =
@@ -189,8 +190,8 @@ mod tests {
             ("r=rOpr", "r=xrOpr", Failure::Malformed),
             ("dVQ=", "", Failure::Malformed),
             (",p=", ",q=", Failure::Malformed),
-            // The repeated nonce of old librdkafka passes the nonce check. The proof covers the nonce, so it no longer
-            // matches.
+            // Old librdkafka repeats its own nonce. That form passes the nonce check, and fails here only because the
+            // example's proof was computed for the original nonce.
             ("r=", "r=rOprNGfwEbeRWgbNEkqO", Failure::InvalidCredentials),
         ] {
             let message = FINAL.replacen(from, to, 1);

@@ -1,4 +1,5 @@
-//! The credentials that open connections logged in with, so that a revocation closes them.
+//! Tracks the credential that each open connection logged in with, so that revoking a credential closes its
+//! connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +45,8 @@ impl Sessions {
     }
 
     /// Notifies the connections whose credential was deleted or has expired, and returns the current credentials.
-    /// `read` is called under the lock, so that no session is newer than the credentials that it is checked against.
+    /// `read` is called under the lock. Otherwise a session that registered with a new credential in between would be
+    /// checked against older credentials, and be revoked by mistake.
     pub fn revoke(&self, read: impl FnOnce() -> Credentials, now: Timestamp) -> Credentials {
         let open = &mut self.0.lock().open;
         let stored = read();

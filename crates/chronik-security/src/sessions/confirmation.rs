@@ -6,11 +6,9 @@
 //! a request                 is served          is served, and refreshes    waits for a refresh
 //! ```
 //! A provider may accept a refresh token only once, so a holder first claims the refresh from a majority of the
-//! holders.
-//! They reject a claim for an outdated token, and a second claim for the same token. If the claiming node fails after
-//! the
-//! provider has responded but before it reports the result, the new token is lost, and such a provider ends the
-//! session.
+//! holders. Holders reject a claim for an outdated token, and a second claim for the same token. The claiming node
+//! can fail after the provider has responded, but before it reports the result. The new token is then lost, and a
+//! provider with single-use tokens ends the session.
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +30,8 @@ const LEASE: Duration = Duration::from_secs(30);
 pub struct Renewal {
     /// The `sub` claim.
     pub subject: String,
-    /// The parts that UserInfo returned at the login. `None` if UserInfo did not respond, and below feature level 22.
+    /// Which parts of the account the provider's UserInfo endpoint returned at the login. `None` if it did not respond,
+    /// or if the feature level is below 22.
     pub user_info: Option<UserInfoParts>,
     pub refresh_token: Option<SecretBytes>,
     /// The number of refreshes that were tried.
@@ -51,8 +50,8 @@ pub struct UserInfoParts {
 }
 
 impl Renewal {
-    /// Starts the next generation after a refresh attempt. `holder` gets the first turn next time if it reached the
-    /// provider, and otherwise the last.
+    /// Starts the next generation after `holder` has attempted a refresh. That node moves to the front of `holders` if
+    /// it reached the provider, and otherwise to the back.
     pub fn advance(&mut self, holder: NodeId, has_succeeded: bool) {
         self.generation = self.generation.saturating_add(1);
         self.holders.retain(|other| *other != holder);

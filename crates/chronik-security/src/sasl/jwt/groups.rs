@@ -6,14 +6,15 @@ use serde_json::Value;
 
 use super::TokenError;
 
-/// The groups are limited, because each connection and each console session holds them in memory.
+/// The limits on the number of groups and on the total size of their names. They are needed because each connection and
+/// each console session holds its groups in memory.
 pub(super) const COUNT_MAX: usize = 500;
 pub(super) const KIB_MAX: usize = 16;
 
 /// Reads the groups at `path`. A missing claim means no groups, because providers omit an empty list.
 pub fn read(claims: &Value, path: &str) -> Result<Groups, TokenError> {
-    // Detects OpenID Connect's distributed claims, which Entra ID uses above 200 groups, and Entra ID's `hasgroups`
-    // flag, which means the same.
+    // Reject a token that only links to its groups. Above 200 groups, Entra ID replaces the list with an OpenID Connect
+    // distributed claim (`_claim_names`) or with the `hasgroups` flag.
     let is_linked = splits(path).any(|(name, _)| claims["_claim_names"].get(name).is_some());
     if is_linked || (path == "groups" && claims.get("hasgroups").is_some_and(|flag| flag != false))
     {
@@ -51,7 +52,7 @@ fn find<'a>(object: &'a Value, path: &str) -> Result<Option<&'a Value>, TokenErr
     }
 }
 
-/// Each way to read a path as a name and the path below it, the longest name first.
+/// Returns every way to split a dotted path into a claim name and the remaining path, with the longest name first.
 fn splits(path: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     let shorter = path
         .rmatch_indices('.')
