@@ -224,7 +224,7 @@ fn transition<T: fmt::Display>(name: &str, from: Option<T>, to: Option<T>) -> St
 
 fn setting_text(target: &ConfigTarget, before: &Overrides, change: &ConfigChange) -> String {
     let name = change.name();
-    // Unknown settings count as secret, because brokers hide them too.
+    // Treat unknown cluster settings as secret, because brokers also hide their values.
     let is_secret =
         *target == ConfigTarget::Cluster && broker_config(name).is_none_or(|row| row.sensitive);
     let shown = |value: &String| {

@@ -76,7 +76,8 @@ impl Cluster<'_> {
     pub fn plan<'a>(&'a self, spec: &'a Spec, purpose: Purpose) -> Call<'a, Plan> {
         Box::pin(async move {
             let state = self.read_listed(spec, &|_| true).await?;
-            // A diff ignores the effects on the caller's own access, because another user may apply it.
+            // For a diff, treat the caller as a super user to skip the lock-out checks, because a different user may
+            // apply the changes.
             let unaffected = Caller {
                 is_super_user: true,
                 may_rely_on_open_access: self.caller.may_rely_on_open_access,

@@ -210,8 +210,9 @@ impl Export {
     }
 }
 
-/// The subjects that directly or indirectly reference a version other than the latest. In another registry, that
-/// version number would denote a different schema.
+/// Returns the subjects that cannot be exported, because they directly or indirectly reference a version other than the
+/// latest. An export has only the latest versions, so in another registry that version number would denote a different
+/// schema.
 fn unexportable(state: &State) -> BTreeSet<&String> {
     let mut found = Vec::new();
     let mut referrers = BTreeMap::<_, Vec<_>>::new();
@@ -247,7 +248,8 @@ fn push(list: &mut Value, item: Value) {
     }
 }
 
-/// Converts text to a JSON number or boolean, but only if tools that use floating point would print it back unchanged.
+/// Converts text to a JSON number or boolean if that is lossless, and otherwise to a string. A number must print back
+/// unchanged even in tools that parse it as floating point.
 fn typed(text: String) -> Value {
     let is_plain = |value: &Value| value.is_boolean() || (value.is_number() && text.len() < 16);
     let value = serde_json::from_str(&text).ok().filter(is_plain);

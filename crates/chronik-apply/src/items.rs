@@ -1,8 +1,9 @@
-//! Converts the files to items with digests. The cluster stores them, so that a starting node applies only the items
-//! that have changed.
+//! Splits the files into items: key-value pairs, each with a digest or marker for one declared fact, such as a setting
+//! or an ACL. The cluster stores the items, so that a node that applies the files at startup applies only what has
+//! changed.
 //!
-//! The keys and values are persisted, so the way they are derived is a stored format. Invariant: guessing a password
-//! from its digest costs at least as much as guessing it from its SCRAM credential.
+//! The keys and values are persisted, so changing how they are derived changes a stored format. Invariant: guessing a
+//! password from its digest costs at least as much as guessing it from its SCRAM credential.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -17,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 use crate::spec::{GrantScope, Listed, Settings, Spec, scope_of};
 
-/// The highest iteration count that a SCRAM credential can have.
+/// The iteration count for password digests. It is the highest count that a SCRAM credential can have.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(16_384).expect("it is not zero");
 const DIGEST_DIGITS: usize = 12;
 const PRESENT: &str = "1";
@@ -26,7 +27,8 @@ fn digest(value: &Value) -> String {
     format!("{:x}", Sha256::digest(value.to_string()))[..DIGEST_DIGITS].to_owned()
 }
 
-/// The key of an item. It concatenates one digest per level, so that the items of one resource share a prefix.
+/// The key of an item. It concatenates one digest per nesting level, such as a topic and then its setting, so that the
+/// items of one resource share a prefix.
 pub(crate) struct Key(String);
 
 impl Key {
@@ -42,7 +44,8 @@ impl Key {
         self.below(&json!(name))
     }
 
-    /// The key for a topic's existence. It stays recorded, so that a node's start never recreates a deleted topic.
+    /// The key that marks a topic as created. It stays recorded after the topic is deleted, so that applying the files
+    /// at startup never recreates a deleted topic.
     pub(crate) fn topic(name: &str) -> Self {
         Self::of("exists", name)
     }
@@ -81,8 +84,8 @@ impl Spec {
             .is_none_or(|changed| changed.contains(&key.0))
     }
 
-    /// Whether this run may remove an ACL. A run at a node's start never removes a DENY, because it cannot distinguish
-    /// a deliberate removal from a file that is older than the DENY.
+    /// Whether this run may remove an ACL. A run at node startup never removes a DENY. It cannot determine whether the
+    /// DENY was deliberately removed from the files, or whether the files predate it.
     pub(crate) fn may_remove(&self, acl: &Acl) -> bool {
         self.changed.is_none()
             || (acl.permission == Permission::Allow && self.may_change(&Key::acl(acl)))
@@ -257,8 +260,8 @@ impl Spec {
         spec
     }
 
-    /// Whether the files name any resource of the cluster with this metadata, which suggests that they belong to that
-    /// cluster.
+    /// Whether the files name any topic, user or other resource that exists in `image`. If so, the files probably
+    /// belong to this cluster.
     pub fn overlaps(&self, image: &MetadataImage) -> bool {
         let has_user = |user| {
             chronik_controller::ScramMechanism::ALL

@@ -2,7 +2,8 @@
 //! state.
 //!
 //! The changes are ordered so that a run can be interrupted safely. Schemas come first, because some can be checked
-//! only by registering them. ACLs come last, because the other changes were checked with the caller's previous rights.
+//! only by registering them. ACLs come last, because they may change the caller's rights, and the other changes were
+//! validated with the old rights.
 
 mod access;
 mod lock_out;
@@ -28,7 +29,7 @@ pub struct Plan {
     pub(crate) problems: Vec<String>,
     /// The effects that need a confirmation.
     pub risks: Vec<String>,
-    /// Whether the risks may be transient: they are only warnings about nodes that do not respond.
+    /// Whether the risks may disappear on a retry, because they are all warnings about nodes that do not respond.
     pub risks_may_pass: bool,
     /// Notes on what is left out, left unchanged or not checked.
     pub notes: Vec<String>,
@@ -37,7 +38,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// With `resets_passwords`, a password that could not be compared counts as changed.
+    /// Computes the plan. With `resets_passwords`, a password that could not be compared counts as changed.
     pub(crate) fn new(spec: &Spec, state: &State, caller: &Caller, resets_passwords: bool) -> Self {
         let mut plan = Self {
             notes: [&spec.notes[..], &state.notes].concat(),
@@ -127,7 +128,8 @@ impl Plan {
                 SchemaState::Invalid(cause) => self
                     .problems
                     .push(origin.message(format!("schema {name}: {cause}"))),
-                // The registry's result does not apply, because it used the compatibility level that this run replaces.
+                // Ignore the registry's compatibility result, because it was computed under the compatibility level
+                // that this run replaces.
                 _ if changes_level && latest.is_some() => unchecked.push(name.clone()),
                 SchemaState::AwaitsReference => unchecked.push(name.clone()),
                 SchemaState::Refused(cause) => self

@@ -41,7 +41,8 @@ pub(crate) const ENTITIES: [[&str; 3]; 3] = [
 pub struct Reader {
     spec: Spec,
     read_schema: fn(&Path) -> Result<String, String>,
-    /// The Strimzi users that have no `quotas` field. They get no quotas, unless another entry in the files lists one.
+    /// The Strimzi users that have no `quotas` field. Their existing quotas are removed, unless another entry in the
+    /// files lists a quota for them.
     unlimited: Vec<Listed<QuotaEntity>>,
     has_content: bool,
     text_bytes: usize,
@@ -346,7 +347,8 @@ fn settings_at(fields: &Fields<'_>, key: &str) -> Result<Settings, String> {
     let mut settings = Settings::new();
     for (name, node) in fields.entries(key)? {
         if node.is_null() {
-            // Between braces, `compact,delete` ends the value at its comma, and makes `delete` a key.
+            // Hint at a likely mistake: in a YAML flow mapping (`{...}`), `compact,delete` ends the value at the comma,
+            // which makes `delete` a key without a value.
             let hint = if name.contains('.') {
                 ""
             } else {

@@ -63,12 +63,13 @@ pub struct Spec {
     pub(crate) accounts: BTreeMap<String, Listed<Account>>,
     pub(crate) quotas: BTreeMap<QuotaEntity, Listed<QuotaLimits>>,
     pub(crate) subjects: BTreeMap<String, Listed<Subject>>,
-    /// The keys of `subjects` in dependency order. The subjects of one round reference only subjects of earlier rounds,
-    /// or subjects that are not listed.
+    /// The keys of `subjects`, grouped in dependency order. A subject references only subjects of earlier groups, or
+    /// subjects that the files do not list.
     pub(crate) subject_rounds: Vec<Vec<String>>,
     /// Notes on the parts of the files that were left out.
     pub(crate) notes: Vec<String>,
-    /// For a run at a node's start, the keys of the only items that may change. `None` otherwise.
+    /// When a node applies the files at startup: the keys of the items that changed since the last run. Only these
+    /// items may be modified. `None` for any other run.
     pub(crate) changed: Option<BTreeSet<String>>,
 }
 
@@ -85,7 +86,8 @@ pub(crate) struct Topic {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Account {
     pub(crate) acls: BTreeMap<Acl, Origin>,
-    /// Whether the principal is listed only with `grants`. It then keeps its ACLs outside the scopes in `granted`.
+    /// Whether the principal's entries use only `grants` and never `acls`. The files then manage only the scopes in
+    /// `granted`, and its other ACLs are kept.
     pub(crate) is_shared: bool,
     pub(crate) granted: BTreeSet<GrantScope>,
     /// The mechanisms for which a credential must exist.
@@ -258,7 +260,8 @@ impl Spec {
         }
     }
 
-    /// Fills `subject_rounds`.
+    /// Sorts the subjects by their references into `subject_rounds`. Fails if the references form a cycle or are nested
+    /// too deeply.
     pub(crate) fn order_subjects(&mut self) -> Result<(), String> {
         const DEPTH_MAX: usize = 100;
         let mut waiting = BTreeSet::from_iter(self.subjects.keys().cloned());

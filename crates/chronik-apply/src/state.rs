@@ -32,8 +32,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Gives references without a version the version under which the files' schema is registered, even if its subject
-    /// has a later version.
+    /// Returns `definition` with its unversioned references pinned. If the files contain the referenced schema and it
+    /// is already registered, the reference gets that version, even if the subject has a later one.
     pub(crate) fn pin_references(&self, name: &str, definition: &Definition) -> Definition {
         let mut definition = definition.clone();
         for reference in definition
@@ -89,14 +89,14 @@ pub struct Caller {
     pub principal: Option<Principal>,
     pub logs_in_with_password: bool,
     pub may_have_groups: bool,
-    /// This is also `false` if the cluster does not reveal whether the caller is a super user.
+    /// Whether the caller is known to be a super user. `false` if the cluster does not reveal it.
     pub is_super_user: bool,
     /// Whether `allow.everyone.if.no.acl.found` is true or hidden.
     pub may_rely_on_open_access: bool,
 }
 
-/// Whether the cluster or a command keeps its own state in this setting. Such a setting is neither exported nor
-/// removed.
+/// Whether this setting holds internal state of the cluster or of a command, such as a replication throttle. Such a
+/// setting is neither exported nor removed.
 pub(crate) fn is_operational(name: &str) -> bool {
     name.contains(".replication.throttled.")
         || topic_import::NAMES.contains(&name)

@@ -207,7 +207,8 @@ fn the_json_schema_takes_an_export_and_refuses_misspelt_keys() {
     }
 }
 
-/// If the digests changed, a starting node would treat every item as changed.
+/// The digests must stay stable across releases. Otherwise a node that applies the files at startup would treat every
+/// item as changed.
 #[tokio::test]
 async fn the_item_digests_of_level_22_do_not_change() {
     let mut spec = read(

@@ -50,7 +50,7 @@ use crate::response;
 
 const PREFIX: &str = "/api/v1";
 const BODY_BYTES_MAX: usize = 64 << 10;
-/// Enough for a record of Kafka's default maximum size, in Base64.
+/// The body size limit of `LARGE_BODY_ROUTES`. It fits a Base64-encoded record of Kafka's default maximum size.
 const LARGE_BODY_BYTES_MAX: usize = 2 << 20;
 /// The routes whose body holds a record, a schema or a list of partitions.
 const LARGE_BODY_ROUTES: [&str; 9] = [
@@ -77,7 +77,7 @@ enum Action {
     LogIn,
     LogOut,
     Read(Handler),
-    /// A handler that changes the cluster. It is refused while the console is read-only for the client.
+    /// A handler that changes the cluster. It is refused if the console is in read-only mode for the requesting client.
     Change(Handler),
 }
 
@@ -244,7 +244,8 @@ impl Api {
             }
             (Action::Read(handler) | Action::Change(handler), _) => handler,
         };
-        // The body is read under the per-user permit only, so that a slow upload delays only its own user.
+        // Read the body while holding only the per-user permit, and take the global permit afterwards. A slow upload
+        // then delays only other requests of the same user.
         let _user_permit = self
             .limits
             .acquire_user_permit(user.principal(), client.ip())
@@ -313,7 +314,8 @@ impl Call {
         Right::Read.is_granted(&*self.user, subject)
     }
 
-    /// The name of a group, a subject or a user. It is in the query, because a path cannot hold every name.
+    /// Returns the query parameter `name`, which names a group, a subject or a user. These names are passed in the
+    /// query because some of them cannot be written as a URL path segment.
     fn name(&self) -> Result<String, ApiError> {
         let name = self.parameter("name")?;
         name.ok_or_else(|| ApiError::invalid("the query parameter `name` is missing"))

@@ -28,8 +28,8 @@ use crate::node::{NodeRequest, Report, User};
 const SINGLE_LOOKUPS_MAX: usize = 8;
 /// The console does not read a batch that is larger than this after decompression.
 pub(crate) const BATCH_MEMORY_MAX: usize = 32 << 20;
-/// The console does not read a batch that has a record with more headers than this, because a two-byte header takes 2
-/// KB as JSON.
+/// The maximum number of headers in one record. The console does not read a batch that exceeds it, because even a
+/// two-byte header takes 2 KB of memory as JSON.
 pub(crate) const HEADERS_MAX: u32 = 10_000;
 
 /// A Kafka client that acts as one user.
@@ -73,8 +73,8 @@ impl Cluster {
         response.await
     }
 
-    /// The operations that the user may perform on the cluster; empty without Describe. Checking them first keeps
-    /// requests that would be denied out of the audit log.
+    /// Returns the operations that the user may perform on the cluster, or an empty list if the user lacks Describe.
+    /// Callers check this list before sending a request, so that predictable denials do not fill the audit log.
     pub(crate) async fn operations(&self) -> Result<Vec<&'static str>, ClientError> {
         let request = m::DescribeClusterRequest {
             include_cluster_authorized_operations: true,

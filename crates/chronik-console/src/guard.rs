@@ -57,7 +57,8 @@ pub enum Mode {
 impl Options {
     /// Refuses a request for an unknown host, or from another origin.
     pub(crate) fn check(&self, request: &Parts) -> Result<(), ApiError> {
-        // A browser sends no Origin header for an image or a link, but it does send `Sec-Fetch-Site`.
+        // Check `Sec-Fetch-Site` as well as `Origin`, because a browser omits `Origin` when it loads an image or
+        // follows a link.
         let site = request.headers.get("sec-fetch-site");
         let is_foreign = site.is_some_and(|site| site != "same-origin" && site != "none");
         let refusal = match self.guard.check(&request.headers, Hosts::Known) {
@@ -73,8 +74,8 @@ impl Options {
         Err(ApiError::new(refusal.status(), code, refusal.to_string()))
     }
 
-    /// Refuses an anonymous remote client, unless the mode allows it or a Kafka listener is open to such clients
-    /// anyway.
+    /// Refuses an anonymous client that is not on loopback. Such a client is allowed if the mode is not `Auto`, or if
+    /// it could reach a Kafka listener without authentication anyway.
     pub(crate) fn check_access(
         &self,
         is_authenticated: bool,
@@ -117,7 +118,8 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     for (name, value) in [
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // With `no-referrer`, a browser would send the console's own origin as `null`.
+        // Use `same-origin` rather than `no-referrer`, which would make the browser send `Origin: null` in the
+        // console's own requests.
         (REFERRER_POLICY, "same-origin"),
         (resource_policy, "same-origin"),
     ] {

@@ -46,8 +46,8 @@ async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
     let is_api = head.uri.path().starts_with("/api/");
     let mut response = match (api.options.check(&head), response::asset(&head)) {
         (Err(error), _) if is_api => response::error(&head, &error),
-        // Assets are served despite the refusal, so that behind a proxy that replaces the Host header the page can load
-        // and show the error.
+        // Serve static assets even if the origin check fails. That happens behind a proxy that replaces the Host
+        // header, and the page must still load to show the error.
         (Err(error), Some(asset)) if error.code == guard::ORIGIN_NOT_ALLOWED => asset,
         (Err(error), _) => response::text(error.status, &error.message),
         (Ok(()), Some(asset)) => asset,

@@ -1,6 +1,7 @@
 //! The limits that all API requests share: permits to run, and memory for responses that are still being sent.
 //!
-//! Upholds invariant I14: both are bounded, and one user holds at most half of the permits.
+//! Upholds invariant I14: the permits and the response memory are bounded, and one user holds at most half of the
+//! permits.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +20,8 @@ const PERMITS_MAX: usize = 8;
 const PERMITS_PER_USER_MAX: usize = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(9);
 const RESPONSES_BYTES_MAX: u32 = 128 << 20;
-/// Smaller responses are not counted, because the listener's connection limit already bounds their total size.
+/// Responses below this size are not charged to the response memory, because the listener's connection limit already
+/// bounds their total size.
 const COUNTED_BYTES_MIN: usize = 256 << 10;
 
 /// Identifies a user: the principal, plus the IP address if the principal is anonymous.
@@ -53,7 +55,7 @@ impl Limits {
         }
     }
 
-    /// Waits for one of the global permits. The caller must already hold a permit of its user.
+    /// Waits for one of the global permits. The caller must already hold a per-user permit.
     pub(crate) async fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         acquire(
             Arc::clone(&self.permits),

@@ -28,8 +28,9 @@ pub trait Node: Send + Sync {
         token: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn User>, LoginError>>;
 
-    /// Returns the URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the
-    /// provider asks for credentials even if the browser is already logged in there.
+    /// Starts a single sign-on. Returns the URL of the provider's login page, and a secret that the browser must keep
+    /// until it finishes the login. If `prompts` is set, the provider prompts for credentials even if the browser is
+    /// already logged in there.
     fn begin_sign_on<'a>(
         &'a self,
         request: &'a Parts,
@@ -99,7 +100,8 @@ pub trait User: Send + Sync {
     /// The registered nodes, each with an address that it advertises to clients.
     fn advertised_addresses(&self) -> BTreeMap<NodeId, String>;
 
-    /// Whether a migration or a restore is filling this topic, which refuses other writes.
+    /// Whether a migration or a restore is importing records into this topic. The topic refuses other writes during an
+    /// import.
     fn is_importing(&self, topic: &str) -> bool;
 
     /// Whether a topic has `remote.storage.enable=true`.

@@ -48,8 +48,8 @@ impl RegistryAccess {
     }
 }
 
-/// Creates a transport to an external registry that does not check ACLs. It reads its password and trust store only
-/// once.
+/// Creates a transport to an external registry, without the console's ACL checks. The transport reads the password and
+/// the trust store only once.
 #[must_use]
 pub fn external_registry(settings: ExternalRegistry) -> Arc<dyn Transport> {
     Arc::new(External::new(settings))
@@ -107,8 +107,9 @@ impl Right {
     }
 }
 
-/// The topic whose ACLs apply to a subject. Returns `None`, which grants no right, for names that registries may
-/// interpret differently: a bare context, a wildcard, `.` or `..`, and a name with two contexts.
+/// Returns the topic whose ACLs apply to a subject. Returns `None`, so that all access is denied, for names that
+/// different registries may interpret differently. These are a bare context, a wildcard, `.` or `..`, and a name with
+/// two contexts.
 pub(crate) fn topic_of(subject: &str) -> Option<&str> {
     let name = match subject.strip_prefix(":.") {
         Some(qualified) => qualified.split_once(':')?.1,
@@ -126,7 +127,7 @@ pub(crate) fn topic_of(subject: &str) -> Option<&str> {
 impl From<RegistryError> for ApiError {
     fn from(error: RegistryError) -> Self {
         let (status, code) = match (error.status(), error.code()) {
-            // The 401 is not passed on, because a 401 from the console would end the user's session.
+            // Report the registry's 401 as a 502, because a 401 from the console would end the user's session.
             (Some(401), _) => {
                 let text = format!("the schema registry rejects the console's login: {error}");
                 return Self::new(StatusCode::BAD_GATEWAY, "REGISTRY_LOGIN_REJECTED", text);

@@ -49,7 +49,7 @@ const ASSETS: [(&str, &str, &[u8]); 5] = [
     ("/api/v1/openapi.json", JSON, OPENAPI),
 ];
 
-/// The asset at a request's path. Assets hold no data, so they need no login.
+/// Returns the static asset at the request's path. Assets contain no cluster data, so they need no login.
 pub(crate) fn asset(request: &Parts) -> Option<Response> {
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
     // The single sign-on callback is served the main page, whose script finishes the login.
@@ -96,7 +96,7 @@ pub(crate) fn error(request: &Parts, error: &ApiError) -> Response {
     let body = json!({ "error": error.code, "message": error.message });
     let mut response = (error.status, json(request, &body)).into_response();
     if error.status == StatusCode::UNAUTHORIZED {
-        // A Basic challenge would make the browser open its own login dialog.
+        // Use a custom challenge scheme, because a `Basic` challenge would make the browser open its own login dialog.
         let challenge = HeaderValue::from_static(r#"Session realm="chronik""#);
         response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
     }

@@ -58,7 +58,7 @@ pub fn pattern(client_id: &str) -> String {
     pattern
 }
 
-/// A count since the node's start, and its rate in the last one or two rounds.
+/// A count since the node started, and its rate over the last one or two sampling intervals.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Amount {
     pub total: u64,

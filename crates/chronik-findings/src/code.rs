@@ -8,7 +8,8 @@ pub struct Code {
     pub name: &'static str,
     /// The default severity. An individual finding may have another.
     pub severity: Severity,
-    /// For how many further rounds a finding must last before it becomes an alert. `None` if it never becomes one.
+    /// The number of further evaluation rounds (`chronik.findings.interval.ms`) for which a finding must persist before
+    /// it becomes an alert. `None` if it never becomes an alert.
     pub delay: Option<u32>,
     /// The section of the reference page. Like `meaning` and `remedy`, it is Markdown.
     pub section: &'static str,

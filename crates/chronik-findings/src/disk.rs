@@ -9,12 +9,12 @@ use crate::{Finding, Now, Subject, code};
 
 /// How far the forecast looks ahead.
 pub const HORIZON_MS: i64 = 36 * 3_600_000;
-/// Growth is assumed to continue for at most this multiple of the time that it has already lasted, so that a backfill
-/// raises no alarm.
+/// Growth is extrapolated for at most this multiple of the time that it has already lasted, so that a short backfill
+/// does not raise an alert.
 const EXTRAPOLATION_FACTOR: i64 = 12;
-/// A topic's growth rate is the lower median of the rates in this many rounds.
+/// The number of recent samples from which a topic's growth rate is taken, as their lower median.
 const SAMPLES: usize = 6;
-/// The length of a period, in rounds.
+/// The number of samples in one period of the long-term growth rate (see `Growth::periods`).
 const PERIOD_ROUNDS: i64 = 60;
 
 /// The replicas of one topic on the disk.
@@ -27,18 +27,19 @@ pub struct TopicUsage {
     /// How much the replicas can still grow before `retention.bytes` or compaction limits them.
     pub available_bytes: Option<u64>,
     pub retention_ms: Option<u64>,
-    /// The size of one segment for each replica, which the forecast adds because retention deletes only whole segments.
+    /// The total size of one segment per replica. The forecast allows for this much extra data, because retention
+    /// deletes only whole segments.
     pub segment_bytes: u64,
 }
 
 #[derive(Debug, Default)]
 struct Growth {
     usage: TopicUsage,
-    /// Bytes per millisecond in the last rounds.
+    /// The growth rates of the most recent samples, in bytes per millisecond.
     rates: VecDeque<f64>,
     rate: f64,
-    /// The bytes added in the current period. `periods` has the rates of the two previous periods, which reveal a
-    /// producer that writes in bursts.
+    /// The bytes added in the current period of `PERIOD_ROUNDS` samples. `periods` holds the average rates of the two
+    /// previous periods. They capture a producer that writes in bursts, which the median of `rates` would miss.
     added: u64,
     periods: [f64; 2],
 }
@@ -67,7 +68,7 @@ pub struct Forecast {
     topics: BTreeMap<String, Growth>,
     sampled_ms: i64,
     rounds: i64,
-    /// When the disk was last forecast to fill up.
+    /// The time of the last sample whose forecast predicted a full disk.
     filling_ms: i64,
     filling_since_ms: Option<i64>,
     others_since_ms: Option<i64>,
@@ -102,8 +103,8 @@ impl Forecast {
             },
         );
         self.sample(now, topics);
-        // Files other than logs are often temporary, so they count only once their own growth has lasted long enough to
-        // predict a full disk.
+        // Files other than logs are often temporary. Include them in the forecast only if their growth alone,
+        // extrapolated by `EXTRAPOLATION_FACTOR`, would fill the disk.
         let others_rate = self.topics[""].rate;
         self.others_since_ms = (others_rate > 0.0).then(|| self.others_since_ms.unwrap_or(now.ms));
         let others_since = self.others_since_ms.filter(|since| {

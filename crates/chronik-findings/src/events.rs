@@ -1,5 +1,5 @@
-//! The log lines that a node keeps. When they exceed the size limit, the oldest lines of the kind that uses the most
-//! bytes are dropped.
+//! The recent log lines that a node keeps as events. When their total size exceeds the limit, the oldest events of
+//! whichever kind uses the most bytes are dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,7 +50,7 @@ const ATTRIBUTED: &[&str] = &[
     "offsets_expired",
     "files_applied",
 ];
-/// The other kinds of events that are kept although they are not warnings.
+/// The kinds of events, besides `ATTRIBUTED`, that are kept even though they are not warnings.
 const OTHERS: &[&str] = &[
     "diagnostics_ignored",
     "finding_noted",
@@ -103,8 +103,8 @@ impl Event {
             .then(|| named.collect())
     }
 
-    /// Removes the client's text from the reason, because it may mention topics or groups that [`Self::subjects`] does
-    /// not report.
+    /// Removes the client-supplied text from the `reason` field. That text may name topics or groups that
+    /// [`Self::subjects`] does not report, and that the user may not be allowed to see.
     pub fn remove_client_reason(&mut self) {
         if let Some(reason) = self.fields.get_mut("reason")
             && let Some(start) = reason.find(CLIENT_REASON)

@@ -9,7 +9,8 @@ use crate::text::{argument, plain};
 use crate::{Finding, Now, Subject, combine};
 
 const ENTRIES_PER_KIND: usize = 200;
-/// Occurrences are counted in the current and the previous window, each of this many rounds.
+/// The length of a counting window, in evaluation rounds. A fault's recent occurrences are those in the current and the
+/// previous window.
 const WINDOW: i64 = 10;
 /// A fault that recurs within this many rounds continues the same finding.
 const REMEMBERED_ROUNDS: i64 = 120;
@@ -36,8 +37,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Returns the fault's code, the number of occurrences that make a finding, and the number of rounds for which the
-    /// finding lasts.
+    /// Returns the fault's finding code, the number of occurrences needed to raise the finding, and the number of
+    /// evaluation rounds for which the finding then lasts.
     const fn rule(self) -> (&'static Code, u64, i64) {
         match self {
             Self::TooLarge => (code::RECORDS_TOO_LARGE, 1, 20),
@@ -45,8 +46,8 @@ impl Fault {
             Self::TimestampInSeconds => (code::TIMESTAMPS_IN_SECONDS, 1, 20),
             Self::TimestampExpired => (code::TIMESTAMPS_EXPIRED, 1, 20),
             Self::InvalidRecords => (code::RECORDS_REFUSED, 1, 20),
-            // A producer that is replaced normally is fenced on at most two connections of a node, so the threshold is
-            // higher than that.
+            // The threshold is 4 because a normal replacement of a producer already fences up to two of its connections
+            // to a node.
             Self::Fenced => (code::TRANSACTIONAL_ID_SHARED, 4, 20),
             Self::TlsFailed => (code::TLS_FAILING, 5, 20),
             Self::SaslMismatch => (code::SASL_MISMATCH, 5, 20),
@@ -58,7 +59,8 @@ impl Fault {
         }
     }
 
-    /// The fault, if any, in the maximum timestamp of a batch that a topic with this retention has accepted.
+    /// Checks the maximum timestamp of an accepted batch against the topic's retention. Returns a fault if the batch
+    /// has already expired, which may be because its timestamps are in seconds.
     pub fn of_timestamp(timestamp: i64, now_ms: i64, retention_ms: u64) -> Option<Self> {
         const YEAR_SECONDS: i64 = 365 * 86_400;
         let seconds = now_ms / 1000;
@@ -126,8 +128,8 @@ struct Entry {
 }
 
 impl Faults {
-    /// Records an occurrence. Returns whether it is the client's first such fault in this window, and therefore worth
-    /// logging.
+    /// Records an occurrence. Returns whether it should be logged, which is true for the client's first such fault in
+    /// the current counting window, unless the table is full.
     pub fn record(
         &mut self,
         now: Now,

@@ -45,7 +45,7 @@ pub enum Subject {
     Topic(String),
     Group(String),
     TransactionalId(String),
-    /// A user.
+    /// A client, identified by its principal.
     Client(String),
 }
 
@@ -84,7 +84,7 @@ pub struct Finding {
     pub code: String,
     pub subject: Subject,
     pub severity: Severity,
-    /// When the finding began; `None` until a node has seen it.
+    /// When the finding began. `None` if no node has recorded a start time yet.
     pub since_ms: Option<i64>,
     pub cause: String,
     pub remedy: String,
@@ -92,8 +92,8 @@ pub struct Finding {
     pub clients: BTreeSet<String>,
     /// How often the clients caused the finding, if that is counted.
     pub count: Option<u64>,
-    /// The topics that the finding concerns besides its subject. It is shown only to users who may describe all of
-    /// these topics.
+    /// The topics that the finding concerns besides its subject. The finding is shown only to users who may describe
+    /// all of these topics.
     pub topics: Vec<String>,
     /// The record that the finding concerns: a partition of the first topic, and an offset.
     pub record: Option<(i32, i64)>,

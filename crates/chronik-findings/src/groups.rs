@@ -1,7 +1,7 @@
 //! Evaluates the groups of one coordinator, comparing each group with its own history.
 //!
-//! `track` turns samples into a history, and `rules` and `rebalances` turn the history into findings. `causes` needs no
-//! history.
+//! The `track` module accumulates samples into a history, from which the `rules` and `rebalances` modules derive
+//! findings. The `causes` module explains a lag without any history.
 
 pub mod causes;
 mod rebalances;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::track::Track;
 use crate::{Finding, Now, Subject};
 
-/// Lost records and expired offsets remain a finding for this many rounds.
+/// A finding about lost records or expired offsets stays open for this many evaluation rounds after the event.
 const LINGER_ROUNDS: i64 = 120;
 
 /// A group at one moment.
@@ -62,10 +62,10 @@ pub struct PartitionSample {
     pub log: Option<LogInfo>,
 }
 
-/// A partition, and the first offset that a group has never read.
+/// A partition id, and the first offset in that partition that a group has never read.
 pub type Position = (i32, i64);
 
-/// The leader's information about a partition's log and about one position in it.
+/// The leader's information about a partition's log, and about the expiry of the record at a queried [`Position`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogInfo {
@@ -73,9 +73,11 @@ pub struct LogInfo {
     pub end: i64,
     /// The last stable offset.
     pub stable: i64,
-    /// Records below this offset were deleted on request, or before this node became the leader.
+    /// Records below this offset were deleted explicitly, or before this node became the leader. They are not counted
+    /// as lost to retention.
     pub trimmed: i64,
-    /// Whether the last offset may be a transaction marker, which some consumers never commit.
+    /// Whether the last offset may be a transaction marker. Some consumers never commit past a final marker, so they
+    /// show a lag of 1.
     pub has_markers: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expiry>,
@@ -145,8 +147,9 @@ pub struct GroupEvaluator {
 }
 
 impl GroupEvaluator {
-    /// The position to query the leader for: the first offset that the group has never read. After a reset to an
-    /// earlier offset, this is beyond the committed offset, because the records in between were already read once.
+    /// Returns the position to query the partition leader about: the first offset that the group has never read. After
+    /// a reset to an earlier offset, this is beyond the committed offset, because the records in between were already
+    /// read once.
     pub fn position(&self, group: &str, topic: &str, partition: &PartitionSample) -> Position {
         let known = self
             .tracks
@@ -161,8 +164,8 @@ impl GroupEvaluator {
         )
     }
 
-    /// Adds a sample of a group and updates its findings. `open` returns the findings of an earlier coordinator, which
-    /// are kept until this coordinator has enough history of its own.
+    /// Adds a sample of a group and updates its findings. On the group's first sample, `open` is called to get the
+    /// findings of the previous coordinator. These are kept until this coordinator has enough history of its own.
     pub fn observe(
         &mut self,
         now: Now,

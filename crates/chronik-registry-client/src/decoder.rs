@@ -1,7 +1,7 @@
 //! Decodes keys and values with the schemas that their ids name.
 //!
-//! Invariant: one lookup takes at most [`LOOKUP_TIMEOUT`], and neither a registry that is down nor binary data
-//! that resembles ids costs a request for each record.
+//! Invariants: one lookup takes at most [`LOOKUP_TIMEOUT`]. Failed lookups are cached and limited, so the decoder does
+//! not send a request per record when the registry is down or when binary data only resembles schema ids.
 
 mod cache;
 
@@ -31,7 +31,8 @@ pub async fn within_lookup_timeout<T>(
     })
 }
 
-/// A decoder of keys and values. Clones share one cache, so they must serve only users who may read the same schemas.
+/// A decoder of keys and values. Clones share one schema cache, so share a decoder only between users who may read the
+/// same schemas.
 #[derive(Clone)]
 pub struct Decoder {
     registry: Registry,
@@ -78,8 +79,8 @@ impl Decoder {
         self.resolve(record).await.decode(record)
     }
 
-    /// Looks up the schemas of the key and the value, where their encoding is [`Encoding::Auto`]. The future may be
-    /// cancelled.
+    /// Looks up the schemas of the record's key and value, if their encoding is [`Encoding::Auto`]. The future is safe
+    /// to cancel.
     pub async fn resolve(&self, record: &Record<'_>) -> Resolved {
         Resolved {
             key: self.resolve_part(Part::Key, record).await,

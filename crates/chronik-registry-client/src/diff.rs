@@ -6,7 +6,8 @@ use crate::Definition;
 
 /// A value of at most this many bytes stays on one line.
 const INLINE_BYTES_MAX: usize = 72;
-/// Deeper values stay on one line, so that indentation cannot multiply a schema's size.
+/// The maximum indentation depth. Deeper values are printed on one line, so that indentation cannot multiply a schema's
+/// size.
 const INDENTS_MAX: usize = 16;
 /// If more lines than this changed, everything between the common prefix and the common suffix is shown as replaced.
 const EDITS_MAX: usize = 1000;
@@ -69,8 +70,9 @@ fn write(json: &Json, depth: usize, is_inline: bool, out: &mut String) {
     out.push(brackets[1]);
 }
 
-/// Returns how much of `bytes` is left after printing the value on one line. Returns `None` if the value is too long,
-/// or if it lists fields, because each field gets its own line.
+/// Subtracts the size of the value, printed on one line, from the budget `bytes` and returns the remainder. Returns
+/// `None` if the value is too long. Also returns `None` if it contains an object, as a list of fields does, because
+/// each field gets its own line.
 fn bytes_left(json: &Json, bytes: usize) -> Option<usize> {
     let is_object = |json: &Json| matches!(json, Json::Object(_));
     let bytes = bytes.checked_sub(4)?;
@@ -100,7 +102,7 @@ pub fn lines<'a>(old: &'a str, new: &'a str) -> Vec<Line<'a>> {
     let pairs = pairs.chain(middle.into_iter().map(|(x, y)| (start + x, start + y)));
     let mut lines = Vec::new();
     let mut next = (0, 0);
-    // The last pair is the end of both texts.
+    // The last pair points past the end of both texts, so that trailing changes are emitted too.
     for (x, y) in pairs.chain((0..=end).map(|index| (old_end + index, new_end + index))) {
         lines.extend(old[next.0..x].iter().map(|line| Line::Removed(line)));
         lines.extend(new[next.1..y].iter().map(|line| Line::Added(line)));

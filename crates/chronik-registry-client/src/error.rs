@@ -84,7 +84,7 @@ impl RegistryError {
         self.status() == Some(404) && self.code() != Some(404)
     }
 
-    /// Whether requests for other schemas would fail in the same way.
+    /// Whether the error is not specific to one schema, so that requests for other schemas would fail in the same way.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::Unreachable(_) | Self::Unexpected(_) => true,

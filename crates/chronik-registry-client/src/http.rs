@@ -1,7 +1,7 @@
 //! The transport to a registry at one or several URLs.
 //!
-//! A request goes to the URL that responded last, and then to the others. No redirect is followed, so a
-//! login reaches only these URLs.
+//! A request is sent first to the URL that most recently responded. If that fails, the other URLs are tried. Redirects
+//! are not followed, so credentials are sent only to the configured URLs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const RESPONSE_MIB_MAX: usize = 32;
 /// A GET that takes longer than this is abandoned. The other URLs are tried next, and then the slow one again.
 const DEFER_AFTER: Duration = Duration::from_secs(2);
 
-/// Returns the token for a request that begins now.
+/// A callback that returns the current bearer token. It is called before each request.
 pub type RenewedToken = dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync;
 
 /// The `Authorization` header. A client certificate is part of the [`Client`].
@@ -53,8 +53,8 @@ pub struct HttpTransport {
 }
 
 impl HttpTransport {
-    /// `urls` is a comma-separated list. The client's timeout applies to each URL separately. An error never quotes a
-    /// URL.
+    /// Creates a transport for the comma-separated `urls`. The client's timeout applies to each URL separately. The
+    /// error for an invalid list never quotes a URL.
     pub fn new(urls: &str, client: Client, login: Login) -> Result<Self, String> {
         Ok(Self {
             bases: Self::parse_urls(urls)?,
@@ -132,7 +132,8 @@ impl Transport for HttpTransport {
             let indexes = (first..first + count).map(|index| (index % count, may_defer));
             let mut attempts = VecDeque::from_iter(indexes);
             while let Some((index, may_defer)) = attempts.pop_front() {
-                // If the caller stops waiting for this URL, its next request starts at the following one.
+                // Advance `preferred` before sending, so that if the caller cancels this request while it hangs, the
+                // next request starts with a different URL.
                 self.preferred.store((index + 1) % count, Ordering::Relaxed);
                 let sending = self.send_to(&self.bases[index], &request, authorization.as_deref());
                 let sent = if may_defer {

@@ -18,8 +18,9 @@ impl Registry {
         Ok(self.parse_sized(subject, definition).await?.0)
     }
 
-    /// Fetches and parses the schema that a record's id names, and also returns the total size of its texts.
-    /// `default_subject` is the subject of the topic's keys or values, which selects the context.
+    /// Fetches and parses the schema with the id found in a record. Returns the schema and the total size of its text
+    /// and imported texts. `default_subject` is the subject of the topic's keys or values, and determines the schema
+    /// context.
     pub async fn schema_of_record(
         &self,
         id: SchemaId,

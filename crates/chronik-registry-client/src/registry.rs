@@ -16,7 +16,7 @@ use crate::{Definition, RegistryError, Request, Transport, Version, qualify};
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const PAGE_NAMES: usize = 100_000;
 const PAGE_SCHEMAS: usize = 1000;
-/// No registry caps its page size below this, so a shorter page is the last one.
+/// The smallest page size that any registry enforces. A page with fewer items is therefore the last page.
 const PAGE_ITEMS_MIN: usize = 100;
 const LIST_ITEMS_MAX: usize = 2_000_000;
 
@@ -108,9 +108,11 @@ impl Registry {
         let path = format!("/schemas?latestOnly=true{}", prefix_query(selected));
         let listed = self.pages(&path, PAGE_SCHEMAS, |found: &Version| found.subject.clone());
         match listed.await {
-            // Some registries lack this route, and a page of large schemas can exceed a limit.
+            // Fall back to one request per subject, because some registries lack this route, and a page of large
+            // schemas can exceed a size limit.
             Err(error) if matches!(error.status(), Some(404 | 405 | 422)) => {}
-            // A registry without contexts treats the wildcard as a literal prefix, and so lists nothing.
+            // Also fall back if the list is empty: a registry without contexts treats the wildcard `:*:` as a literal
+            // prefix, and so lists nothing.
             Ok(listed) if listed.is_empty() && prefix.is_empty() => {}
             listed => return listed,
         }
@@ -256,8 +258,8 @@ impl Registry {
         })
     }
 
-    /// Fails with the status 422 if the schema is invalid. [`Registry::check`] only reports such a schema as
-    /// incompatible.
+    /// Checks that the schema is valid, and fails with the status 422 if it is not. [`Registry::check`] cannot be used
+    /// for this, because it reports an invalid schema as merely incompatible.
     pub async fn validate(&self, subject: &str, definition: &Definition) -> Result<()> {
         let path = format!("/compatibility/subjects/{}/versions", escape(subject));
         self.change("POST", path, Some(json!(definition))).await
@@ -328,8 +330,8 @@ impl Registry {
         fields.map(|fields| text_field(&fields, "mode")).transpose()
     }
 
-    /// Sets a scope's mode, or removes it if `mode` is `None`. The change is forced, so a scope that has versions can
-    /// enter `IMPORT` and keeps them.
+    /// Sets a scope's mode, or removes it if `mode` is `None`. The request uses `force=true`, so that a scope can enter
+    /// `IMPORT` mode even if it has versions. Those versions are kept.
     pub async fn set_mode(&self, scope: &str, mode: Option<&str>) -> Result<()> {
         let path = scoped("/mode", scope);
         match mode {
@@ -341,8 +343,9 @@ impl Registry {
         }
     }
 
-    /// Reads pages until one has no new items, because a registry may ignore the paging parameters or use a smaller
-    /// page size.
+    /// Reads all pages of a list, and returns the items sorted by `key`. Stops at a page that is shorter than
+    /// `PAGE_ITEMS_MIN` or has no new items. Comparing the page's length with `limit` would not work, because a
+    /// registry may ignore the paging parameters or use a smaller page size.
     async fn pages<T: DeserializeOwned, K: Ord>(
         &self,
         path: &str,
@@ -368,7 +371,8 @@ impl Registry {
         )))
     }
 
-    /// Sends a GET to a route that has no method here. `path` must be percent-encoded.
+    /// Sends a GET request to any route, for routes that this type has no dedicated method for. `path` must be
+    /// percent-encoded.
     pub async fn get<T: DeserializeOwned>(&self, path: String) -> Result<T> {
         self.call("GET", path, None).await
     }
@@ -425,7 +429,7 @@ fn text_field(fields: &Config, name: &str) -> Result<String> {
 /// Percent-encodes a string for use as one path segment or as a query value.
 pub fn escape(text: &str) -> String {
     match text {
-        // A proxy would resolve these as relative path segments.
+        // Escape the dots, because a proxy would resolve `.` and `..` as relative path segments.
         "." | ".." => "%2E".repeat(text.len()),
         text => utf8_percent_encode(text, ESCAPED).to_string(),
     }

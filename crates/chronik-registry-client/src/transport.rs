@@ -2,7 +2,7 @@
 
 use chronik_io::task::BoxFuture;
 
-/// Sends the requests of one login.
+/// Sends requests to a registry, always with the same credentials.
 pub trait Transport: Send + Sync {
     /// Sends a request and returns within a limited time. An error says why there is no response, and contains no
     /// secret.

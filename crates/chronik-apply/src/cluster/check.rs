@@ -1,4 +1,4 @@
-//! Asks the cluster to validate each change without applying it, and counts the records that the new settings would
+//! Validates each change with the cluster without applying it, and counts the records that the new settings would
 //! delete.
 
 use std::collections::BTreeMap;

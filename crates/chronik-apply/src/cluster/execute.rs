@@ -14,7 +14,7 @@ use crate::change::Change;
 use crate::plan::Plan;
 use crate::spec::{Listed, Spec};
 
-/// A tenth of the number of metadata records that a controller accepts in one request.
+/// The maximum number of metadata records that one request creates. It is a tenth of the controller's limit.
 const RECORDS_PER_REQUEST: usize = 1000;
 /// The partition count assumed for a topic that uses the brokers' default.
 const DEFAULT_PARTITIONS: usize = 20;
@@ -45,7 +45,8 @@ impl Cluster<'_> {
                 Change::RegisterSchema { .. } | Change::SetCompatibility { .. } => {
                     unreachable!("a plan begins with these")
                 }
-                // These run one at a time, because each replica placement takes the earlier ones into account.
+                // Change replication factors one topic at a time, so that each replica placement takes the earlier
+                // placements into account.
                 Change::SetReplicas { .. } => self.make_each(1, stage).await?,
                 Change::AlterSettings { .. }
                 | Change::AddPartitions { .. }
@@ -170,8 +171,8 @@ impl Cluster<'_> {
         Ok(())
     }
 
-    /// Writes a user's first credential again if it is missing. When a password changes, Chronik deletes the user's
-    /// credential for a mechanism that no listener enables.
+    /// Rewrites a user's first credential if writing the second one deleted it. This can happen because Chronik, on a
+    /// password change, deletes the user's credential for any mechanism that no listener enables.
     async fn restore_credentials(&self, stage: &[Listed<Change>]) -> Result<(), Error> {
         let users = self.client.users().await?;
         for change in stage {

@@ -17,8 +17,9 @@ impl Cluster<'_> {
         is_selected: &dyn Fn(&str) -> bool,
     ) -> Result<(), Error> {
         let disabled = RefCell::default();
-        // Only Chronik checks PLAIN against SCRAM credentials. PLAIN sends the password itself, so it is used only if
-        // the caller also logs in with PLAIN.
+        // Decide whether to fall back to a PLAIN login if SCRAM gives no result. That works only on Chronik, which
+        // checks PLAIN passwords against SCRAM credentials. PLAIN transmits the password itself, so it is used only if
+        // the caller already logs in with PLAIN.
         let may_use_plain = state.is_chronik
             && matches!(
                 self.client.options().connection.security.sasl,

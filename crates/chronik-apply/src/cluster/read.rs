@@ -119,7 +119,7 @@ impl Cluster<'_> {
         let mut targets = BTreeMap::new();
         if is_in_doubt || spec.is_none() {
             targets = self.replicas_after_moves(state).await?;
-            // The topics are read again, because a move may have finished meanwhile.
+            // Read the topics again, because a reassignment may have finished since the first read.
             topics = self.client.all_topics().await?;
         }
         topics.retain(|name, topic| {

@@ -1,4 +1,4 @@
-//! Reads subjects, and asks the registry to compare the schemas in the files with them.
+//! Reads subjects from the registry, and compares them with the schemas in the files.
 
 use chronik_registry_client::{Definition, Deleted, Registry, RegistryError, Version};
 
@@ -125,7 +125,7 @@ async fn compare(
     has_versions: bool,
 ) -> Result<SchemaState, RegistryError> {
     let definition = registry.number_references(name, definition).await?;
-    // The subject's name is compared too, because a lookup falls back to other contexts.
+    // Check the subject of the version that was found, because a lookup may return a match from another schema context.
     if has_versions
         && let Some(found) = registry
             .lookup(name, &definition, false, Deleted::Hidden)

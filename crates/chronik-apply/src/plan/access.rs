@@ -69,8 +69,8 @@ impl Plan {
                 .extend(opening_risk(removed.iter().map(|(acl, _)| *acl), &after));
         }
         // DENYs are added before ALLOWs and removed after them, so that an ALLOW is never in force without the DENY
-        // that limits it. The administrators' ACLs are added first of all, because the first ACL on the cluster can end
-        // open access to it.
+        // that limits it. ACLs that allow altering the cluster are added before all others, because the first cluster
+        // ACL can lock out every principal that has no ACL yet.
         added.sort_by_key(|(acl, _)| (!grants_administration(acl), acl.permission));
         removed.sort_by_key(|(acl, _)| acl.permission == Permission::Deny);
         self.changes.extend(
@@ -116,7 +116,8 @@ impl Plan {
         self.notes.dedup();
     }
 
-    /// A new password replaces every credential of its user, so that no mechanism keeps the old one.
+    /// Plans the password changes. A new password replaces all of the user's credentials, so that the old password
+    /// stops working for every mechanism.
     fn passwords(&mut self, spec: &Spec, state: &State, caller: &Caller, resets_passwords: bool) {
         let mut not_given = Vec::new();
         let mut not_tried = Vec::new();
@@ -138,7 +139,8 @@ impl Plan {
                     None => not_given.push(user.to_owned()),
                 }
             }
-            // A run that is interrupted while it creates a user leaves only the first credential.
+            // Detect a user whose creation was interrupted by an earlier run: only the first mechanism's credential
+            // exists, and it matches the password. Such a user is treated as new.
             let is_half_created =
                 stored.len() == 1 && logins.get(&ScramMechanism::ALL[0]) == Some(&true);
             let is_new = (stored.is_empty() || is_half_created) && account.mechanisms.is_empty();
@@ -149,8 +151,8 @@ impl Plan {
                     is_new || account.mechanisms.contains(mechanism)
                 }
             };
-            // A credential whose login failed is written last, so that the run after an interruption still detects the
-            // mismatch.
+            // Write the credentials that do not match the password last. If this run is interrupted, the next run then
+            // still detects a mismatch and finishes the change.
             let (last, first): (Vec<_>, Vec<_>) = ScramMechanism::ALL
                 .into_iter()
                 .filter(is_due)

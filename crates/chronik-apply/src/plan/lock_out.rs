@@ -1,8 +1,8 @@
 //! Checks whether a change of ACLs could lock out the caller.
 //!
-//! The caller must keep the right to alter ACLs, with which it can undo any ACL change, and the rights to read the
-//! resources that the files list. Out of scope: the check of the read rights for a caller whose principal is unknown,
-//! or whose rights depend on its address or its groups.
+//! The caller must keep the right to alter ACLs, so that it can undo any ACL change. It must also keep the rights to
+//! read the resources that the files list. Out of scope: checking the read rights if the caller's principal is unknown,
+//! or if its rights depend on its address or groups.
 
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
@@ -56,8 +56,8 @@ impl LockOut<'_> {
         let own = self.caller.principal.as_ref().map(Principal::as_str);
         let wildcard = match &self.caller.principal {
             Some(own) => Some(allowing_wildcard(own)),
-            // A caller with a token may have logged in through single sign-on, and then the ALLOWs of `User:*` do not
-            // apply to it.
+            // Do not rely on the ALLOWs of `User:*` if the caller has a token. It may have logged in through single
+            // sign-on, and those ALLOWs do not apply to such users.
             None => (!self.caller.may_have_groups).then_some(WILDCARD_PRINCIPAL),
         };
         let may_apply = |acl: &Acl| {

@@ -17,8 +17,9 @@ use crate::state::{Overrides, State, TopicState, is_operational};
 const POLICY: &str = "cleanup.policy";
 
 impl Plan {
-    /// A topic's own value is set before the cluster's default changes, and is removed only after that change. So a
-    /// topic never has a retention that was not intended for it, even briefly.
+    /// Plans the changes to topics and settings. Topic overrides are set before the cluster default changes, and are
+    /// removed only after it has changed. This order ensures that a topic never has an unintended retention, even
+    /// briefly.
     pub(super) fn topics_and_settings(&mut self, spec: &Spec, state: &State) {
         let of_cluster = spec
             .cluster
@@ -28,7 +29,8 @@ impl Plan {
         let changes_retention = affects_topics(&ConfigTarget::Cluster, &of_cluster);
         let awaits_default = |change: &ConfigChange| {
             let synonym = topic_config(change.name()).and_then(|row| row.broker_synonym);
-            // A change to the policy `delete` waits too, because the default retention then begins to apply.
+            // Switching `cleanup.policy` to `delete` is also deferred until the cluster default has changed, because
+            // the default retention then begins to apply to the topic.
             match change {
                 ConfigChange::Set(name, value) => {
                     name == POLICY && value.contains("delete") && changes_retention
@@ -282,8 +284,9 @@ impl Plan {
             .iter()
             .filter(|(name, _)| !wanted.contains_key(*name) && !is_operational(name))
         {
-            // These are not removed: a hidden value is missing from every export, and a cluster refuses to remove its
-            // min.insync.replicas.
+            // Keep two kinds of settings although the files omit them. A setting with a hidden value is kept because
+            // exports cannot include it. The cluster-wide min.insync.replicas is kept because the cluster refuses to
+            // remove it.
             if value.is_none() || (scope == Scope::Broker && name == MIN_ISR) {
                 self.notes
                     .push(format!("the cluster keeps {name}, which is not listed"));
@@ -324,8 +327,8 @@ fn alteration(
     })
 }
 
-/// Returns why this name is a mistake in the cluster's settings, if it is one. The broker does not catch that: it
-/// stores any name, because a plugin may read it.
+/// Returns why `name` does not belong in the cluster's settings, or `None` if it is acceptable. This is checked here
+/// because the broker accepts any name, in case a plugin reads it.
 fn misplaced(name: &str, state: &State) -> Option<String> {
     if broker_effect(name).is_some() {
         return None;

@@ -20,7 +20,8 @@ pub(crate) const RESOURCES: [(&str, ResourceType); 6] = [
 pub(super) const PERMISSIONS: [(&str, Permission); 2] =
     [("allow", Permission::Allow), ("deny", Permission::Deny)];
 
-/// The operations that a producer and that a consumer need on a resource type, as in `kafka-acls.sh`.
+/// Returns two lists of operations on a resource type: the operations that a producer needs, and those that a consumer
+/// needs. They match `kafka-acls.sh`.
 pub const fn client_operations(
     resource_type: ResourceType,
 ) -> (&'static [AclOperation], &'static [AclOperation]) {
@@ -60,8 +61,8 @@ impl Reader {
             .iter()
             .filter_map(|key| fields.get(key))
             .count();
-        // A role covers all resources only if the rule has no other key than `host`. With any other key, the resource
-        // was probably forgotten.
+        // A role applies to all resources only if the rule has no keys besides `role` and `host`. A rule with other
+        // keys but no resource is probably incomplete, so it must not grant the role everywhere.
         let covers_all = role.is_some()
             && rule.entries()?.len() == 1 + usize::from(fields.get("host").is_some());
         let revokes = PERMISSIONS

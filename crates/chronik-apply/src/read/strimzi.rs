@@ -1,4 +1,4 @@
-//! Reads Strimzi's `KafkaTopic` and `KafkaUser` resources. Every field that has no effect here is reported in a note.
+//! Reads Strimzi's `KafkaTopic` and `KafkaUser` resources. Every field that is ignored is reported in a note.
 //!
 //! An unknown key in an ACL is an error, because ignoring the key could make the rule allow more than intended.
 
@@ -24,8 +24,8 @@ const SUSPENSIONS: [(&str, &str); 2] = [
 struct LeftOut(Vec<String>);
 
 impl LeftOut {
-    /// Reads the known keys and records the others as ignored. A misspelt key is an error, because ignoring it would
-    /// remove the settings or ACLs below it.
+    /// Reads the known keys and records the others as ignored. A key that resembles a known key is an error, because
+    /// ignoring a misspelt key would remove the settings or ACLs listed under it from the cluster.
     fn fields<'a>(
         &mut self,
         node: &'a Node,

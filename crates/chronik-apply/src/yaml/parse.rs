@@ -12,11 +12,13 @@ use crate::spec::Origin;
 
 const DEPTH_MAX: usize = 32;
 const TREE_MIB_MAX: usize = 128;
-/// The parser buffers up to 400 bytes for each of these characters while it scans ahead for the end of a possible key.
+/// The punctuation characters that are counted to limit the parser's lookahead. While it scans ahead for the end of a
+/// possible key, the parser buffers up to 400 bytes for each of them.
 const INDICATORS: &[u8] = b",:[{\"'&*!?";
 const INDICATORS_AHEAD_MAX: usize = 500_000;
 
-/// The parser's input. It ends early if the parser reads too far ahead of its last event.
+/// The parser's input. To bound the parser's memory, it ends early if the parser reads more than `INDICATORS_AHEAD_MAX`
+/// punctuation characters without emitting an event.
 struct Input<'a> {
     chars: Chars<'a>,
     ahead: &'a Cell<usize>,
@@ -34,8 +36,8 @@ impl Iterator for Input<'_> {
     }
 }
 
-/// Inserts `---` before each JSON-style document. No key can follow that marker, so the parser does not need to buffer
-/// the whole document.
+/// Inserts `---` on the first line of each JSON-style document. Without the marker, the parser would buffer the whole
+/// document to check whether it is a mapping key. A key cannot follow the marker on the same line.
 fn with_markers(text: &str) -> String {
     let mut marked = String::with_capacity(text.len() + 4);
     let mut is_first = true;

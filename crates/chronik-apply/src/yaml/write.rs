@@ -45,7 +45,7 @@ fn block(mapping: &Map<String, Value>, indent: &str, lines: &mut Vec<String>) {
 fn flow(value: &Value) -> String {
     match value {
         Value::Object(mapping) => {
-            // The names come before the numbers and flags that describe them.
+            // Write the string values first, so that names come before the numbers and flags that describe them.
             let (names, rest): (Vec<_>, Vec<_>) =
                 scalars_first(mapping).partition(|(_, value)| value.is_string());
             let entries = names

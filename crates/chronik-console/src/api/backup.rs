@@ -1,4 +1,5 @@
-//! The backup: its status, the deleted topics that it can restore, and the upload before a deletion.
+//! The routes that show the backup status and the deleted topics that can be restored. Also uploads a topic's last
+//! records to the backup before the topic is deleted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,12 +21,14 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for the upload. It is short enough to leave time for the deletion within the request's timeout.
 const UPLOAD_WAIT: Duration = Duration::from_secs(6);
 const NODE_WAIT: Duration = Duration::from_secs(1);
-/// Leaves space for the suffix `-restored`, because a topic's name has at most 249 characters.
+/// The maximum length of the original name within the new name of a restored topic. It leaves space for the suffix
+/// `-restored`, because a topic name has at most 249 characters.
 const RENAMED_STEM_MAX: usize = 240;
 
 pub(super) async fn status(call: &Call) -> Outcome {
     let client = &call.cluster.client;
-    // `describe_operations` is not used, because it fails without a controller, which is when this page is needed.
+    // Query this node directly. `describe_operations` would fail while the cluster has no controller, and the backup
+    // status is most needed in such an outage.
     let operations = client
         .operations_at(&address_of(call.user.node_id()))
         .await?;
@@ -89,10 +92,11 @@ pub(super) async fn restorable_topics(call: &Call) -> Result<Vec<CatalogTopic>, 
     })
 }
 
-/// Builds the command that restores `topic`. A restore never overwrites a topic, so if the name `is_taken`, the command
-/// restores under a new name.
+/// Builds the command that restores `topic`. If a topic with that name exists (`is_taken`), the command restores under
+/// a new name, because a restore never overwrites a topic.
 fn restore_command(topic: &CatalogTopic, is_unique: bool, is_taken: bool) -> String {
-    // The name comes from the store and is pasted into a shell, where a leading hyphen would begin an option.
+    // Sanitize the name, because it comes from the backup store and the user pastes the command into a shell. Leading
+    // hyphens are removed so that the name is not parsed as an option.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let stem = topic.name.trim_start_matches('-').chars();
     let stem: String = stem
@@ -131,8 +135,8 @@ pub(super) async fn upload(call: &Call, names: &[String]) -> Option<Result<(), S
     uploaded.unwrap_or_else(|_| Some(Err("a node does not respond".to_owned())))
 }
 
-/// Starts a backup round, so that the backup lists the topic as deleted soon. Otherwise the next regular round records
-/// the deletion.
+/// Triggers a backup run, so that the backup soon lists the topic as deleted. Errors are ignored, because the next
+/// scheduled run also records the deletion.
 pub(super) async fn record_deletion(call: &Call) {
     let _ = timeout(NODE_WAIT, call.cluster.client.begin_backup_round()).await;
 }

@@ -30,8 +30,8 @@ pub(super) async fn list(call: &Call) -> Outcome {
     Ok(list)
 }
 
-/// Returns the latest metrics of one client instance. The request must name the node, because the same instance id can
-/// have a different owner on each node.
+/// Returns the latest metrics of one client instance. The request must name the node, because each node tracks
+/// instances separately, and the same instance id can belong to a different client on each node.
 pub(super) async fn describe(call: &Call) -> Outcome {
     let id: Uuid = call
         .name()?

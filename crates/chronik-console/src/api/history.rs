@@ -28,7 +28,8 @@ pub(super) async fn traffic(call: &Call) -> Outcome {
     respond(sum_traffic(reports, unavailable))
 }
 
-/// Adds the nodes' intervals by position, which aligns them to within one interval.
+/// Sums the traffic of all nodes, interval by interval. Intervals are matched by their index, newest first, so their
+/// times may differ by up to one interval.
 fn sum_traffic(
     reports: BTreeMap<NodeId, Value>,
     unavailable: Unavailable,

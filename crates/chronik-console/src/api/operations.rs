@@ -91,8 +91,8 @@ fn respond_with(plan: &Plan, maintenance: Option<bodies::Maintenance>) -> Outcom
     })
 }
 
-/// Counts the leaderships that a change of maintenance mode would move and keep. The controller's plan does not include
-/// them, because it has only data moves.
+/// Counts how many partition leaderships would move, and how many would stay, if maintenance mode were switched on or
+/// off for `node`. They are computed here because the controller's plan lists only replica moves.
 fn maintenance_effect(
     node: NodeId,
     is_on: bool,

@@ -8,7 +8,8 @@ use chronik_types::group_event::REBALANCE_STARTED;
 /// The period in which rebalances are counted. It is long enough to reveal a consumer that keeps exceeding the default
 /// `max.poll.interval.ms` of 5 minutes.
 const RECENT_MS: i64 = 15 * 60 * 1000;
-/// The count stops here, because the group list includes at most this many rebalance starts per group.
+/// The highest count that is reported. The data for the group list includes at most this many rebalance starts per
+/// group.
 const COUNTED_MAX: usize = 10;
 
 pub(super) fn recent(call: &Call, group: &DescribedGroup) -> usize {

@@ -38,14 +38,14 @@ struct Scan {
     /// Each range begins no earlier than the partition's first record at or after this time.
     time_ms: Option<i64>,
     limit: Option<usize>,
-    /// How many offsets of each partition the first round reads. It lets a continued scan skip the small initial
-    /// windows.
+    /// How many offsets to read from each partition in the first round of fetches. A scan normally starts with few
+    /// offsets and grows; a continued scan sets this to resume at the size that it had reached.
     window: Option<u32>,
     search: String,
     search_in: SearchIn,
     filter: String,
-    /// The reference time for relative times in the filter. It is passed along so that all pages of a scan use the same
-    /// one.
+    /// The time that relative times in the filter refer to. The client sends it back with each page request, so that
+    /// all pages of a scan use the same time.
     now_ms: Option<i64>,
     columns: String,
     key_format: Encoding,
@@ -86,7 +86,8 @@ pub(super) async fn scan(call: &Call) -> Outcome {
     })
 }
 
-/// Returns a lane for each requested range, clamped to the partition's bounds, and the topic's partition count.
+/// Creates the scan state (a [`Lane`]) for each requested range, clamped to the partition's start and end offsets. Also
+/// returns the topic's partition count.
 async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiError> {
     let name = &call.topic;
     let cluster = &call.cluster;

@@ -62,7 +62,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
         let needs = "Delete permission on this group";
         set("delete_group", may(Delete, group), needs);
         if may(Read, group) {
-            // A reset can be limited to one topic, so one readable topic is enough.
+            // One readable topic is enough to allow an offset reset, because a reset can be limited to that topic.
             let offsets = if may(AclOperation::Describe, group) {
                 call.cluster.client.group_offsets(name).await.ok()
             } else {

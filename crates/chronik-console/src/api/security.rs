@@ -61,7 +61,8 @@ pub(super) async fn delete_user(call: &Call) -> Outcome {
     };
     for mechanism in credentials.into_keys() {
         match client.delete_credential(&name, mechanism).await {
-            // Deleting one credential also deletes the credential of a disabled mechanism, so it may be gone already.
+            // The credential may already be gone: deleting an earlier credential also deletes the user's credential for
+            // any disabled mechanism.
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => {}
             deleted => deleted?,
         }

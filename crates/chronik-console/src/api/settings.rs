@@ -181,7 +181,8 @@ async fn affected_topics(call: &Call, target: &ConfigTarget) -> Result<Topics, A
     Ok(topics)
 }
 
-/// The new value of the restore window, or `None` if the changes do not affect it.
+/// Returns the new value, in milliseconds, of the setting that controls how far back the backup can restore. Returns
+/// `None` if the changes do not affect it.
 async fn new_window(
     call: &Call,
     target: &ConfigTarget,
@@ -202,7 +203,8 @@ async fn new_window(
 }
 
 async fn window_warning(call: &Call, millis: &str) -> Result<Option<String>, ApiError> {
-    // -1 does not parse as a duration. It keeps everything, so it needs no warning.
+    // A value of -1 means unlimited retention and needs no warning. It returns here, because it does not parse as an
+    // unsigned number.
     let Ok(requested) = millis.trim().parse().map(Duration::from_millis) else {
         return Ok(None);
     };

@@ -17,8 +17,8 @@ pub(super) enum Step {
 
 #[derive(Deserialize)]
 struct Begin {
-    /// The URL of the page that stores the login secret. The login cannot finish unless the callback has the same
-    /// address.
+    /// The URL of the console page that starts the login. That page stores the login secret, so the identity provider
+    /// must redirect back to the same address for the login to finish.
     return_to: String,
     #[serde(default)]
     prompt: bool,

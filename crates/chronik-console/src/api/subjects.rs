@@ -22,7 +22,7 @@ use crate::error::ApiError;
 use crate::registry::{Right, topic_of};
 
 const PAGE: usize = 50;
-/// The latest versions of a page's subjects are fetched with this concurrency, and all within this timeout.
+/// The concurrency and the total time limit for fetching the latest version of each subject on a page.
 const LOOKUPS_AT_ONCE: usize = 8;
 const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -67,16 +67,16 @@ pub(super) async fn list(call: &Call) -> Outcome {
     Ok(json!({ "items": items.collect::<Value>(), "offset": offset, "total": names.len() }))
 }
 
-/// Whether the subject is `T-key`, `T-value` or `T-RECORD`, where `prefix` is `T-`. A subject with another hyphen
-/// belongs to a topic with a longer name.
+/// Whether the subject is named after a topic: `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`, where `prefix` is
+/// `TOPIC-`. If the rest of the name contains a hyphen, the subject is assumed to belong to a topic with a longer name.
 fn is_named_after(prefix: &str, subject: &str) -> bool {
     subject
         .strip_prefix(prefix)
         .is_some_and(|rest| !rest.contains('-'))
 }
 
-/// Fills `latest` with a summary of each subject's latest version. A subject without a live version gets `null`, and
-/// one whose lookup fails otherwise gets no entry.
+/// Fills `latest` with a summary of each subject's latest version. A subject without a live version gets `null`. If the
+/// lookup fails for another reason, the subject gets no entry.
 async fn read_latest(registry: &Registry, names: &[String], latest: &mut BTreeMap<String, Value>) {
     for names in names.chunks(LOOKUPS_AT_ONCE) {
         let mut pending = JoinSet::new();

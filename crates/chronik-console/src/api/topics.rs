@@ -206,7 +206,8 @@ pub(super) async fn alter(call: &Call) -> Outcome {
             )
             .await;
         }
-        // Partitions and configs are separate Kafka requests, so a combined change could be applied only in part.
+        // Refuse to change both at once. Partitions and configs need separate Kafka requests, so one change could
+        // succeed while the other fails.
         _ => return Err(ApiError::invalid("give either `partitions` or `configs`")),
     }
     Ok(json!({ "backup_warning": null }))

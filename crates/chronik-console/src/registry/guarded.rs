@@ -1,9 +1,9 @@
 //! Applies the built-in registry's access rules to an external registry, which all users reach through one shared
 //! login.
 //!
-//! Invariant: a request that is not listed here is refused, and a schema is returned only if the user may read a
-//! subject that has it. Out of scope: filtering of name lists, because that would break their paging; the handlers
-//! filter them.
+//! Invariants: any request that this module does not explicitly allow is refused. A schema is returned only if the user
+//! may read a subject that contains it. Out of scope: filtering lists of names, which would break their paging. The API
+//! handlers filter those lists.
 
 use chronik_io::task::BoxFuture;
 use chronik_registry_client::{Request, Response, Transport, escape};

@@ -29,8 +29,8 @@ pub struct Row<'a> {
 }
 
 impl Row<'_> {
-    /// Whether the group has read up to an open transaction. The committed offset may be one short, because a
-    /// transaction marker may follow the last record read.
+    /// Whether the group has read up to an open transaction. The committed offset may be one below the last stable
+    /// offset, because a transaction marker may follow the last record read.
     fn is_held(&self) -> bool {
         self.stable < self.end
             && self

@@ -14,25 +14,30 @@ use super::GroupSample;
 use crate::text::{argument, plain, span};
 use crate::{Finding, Now, Subject, code};
 
-/// The period that is examined, in rounds. It is six times the default `max.poll.interval.ms`, so that it always covers
-/// three complete memberships.
+/// The period whose events are examined, in evaluation rounds. It is six times the default `max.poll.interval.ms`, so
+/// that it always covers three members that each join and then time out.
 pub(super) const WINDOW: i64 = 60;
-/// This many successive memberships make a loop. A deployment that is rolled back has only two.
+/// A loop is reported once this many members have joined and left, one after another. A deployment that is rolled back
+/// produces only two.
 const SUCCESSIONS: usize = 3;
-/// Rebalances in this many different rounds also count as a loop, if no member joined meanwhile.
+/// Without membership changes, a loop is reported if rebalances started in at least this many different evaluation
+/// rounds.
 const REBALANCING_ROUNDS_MIN: usize = 8;
-/// This many rebalances without a joining member are a loop, however few rounds they span.
+/// Without membership changes, a loop is also reported after this many rebalances, however short the time that they
+/// span.
 const LOOP_REBALANCES: usize = 20;
-/// A rebalance, or the time at which the group last had no lag, is recent for this many rounds.
+/// The number of evaluation rounds for which a rebalance, or a moment without lag, counts as recent.
 const RECENT_ROUNDS: i64 = 6;
-/// A loop without joining members is only a note if the group has had no lag within this many rounds.
+/// A loop without membership changes is only a note if the group was caught up at some point in this many evaluation
+/// rounds.
 const CAUGHT_UP_ROUNDS: i64 = 10;
-/// A loop has ended once no member has left for as long as the loop lasted, and for at least this many rounds.
+/// A loop has ended when the time since the last member left exceeds both the loop's duration and this many evaluation
+/// rounds.
 const QUIET_ROUNDS_MIN: i64 = 4;
 /// Clients use this word in their reason for leaving when `max.poll.interval.ms` has expired.
 const SLOW_POLL: &str = "poll";
 
-/// The membership of a member that has joined and left again.
+/// The period between a member's joining and its leaving.
 struct Membership<'a> {
     joined_ms: i64,
     left_ms: i64,
@@ -40,7 +45,8 @@ struct Membership<'a> {
     how: &'a str,
 }
 
-/// Strips the reason that the client supplied, because it may name topics that the reader may not describe.
+/// Strips the client-supplied reason from an event, because it may name topics that the user who sees the finding may
+/// not describe.
 fn without_client_reason(event: &str) -> String {
     plain(
         event
@@ -145,8 +151,8 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, caught_up_ms: i64) -> Opti
         span(last.left_ms - last.joined_ms),
         without_client_reason(last.how)
     );
-    // A group that keeps up is probably a job that runs every minute, or has consumers that an autoscaler adds and
-    // removes.
+    // Report only a note if the group keeps up and its members do not time out on slow polls. Such a group is probably
+    // a job that runs every minute, or an autoscaler adds and removes its consumers.
     let keeps_up = caught_up_ms > first.joined_ms.min(now.ms - now.rounds(RECENT_ROUNDS));
     Some(
         finding(cause, advice)

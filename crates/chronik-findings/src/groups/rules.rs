@@ -15,25 +15,30 @@ const CONSOLE_CLIENT_ID: &str = "console-consumer";
 /// The client id of `chronik consume`.
 const CLI_CLIENT_ID: &str = "chronik";
 
-/// How long a new coordinator keeps a finding of the previous one. Its own rules need that long to find it again.
+/// The number of evaluation rounds for which a new coordinator keeps a finding of the previous coordinator. The new
+/// coordinator needs that much history to detect the same problem itself.
 const INHERITED_ROUNDS: i64 = 14;
-/// How long a new coordinator keeps `group_falling_behind` without seeing the lag grow itself.
+/// The number of evaluation rounds for which a new coordinator keeps an inherited `group_falling_behind` finding if it
+/// observes no lag growth itself.
 const INHERITED_GROWTH_ROUNDS: i64 = 4;
 /// How many expired offsets a remedy lists.
 const OFFSETS_LISTED_MAX: usize = 20;
 /// Unread records are at risk once this share of their retention is used up.
 const AT_RISK_PERCENT: u64 = 75;
-/// Records that retention deletes within [`SOON_ROUNDS`] are at risk from this smaller share on.
+/// A lower threshold than `AT_RISK_PERCENT`, for records that retention will delete within [`SOON_ROUNDS`].
 const SOON_PERCENT: u64 = 40;
 const SOON_ROUNDS: i64 = 10;
-/// The records of a group with members are at risk only after it has not reduced its lag for this long.
+/// If a group has members, its records count as at risk only after its lag has not shrunk for this many evaluation
+/// rounds.
 const NO_PROGRESS_ROUNDS: i64 = 6;
-/// A group that had members has stopped once records have waited this long without any.
+/// A group that once had members counts as stopped after it has been empty, with unread records, for this many
+/// evaluation rounds.
 const STOPPED_ROUNDS: i64 = 8;
-/// A group is falling behind once its lag has grown for this long, with commits in [`COMMIT_ROUNDS_MIN`] rounds.
+/// A group is falling behind once its lag has grown for this many evaluation rounds, and it has committed in at least
+/// [`COMMIT_ROUNDS_MIN`] of them.
 const GROWTH_ROUNDS_MIN: i64 = 10;
 const COMMIT_ROUNDS_MIN: u32 = 3;
-/// A growing lag is only a note for this long.
+/// A growing lag is reported as a note for this many evaluation rounds, and as a warning after that.
 const GROWTH_NOTE_ROUNDS: i64 = 60;
 /// Replaces [`GROWTH_NOTE_ROUNDS`] while the producers write far more than usual, which may be a backfill.
 const BACKFILL_NOTE_ROUNDS: i64 = 720;
@@ -85,7 +90,8 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<
         .filter(|_| halted.is_none() && !is_loop_at_fault);
     let lost = case.lost();
     let at_risk = case.at_risk().filter(|_| lost.is_none());
-    // A new coordinator knows the group's last member only from the findings of the earlier coordinator.
+    // Detect a console consumer from the text of an inherited finding, because a new coordinator has no other record of
+    // the group's last member.
     let was_console = |finding: &Finding| {
         finding.is(code::GROUP_STOPPED)
             && finding
@@ -168,7 +174,8 @@ pub(super) fn expired(now: Now, group: &str, track: &Track) -> Option<Finding> {
     Some(finding)
 }
 
-/// Findings pass this text to a group's next coordinator, which may run another release, so its form must not change.
+/// Formats a client for a finding's cause. The format must not change, because the group's next coordinator searches
+/// inherited findings for this text, and may run another release.
 fn describe_client(client_id: &str, host: &str) -> String {
     format!("client {} at {}", plain(client_id), plain(host))
 }
@@ -284,8 +291,8 @@ impl<'a> Case<'a> {
                 .is_within(LINGER_ROUNDS, row.track.lost_ms)
                 .then_some(row.track.lost)
         })?;
-        // Records that were deleted before a restart are not in the loss count, but the group's offset may still be
-        // below them.
+        // If an earlier coordinator had already reported a loss, this coordinator's count omits those records. So also
+        // count the deleted records between the group's offset and the log start offset.
         let ahead = |row: &Row<'_>| {
             if self.track.had_lost {
                 row.log.start - row.track.offset
@@ -400,8 +407,9 @@ impl<'a> Case<'a> {
         )
     }
 
-    /// The partitions whose records have waited at least `timeout_ms` for a commit, counted from `from_ms` at the
-    /// earliest, and when the wait began.
+    /// Returns the partitions, among those that `is_meant` selects, whose unread records have waited at least
+    /// `timeout_ms` for a commit. Time before `from_ms` does not count. Also returns when the wait began for the
+    /// partition with the largest lag.
     fn waiting(
         &self,
         from_ms: i64,
@@ -419,16 +427,16 @@ impl<'a> Case<'a> {
     fn stopped(&self) -> Option<Finding> {
         let empty_since = self.track.empty_since_ms?;
         let run = &self.track.run;
-        // A group that never had a member may use manual partition assignment, which commits without membership, so it
-        // gets the longer commit timeout.
+        // A group that never had a member may use manual partition assignment, which commits without joining the group.
+        // Being empty is normal for it, so it counts as stopped only after the longer commit timeout.
         let timeout = if run.member.is_some() {
             self.now.rounds(STOPPED_ROUNDS)
         } else {
             self.track.timeout_ms(self.now)
         };
         let Some((rows, since)) = self.waiting(empty_since, timeout, |_| true) else {
-            // An earlier warning is kept, because neither a single offset reset nor the deletion of the unread records
-            // means that the group runs again.
+            // No records have waited long enough, but keep an earlier warning. The wait also ends after a single offset
+            // reset or when the unread records are deleted, and neither means that the group is running again.
             let earlier = self.track.findings.iter().find(|finding| {
                 finding.is(code::GROUP_STOPPED) && finding.severity < crate::Severity::Note
             });
@@ -460,7 +468,8 @@ impl<'a> Case<'a> {
     fn stuck(&self, is_loop_at_fault: bool) -> Option<Finding> {
         let track = self.track;
         let timeout = self.track.timeout_ms(self.now);
-        // A group that works through a backlog may read one partition after the other, so it does not count as stuck.
+        // A group that is catching up does not count as stuck, because it may read its backlog one partition at a time
+        // while the other partitions wait.
         let is_catching_up = track.is_catching_up();
         if track.empty_since_ms.is_some() || (is_catching_up && !self.was_found(code::GROUP_STUCK))
         {
@@ -562,8 +571,8 @@ impl<'a> Case<'a> {
             .topics
             .iter()
             .filter_map(|(name, topic)| Some((name, topic.unassigned_since_ms?)));
-        // The finding is delayed, because a consumer may learn of a new topic only after `metadata.max.age.ms`, which
-        // is 5 minutes.
+        // Wait `UNASSIGNED_ROUNDS` before reporting, because a consumer may take up to `metadata.max.age.ms` (5 minutes
+        // by default) to discover a new topic.
         let (topic, since) =
             topics.find(|(_, since)| !self.now.is_within(UNASSIGNED_ROUNDS, *since))?;
         let members: BTreeSet<_> = self.group.members.iter().map(Member::describe).collect();

@@ -7,16 +7,18 @@ use chronik_types::Uuid;
 use super::{GroupSample, LogInfo, Member, PartitionSample};
 use crate::{Finding, Now, Severity, code};
 
-/// A group that has kept up for this many rounds counts as a service that waits for records, rather than a batch job
-/// that exits when it has read everything.
+/// A group that has kept up for this many evaluation rounds counts as a long-running service. A batch job would instead
+/// exit once it has read everything.
 const SERVICE_ROUNDS: u32 = 4;
-/// After a pause of more rounds than this, a group may be a batch job rather than a restarted service.
+/// A group that returns within this many evaluation rounds is treated as a restarted service. After a longer pause, it
+/// may be a batch job.
 const RESTART_ROUNDS: i64 = 120;
 /// A group that runs for more rounds than this counts as a service, because no batch job runs that long.
 const JOB_ROUNDS_MAX: i64 = 1440;
 /// A lag that reaches no new peak in this many rounds has stopped growing.
 const PEAK_ROUNDS: i64 = 10;
-/// A group no longer reads a topic if it has committed only to other topics for this many rounds.
+/// A group is assumed to have stopped reading a topic if it has committed only to other topics for this many evaluation
+/// rounds.
 const LEFT_ROUNDS: i64 = 2880;
 
 #[derive(Debug, Default)]
@@ -39,12 +41,13 @@ pub(super) struct Track {
     /// The last time at which the group's lag shrank, or the group started or was reset.
     pub(super) gained_ms: i64,
     pub(super) lag: i64,
-    /// One bit for each of the last rounds, set if the lag shrank in that round.
+    /// One bit for each of the last eight samples, set if the lag had shrunk since the sample before.
     gains: u8,
     pub(super) growth: Option<Growth>,
     /// The average number of records per round while the group kept up.
     pub(super) usual_rate: Option<i64>,
-    /// The longest time that records waited for a commit, in each of the last two rounds in which such a wait ended.
+    /// How long records waited for a commit, in the last two samples in which such a wait ended. Each value is the
+    /// maximum over the partitions.
     waits_ms: [i64; 2],
     /// The last two times at which the group's offsets advanced while it had no members, the latest first.
     pub(super) advanced_ms: [i64; 2],
@@ -87,7 +90,7 @@ pub(super) struct TopicTrack {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PartitionTrack {
     pub(super) partition: i32,
-    /// The committed offset, or without one the log end offset at the first sample.
+    /// The committed offset. If the group has not committed one, this is the log end offset at the first sample.
     pub(super) offset: i64,
     /// Every record below this offset has been read at least once, or is counted as lost.
     pub(super) read_upto: i64,
@@ -101,14 +104,15 @@ pub(super) struct PartitionTrack {
     is_committed: bool,
 }
 
-/// Sums over the partitions, for one round.
+/// The lag and progress of a group between two samples, summed over its partitions.
 #[derive(Default)]
 struct Step {
     lag: i64,
     produced: i64,
     consumed: i64,
     is_behind: bool,
-    /// A partition is new, unavailable or was reset, so the sums cannot be compared.
+    /// Whether a partition is new, is unavailable or was reset. The sums are then not comparable with those of the
+    /// previous sample.
     is_irregular: bool,
     is_rewound: bool,
     has_commits: bool,
@@ -185,7 +189,8 @@ impl Track {
             }));
             self.run.kept_up += u32::from(is_running);
         }
-        // A long run also marks a service, because a sink that commits rarely is seldom caught up when it is sampled.
+        // A group that has run for a long time also counts as a service. The `kept_up` test alone would miss a sink
+        // that commits rarely, because it is seldom caught up when it is sampled.
         let ran_ms = if is_running {
             now.since(self.run.started_ms)
         } else {
@@ -197,7 +202,8 @@ impl Track {
         self.lag = step.lag;
     }
 
-    /// Returns whether a consumer with manual partition assignment, such as Flink, has committed in this round.
+    /// Tracks the commits of a group without members. Returns whether a consumer with manual partition assignment, such
+    /// as Flink, has committed since the previous sample.
     fn follow_commits_without_members(&mut self, now: Now, step: &Step) -> bool {
         if step.consumed == 0 || self.empty_since_ms.is_none() {
             return false;
@@ -216,8 +222,8 @@ impl Track {
     }
 
     fn follow_members(&mut self, now: Now, sample: &GroupSample) {
-        // A recent event counts as having members, because a consumer in a crash loop is rarely present when the group
-        // is sampled.
+        // Treat a group with a recent coordinator event as having members, because a consumer in a crash loop is rarely
+        // present when the group is sampled.
         let has_just_changed = sample
             .events
             .last()
@@ -359,7 +365,8 @@ impl PartitionTrack {
     ) -> Option<Self> {
         step.is_irregular |= known.is_none() || sample.log.is_none();
         let Some(log) = &sample.log else {
-            // The wait does not grow while the leader is unavailable, because the consumers are not at fault.
+            // Pause the time that records have waited for a commit while the leader is unavailable, because the
+            // consumers are not at fault.
             return known.map(|known| Self {
                 waiting_since_ms: known
                     .waiting_since_ms
@@ -413,8 +420,9 @@ impl PartitionTrack {
         Some(next)
     }
 
-    /// Counts the records that retention deleted before the group read them. A group whose offset advances may still
-    /// have deleted records in its buffers, so for such a group only a refused fetch counts as a loss.
+    /// Counts the records that retention deleted before the group read them. A group whose offset is advancing may have
+    /// fetched the deleted records in time and still hold them in its buffers. For such a group, only a fetch that
+    /// failed as out of range counts as a loss.
     fn count_loss(&mut self, now: Now, previous: i64, log: &LogInfo, is_shared: bool) {
         let offset = self.offset;
         let passed = log.misses.iter().filter(|miss| {
@@ -433,7 +441,8 @@ impl PartitionTrack {
                 },
             )
         });
-        // A share group's loss counts even if its offset advanced, because the broker moves it to the log start offset.
+        // If the offset has not moved, the records below the log start offset are lost. For a share group they are lost
+        // even if the offset advanced, because the broker itself moves that offset up to the log start offset.
         let overtaken = (offset == previous || is_shared).then_some((previous, log.start));
         for (from, upto) in skipped.chain(overtaken) {
             let lost = log.records(from.max(self.read_upto).max(log.trimmed), upto);

@@ -20,12 +20,12 @@ const SCHEMA_BYTES_MAX: usize = 32 << 20;
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// A slow failure is remembered for this multiple of the time that the lookup took.
 const PAUSE_FACTOR: u32 = 5;
-/// While this many failures are remembered for keys, no further id of a key is looked up. Values have the same limit,
-/// counted separately.
+/// The limit on cached lookup failures, counted separately for record keys and record values. At the limit, uncached
+/// schema ids are not looked up until a failure expires.
 const FAILURES_MAX: usize = 64;
 
-/// The cache key. It includes the topic, because the topic selects the context, and one id names different schemas in
-/// different contexts.
+/// The cache key. It includes the topic, because the topic determines the schema context, and the same id can name
+/// different schemas in different contexts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) id: SchemaId,
@@ -73,7 +73,7 @@ impl Cache {
         })
     }
 
-    /// Remembers the result of a lookup that lasted for `span`.
+    /// Caches the result of a lookup. `span` is the lookup's start and end time.
     pub(super) fn insert(
         &mut self,
         key: Key,

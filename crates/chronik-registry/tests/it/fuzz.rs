@@ -97,8 +97,8 @@ fn mutate(seed: &str, count: usize, check: fn(&[u8])) {
             }
         }
         let mut input = input.concat();
-        // These bytes extend the last line of the seed. In a schema seed, they are the edits that are applied to its
-        // payloads.
+        // Append random bytes to the last line of the seed. In a schema seed, that line lists byte edits, which the
+        // check applies to the encoded payloads.
         input.extend((0..2 * random_below(4)).map(|_| random_below(256) as u8));
         if catch_unwind(|| check(&input)).is_err() {
             failures.push(input.escape_ascii().to_string());

@@ -1,4 +1,5 @@
-//! Schemas in the form in which Karapace 6.2 stores them, after a takeover and after an import.
+//! Tests schemas in the form in which Karapace 6.2 stores them, both after taking over Karapace's `_schemas` topic and
+//! after importing them through the API.
 
 use serde_json::{Value, json};
 
@@ -35,7 +36,8 @@ fn pairs() -> [(Value, Value); 3] {
     ]
 }
 
-/// A record whose key has its fields in the order that old releases of Karapace used.
+/// Builds a schema record for `append_lines`. The fields of its key are in the order that old releases of Karapace
+/// used.
 fn line(subject: &str, version: i32, value: &str) -> String {
     format!(r#"{{"subject":"{subject}","version":{version},"magic":1,"keytype":"SCHEMA"}} {value}"#)
 }

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{Registry, avro, with};
 
-/// A stored version `number` of the subject `s` that refers to the version `target`.
+/// Builds the record of version `number` of the subject `s`. The schema references version `target` of the same
+/// subject.
 fn link(number: i32, target: Option<i32>) -> String {
     let references: Vec<_> = target.into_iter().map(reference).collect();
     let schema = json!({ "type": "fixed", "name": format!("F{number}"), "size": 1 }).to_string();

@@ -26,8 +26,8 @@ enum Step {
 #[derive(Clone, Debug)]
 enum Action {
     Register(u8),
-    /// Imports a schema under an id derived from its number. The id is higher than any that the registrations can
-    /// reach.
+    /// Imports the schema with this number under an explicit id, which is too high to collide with an id that a
+    /// registration assigns.
     Import(u8),
     DeleteSubject {
         is_permanent: bool,

@@ -1,13 +1,14 @@
 //! The fields of OpenTelemetry's `MetricsData` that the console shows.
 //!
-//! Repeated messages stay encoded, and are decoded one at a time, so that a payload of many empty messages
-//! does not become a large tree. Text is bytes, because a client may send invalid UTF-8.
-//! Out of scope: histograms, summaries, exemplars and timestamps.
+//! Repeated messages are kept as bytes and decoded one at a time, so that a payload of many empty messages cannot
+//! expand into a large tree in memory. Text fields are kept as bytes too, because a client may send invalid UTF-8. Out
+//! of scope: histograms, summaries, exemplars and timestamps.
 
 use bytes::Bytes;
 use prost::Message;
 
-/// Stands for `MetricsData`, `Resource`, `Gauge` and `Sum`, which all have their list in field 1.
+/// A message whose field 1 is a list of encoded messages. It is used to decode `MetricsData`, `Resource`, `Gauge` and
+/// `Sum`, which all have this shape.
 #[derive(Message)]
 pub(super) struct List {
     #[prost(bytes = "bytes", repeated, tag = "1")]

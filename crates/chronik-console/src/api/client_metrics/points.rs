@@ -47,7 +47,8 @@ impl Points {
         let (kind, points) = match (metric.gauge, metric.sum) {
             (Some(gauge), _) => ("gauge", gauge.items),
             (None, Some(sum)) => ("sum", sum.items),
-            // An empty data point gives a row without a value.
+            // Other metric types are not decoded. Use one empty data point, so that the metric still gets a row,
+            // without a value.
             (None, None) => ("other", vec![Bytes::new()]),
         };
         let name = text(&metric.name);

@@ -88,7 +88,7 @@ pub(in crate::api) async fn describe(call: &Call) -> Outcome {
     }))
 }
 
-/// The key `cause` repeats the finding's code, for compatibility with earlier releases.
+/// Renders a finding as JSON. The key `cause` duplicates `code`, for compatibility with earlier releases.
 fn finding_json(finding: &Finding) -> Value {
     json!({
         "cause": finding.code,

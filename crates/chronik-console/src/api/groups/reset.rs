@@ -1,4 +1,5 @@
-//! Resetting a group's offsets in two steps, so that exactly the previewed offsets are committed.
+//! Resets a group's offsets with two requests. The preview computes the new offsets, and the client sends them back to
+//! be committed, so that exactly the previewed offsets take effect.
 
 use axum::http::StatusCode;
 use chronik_client::{GroupOffsets, ResetTarget};

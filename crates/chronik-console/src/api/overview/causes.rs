@@ -1,6 +1,6 @@
 //! Unhealthy partitions and moves, grouped by cause with the worst first.
 //!
-//! Every partition is counted, and the response stays small however many there are.
+//! All partitions are counted, but only a limited number are listed, so the response stays small in a large cluster.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -29,8 +29,8 @@ impl Cause {
     fn of(unhealthy: &PartitionProblem) -> Self {
         let known = &unhealthy.known;
         let complete = [&known.isr, &known.elr, &known.last_known_elr];
-        // A replica that a move is adding does not count as missing. A replica that had left the ISR before the leader
-        // failed is not the reason why the partition is offline.
+        // Selects the replicas that cause the problem. A replica that a reassignment is still adding is not at fault.
+        // For an offline partition, neither is a replica that had left the ISR before the leader failed.
         let is_at_fault = |node: &NodeId| match known.leader {
             None => complete.iter().any(|nodes| nodes.contains(node)),
             Some(leader) if unhealthy.state == State::Offline => *node == leader,

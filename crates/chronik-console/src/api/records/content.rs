@@ -129,8 +129,9 @@ pub(super) fn render(
     (json, memory)
 }
 
-/// Renders up to `bytes_max` bytes. They are rendered as text if all of `bytes` is UTF-8 and has few control
-/// characters, which take six bytes each in JSON, and otherwise as Base64.
+/// Renders the first `bytes_max` bytes. They are rendered as text if all of `bytes` is UTF-8 and few of the rendered
+/// bytes are control characters, and otherwise as Base64. Control characters matter because each takes six bytes in
+/// JSON.
 fn payload(bytes: &[u8], decoded: &Decoded<'_>, bytes_max: usize) -> bodies::Payload {
     let end = bytes.len().min(bytes_max);
     let is_control = |byte: &&u8| **byte < b' ' && !byte.is_ascii_whitespace();

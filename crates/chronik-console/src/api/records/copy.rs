@@ -1,7 +1,9 @@
-//! Produces one page of a scan's matches to a topic, with their bytes unchanged and each partition's order preserved.
+//! Copies one page of a scan's matching records to a target topic. Their bytes are unchanged, and each partition's
+//! order is preserved.
 //!
-//! Invariant: every range has an end, so a copy to the source topic never reads its own records. Each match
-//! in the scanned offsets is counted as sent or skipped, or is listed as failed.
+//! Invariants: every source range has an end offset, so a copy back into the source topic never reads the records that
+//! it produced. Each matching record in the scanned offsets is counted as sent, counted as skipped, or listed as
+//! failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +22,8 @@ use crate::api::{Call, Outcome, bodies, respond};
 use crate::error::ApiError;
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
-/// The response must be sent before the API's own timeout, or the caller cannot know which records were produced.
+/// The time limit for a copy request. It is shorter than the API's general timeout, because after that timeout the
+/// caller would not learn which records were produced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Kafka's default of `max.message.bytes`, assumed if the user may not read the target topic's configuration.
 const DEFAULT_BATCH_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +45,8 @@ struct Request {
     retry: Vec<Retry>,
 }
 
-/// The retry of a range that an earlier request already covered: below `end`, only the listed offsets are sent again.
+/// Limits the retry of a range that an earlier request already copied. Below `end`, only the records at `offsets` are
+/// sent again.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Retry {
@@ -169,8 +173,8 @@ async fn send<'a>(
                 .await,
         );
     }
-    // All deliveries share one deadline, because a timeout of zero would still wait one timer tick for each late
-    // record.
+    // Wait for all deliveries with one absolute deadline. With a relative timeout per record, each late record would
+    // wait for one more timer tick, even if its timeout were zero.
     let until = sleep(deadline.since(call.clock.now())).deadline();
     let mut failed = Vec::new();
     for (record, delivery) in records.iter().zip(deliveries) {
@@ -193,8 +197,9 @@ async fn send<'a>(
     Ok(failed)
 }
 
-/// Sizes batches to fit the target's limit, so that an oversized record fails alone. If a record is large, batches are
-/// compressed, because the record may have fit into the source topic only when compressed.
+/// Returns the producer options for copying `records`. Batches are sized to fit the target's `max.message.bytes`, so
+/// that an oversized record does not fail other records. If any record is large, compression is enabled, because that
+/// record may have fit into the source topic only when compressed.
 async fn producer_options(
     call: &Call,
     target: &str,

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::api::{Call, bodies};
 use crate::registry::Holder;
 
-/// This is shorter than the timeout of one scan round.
+/// The time limit for all schema lookups of one scan. It is shorter than the scanner's `ROUND_TIMEOUT`.
 const LOOKUPS_TIME_MAX: Duration = Duration::from_secs(4);
 const LINKS_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_REGISTRY: &str =
@@ -63,7 +63,7 @@ impl ScanDecoder {
         }
     }
 
-    /// Decodes a record and counts failures. The future may be cancelled.
+    /// Decodes a record and counts failures. The future is safe to cancel.
     pub(super) async fn decode(&mut self, record: &Record<'_>) -> Decodings {
         let Some((decoder, _)) = &self.decoder else {
             return without_registry(record);
@@ -97,8 +97,9 @@ impl ScanDecoder {
     }
 }
 
-/// Without a registry, adds a hint if the value appears to have a schema id. Keys and 8-byte values get no hint,
-/// because they often begin like a schema id.
+/// Returns the decodings to use when no registry is configured: a hint about the missing registry, if the value appears
+/// to have a schema id. Keys and 8-byte values get no hint, because their first bytes often resemble a schema id by
+/// chance.
 fn without_registry(record: &Record<'_>) -> Decodings {
     let value_only = Record {
         key: None,
@@ -190,7 +191,8 @@ async fn find_holder(
     };
     let query = format!("subject={}", escape(&hint));
     let is_readable = |holder: &Holder| call.may_read_subject(&holder.subject);
-    // The single lookup is tried before the list of versions, because thousands of subjects can share a schema.
+    // Try the single subject that the schema lookup returns before listing all versions, because thousands of subjects
+    // can share a schema.
     let named = registry
         .get::<Holder>(format!("/schemas/ids/{id}?{query}"))
         .await;

@@ -90,20 +90,21 @@ pub(super) struct Lane {
     /// The partition's bounds; `None` if its leader did not respond.
     log: Option<Range<i64>>,
     range: Range<i64>,
-    /// No window crosses this offset, because the offsets below and above it are fetched with different isolation
-    /// levels.
+    /// The partition's last stable offset. A window never spans it, because the offsets below and above it are fetched
+    /// with different isolation levels.
     last_stable_offset: i64,
     /// The number of requested offsets below the log start offset.
     deleted: i64,
     edge: i64,
     /// The matches, in the order of the scan.
     pub(super) found: VecDeque<Found>,
-    /// The rank of the furthest record that was read.
+    /// The timestamp rank (see [`Direction::rank`]) of the furthest record read so far in the scan's direction.
     pub(super) frontier: Option<i64>,
     pub(super) error: Option<String>,
 }
 
-/// The offsets that one round reads from a lane. They are always read in ascending order.
+/// A range of offsets that the scanner reads from one partition in one step. It is read in ascending order, even in a
+/// backward scan.
 pub(super) struct Window {
     pub(super) range: Range<i64>,
     /// Whether the range is below the last stable offset.
@@ -111,7 +112,8 @@ pub(super) struct Window {
     /// How many matches the lane can still take.
     capacity: usize,
     found: VecDeque<Found>,
-    /// The boundary of the scanned offsets, if a match exceeded `capacity` and had to be dropped.
+    /// Set if a match was dropped because it exceeded `capacity`. The lane's scanned range then ends at this offset, so
+    /// that the next scan finds the dropped match.
     cut: Option<i64>,
     frontier: Option<i64>,
 }
@@ -213,9 +215,9 @@ impl Lane {
         self.frontier = window.frontier.or(self.frontier);
     }
 
-    /// Ends the lane before its first match whose transaction outcome is unknown. The next forward scan starts at that
-    /// match and searches for its marker. If this scan already started there, the lane fails, because skipping the
-    /// match could lose a committed record.
+    /// Cuts the scanned range off before the first match whose transaction outcome is unknown. The next forward scan
+    /// starts at that match and searches for its commit or abort marker. If this scan already started at that match, it
+    /// can make no progress, and the lane fails. Skipping the match instead could lose a committed record.
     pub(super) fn end_before_pending(&mut self) {
         let is_pending = |found: &Found| matches!(found.transaction, Some(Transaction::Pending(_)));
         let Some(index) = self.found.iter().position(is_pending) else {
@@ -246,8 +248,9 @@ impl Lane {
 }
 
 impl Window {
-    /// Accounts for the window's next record; `found` is `Some` if the record matches. If the window then exceeds its
-    /// capacity, one match is dropped and its memory is returned. Otherwise returns 0.
+    /// Records that the window's next record was read; `found` is `Some` if the record matches. If the window then
+    /// exceeds its capacity, one match is dropped. Returns the memory size of the dropped match, or 0 if none was
+    /// dropped.
     pub(super) fn add(&mut self, direction: Direction, rank: i64, found: Option<Found>) -> usize {
         if direction == Direction::Forward || self.frontier.is_none() {
             self.frontier = Some(rank);
@@ -269,7 +272,8 @@ impl Window {
     }
 }
 
-/// Takes up to `limit` matches by timestamp, keeping each partition's order.
+/// Merges the matches of all lanes by timestamp, keeping each partition's order, and returns the first `limit`. Each
+/// lane's scanned range is shortened to exclude the matches that were not returned.
 pub(super) fn merge(lanes: &mut [Lane], limit: usize) -> Vec<Found> {
     let mut records = Vec::new();
     while records.len() < limit {

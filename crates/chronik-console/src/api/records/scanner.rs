@@ -1,4 +1,5 @@
-//! Reads the lanes of a scan in rounds, until it has enough matches or has used its budget.
+//! Scans a topic's partitions until enough records match or the time or byte budget is used up. The scan runs in
+//! rounds, and each round fetches one range of offsets (a window) from each partition.
 //!
 //! Windows begin small and grow according to the record size seen so far, so that reading the newest records of a large
 //! or busy topic is cheap. Upholds invariant I14: fetches, decompression and matches are bounded.
@@ -19,7 +20,7 @@ use crate::api::{Call, bodies};
 use crate::cluster::{BATCH_MEMORY_MAX, HEADERS_MAX, describe_error};
 use crate::error::ApiError;
 
-/// The default and the maximum of `limit`, for a list and for whole records.
+/// The default and the maximum number of matches per request: first for the record list, then for an export or a copy.
 const LIST_LIMITS: (usize, usize) = (50, 1000);
 const WHOLE_LIMITS: (usize, usize) = (10_000, 10_000);
 const SEARCH_BYTES_MAX: usize = 64 << 10;
@@ -47,8 +48,8 @@ pub(super) struct Scanner<'a> {
     pub(super) columns: Columns,
     pub(super) encodings: Encodings,
     decoder: ScanDecoder,
-    /// The record whose schema is being looked up. The fetcher's position is past it, but it does not count as scanned
-    /// yet.
+    /// The partition and offset of the record whose schema is being looked up. The fetcher has already moved past this
+    /// record, so if the lookup is cancelled, this offset marks the end of what was scanned.
     undecided: Option<(PartitionId, i64)>,
     /// Whether matches are kept as whole records instead of rendered JSON.
     keeps_records: bool,
@@ -137,8 +138,9 @@ impl<'a> Scanner<'a> {
         let uses_content = [&request.search, &request.filter, &request.columns]
             .iter()
             .any(|text| !text.is_empty());
-        // The record list can warn that its matches may be wrong. An exported file or a copy cannot, so the request
-        // fails.
+        // Fail an export or a copy whose search, filter or columns needed records that could not be decoded during a
+        // registry outage. The record list can show a warning that its matches may be wrong, but an exported file or
+        // copied records cannot.
         if self.keeps_records && uses_content && self.decoder.has_outage() {
             let undecoded = self.decoder.undecoded();
             let reason = undecoded.map_or("", |undecoded| undecoded.reason);
@@ -237,8 +239,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The time since `start`, excluding waits for an unavailable registry, which would otherwise shrink the windows of
-    /// every request.
+    /// The time since `start`, excluding waits for an unavailable registry. Windows are sized by elapsed time, so
+    /// counting those waits would shrink the windows of every request during an outage.
     fn time_since(&self, start: Instant) -> Duration {
         let outage = self.decoder.outage().unwrap_or_default();
         self.call.clock.now().since(start).saturating_sub(outage)
@@ -316,8 +318,8 @@ impl<'a> Scanner<'a> {
         let mut next_yield = self.scanned_bytes + YIELD_BYTES;
         let mut decoded_bytes = 0;
         while memory < MATCHES_MEMORY_MAX {
-            // The task yields only between records, because a timeout at this point must not drop a record that the
-            // fetcher has already returned.
+            // Yield before taking the next record from the fetcher, not after. The round's timeout can cancel the task
+            // while it yields, which would lose a record that was taken but not yet processed.
             if self.scanned_bytes + decoded_bytes >= next_yield {
                 next_yield = self.scanned_bytes + decoded_bytes + YIELD_BYTES;
                 tokio::task::yield_now().await;

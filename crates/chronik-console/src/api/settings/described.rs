@@ -21,8 +21,8 @@ pub(super) struct Described {
     pub(super) inherited: Option<String>,
 }
 
-/// Describes the settings of `target`. For the cluster, DescribeConfigs lists only explicitly set values, so this takes
-/// the settings of the console's node and removes that node's own dynamic values.
+/// Describes the settings of `target`. DescribeConfigs lists only explicitly set values for the cluster. So for the
+/// cluster, this describes the console's own node instead and removes that node's per-broker dynamic values.
 pub(super) async fn describe(
     call: &Call,
     target: &ConfigTarget,
@@ -118,8 +118,8 @@ fn read(config: DocumentedConfig, target: &ConfigTarget) -> Described {
     setting
 }
 
-/// The default of a broker setting such as `log.retention.ms`, which has no default in Kafka. It is taken from the
-/// topic setting that it is a synonym of.
+/// Returns the default of the topic setting whose broker synonym is `name`. It is used for broker settings such as
+/// `log.retention.ms`, which have no default of their own in Kafka.
 fn topic_default(name: &str) -> Option<&'static str> {
     let mut rows = TOPIC_CONFIGS.iter();
     Some(rows.find(|row| row.broker_synonym == Some(name))?.default)

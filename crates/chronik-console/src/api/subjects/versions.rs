@@ -32,7 +32,7 @@ pub(in crate::api) async fn schema(call: &Call) -> Outcome {
     let registry = call.registry()?;
     let found = read(call, &registry, "version").await?;
     let mut referenced_by = Vec::new();
-    // The schema is shown even if its referrers are not known.
+    // Ignore a timeout, so that the schema is shown even without the list of schemas that reference it.
     let _ = timeout(
         REFERRERS_TIMEOUT,
         read_referrers(call, &registry, &found, &mut referenced_by),
@@ -97,7 +97,8 @@ pub(in crate::api) async fn check(call: &Call) -> Outcome {
     let registry = call.registry()?;
     let name = name(call)?;
     let messages = match registry.check(&name, None, &definition(call)?, false).await {
-        // Some registries do not check the first schema of a subject.
+        // Some registries return 40401 (subject not found) for the first schema of a subject. It has no earlier version
+        // to conflict with, so treat it as compatible.
         Err(error) if error.code() == Some(40401) => Vec::new(),
         messages => messages?,
     };
@@ -111,8 +112,8 @@ pub(in crate::api) async fn register(call: &Call) -> Outcome {
     Ok(json!({ "id": id, "version": version }))
 }
 
-/// Parses the new schema from the request body. The user's right to read its references is checked here, because an
-/// external registry resolves them with the console's login.
+/// Parses the new schema from the request body, and checks that the user may read the subjects that it references. An
+/// external registry cannot check that, because it sees only the console's shared login.
 fn definition(call: &Call) -> Result<Definition, ApiError> {
     let new: NewSchema = call.body()?;
     let mut subjects = new.references.iter().map(|reference| &reference.subject);

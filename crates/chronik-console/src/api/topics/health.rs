@@ -50,8 +50,9 @@ impl TopicHealth {
     }
 }
 
-/// Fetches the moves and the minimum ISR of all topics, but only if a partition of `topics` has a replica outside its
-/// ISR. Listing moves needs Describe on the cluster; without it the result is empty and the page still works.
+/// Fetches the ongoing reassignments and the minimum ISR of all topics. Returns an empty map if no partition of
+/// `topics` has a replica outside its ISR, because the details are then not needed. Also returns an empty map if the
+/// user lacks Describe on the cluster, which listing reassignments requires.
 pub(super) async fn replica_details(
     call: &Call,
     topics: &Topics,

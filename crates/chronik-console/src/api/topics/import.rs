@@ -13,7 +13,7 @@ use crate::node::Report;
 struct Import {
     source: Option<Source>,
     newest_record_ms: Option<i64>,
-    /// The time since the last imported batch. A node knows only the batches since its own start.
+    /// The time since the last batch was imported. A node reports only batches imported since it started.
     last_batch_ms_ago: Option<u64>,
     unavailable: Unavailable,
 }

@@ -115,7 +115,8 @@ async fn check_cleanup_policy(call: &Call) -> Result<(), ApiError> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TrimRequest {
-    /// The topic id from the preview. It protects a topic that was deleted and created again since the preview.
+    /// The topic id that the preview returned. The request fails if the id differs, so that a topic recreated since the
+    /// preview is not trimmed.
     topic_id: Option<String>,
     items: Vec<NewStart>,
 }
