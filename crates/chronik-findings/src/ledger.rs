@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use crate::finding::PER_CODE_MAX;
 use crate::{Finding, Severity, Subject, code, combine};
 
-/// A finding ends after it has been absent for this many rounds. During a shorter absence it may be moving to another
-/// node.
+/// A finding ends after it has been absent for this many rounds. A shorter absence is ignored, because another node may
+/// be about to report the same finding.
 const END_AFTER_ROUNDS: u32 = 4;
 /// A closed entry is kept for this many rounds, so that it overrides the older versions that other nodes still hold.
 const CLOSED_KEPT_ROUNDS: u64 = 120;
@@ -29,7 +29,8 @@ pub const MUTE_MS_MAX: i64 = 90 * 86_400_000;
 /// The code of a mute that matches every finding code.
 pub const ALL_CODES: &str = "all";
 
-/// Among the nodes that can reach each other, the one with the lowest rank updates the ledger and sends the alerts.
+/// A node's rank for sending alerts. Among the nodes that can reach each other, the node with the lowest rank updates
+/// the ledger and sends the alerts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Rank {
     pub lacks_url: bool,
@@ -58,7 +59,8 @@ impl Mute {
     }
 }
 
-/// An open finding without its texts, because they may contain names that the user is not authorized to see.
+/// The alert status of an open finding. It omits the finding's texts, because they may contain names that the user is
+/// not authorized to see.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AlertStatus {
     pub code: String,
@@ -78,7 +80,7 @@ pub struct Entry {
     /// mentions it.
     #[serde(skip)]
     pub still_open: Option<String>,
-    /// The worst severity that has lasted for the code's delay.
+    /// The worst severity that has lasted long enough to be confirmed. The finding's code defines the required delay.
     confirmed: Option<Severity>,
     is_closed: bool,
     seen: u32,
@@ -189,8 +191,9 @@ impl Ledger {
                 && entry.announced.is_none()
                 && (!entry.is_alert() || is_muted);
         }
-        // The consequences of a dead node may appear one round later. They are confirmed a round early, so that they go
-        // into the same message.
+        // When a node goes down, the findings that this causes may appear one round later. In the round that confirms
+        // `NODE_DOWN`, other findings are therefore confirmed one round early, so that all are sent in the same
+        // message.
         let early = self
             .entries
             .iter()
@@ -393,7 +396,8 @@ impl Ledger {
         self.round
     }
 
-    /// Returns a value that differs after each change that should survive a restart.
+    /// Returns the part of the ledger that should survive a restart. The caller compares two such values to detect a
+    /// change that needs to be saved.
     pub fn milestones(&self) -> impl PartialEq + use<> {
         let entries = self
             .entries

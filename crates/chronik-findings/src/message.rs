@@ -83,8 +83,9 @@ impl Sender<'_> {
         )
     }
 
-    /// Builds one message. It contains the first finding of each code in full, and only a count of the further findings
-    /// that do not fit. Codes that do not fit at all are removed from `entries`, and are left for the next message.
+    /// Builds one alert message from `entries`. The first finding of each code is written in full. Further findings are
+    /// written if they fit, and are otherwise only counted. If even the first finding of a code does not fit, that
+    /// code's entries are removed from `entries`, to be sent in the next message.
     pub fn message(&self, entries: &mut Vec<Entry>) -> Message {
         const FRAME_BYTES: usize = 250;
         entries.sort_by_key(|entry| (entry.ended_ms.is_some(), entry.finding.severity));
@@ -168,7 +169,8 @@ impl Sender<'_> {
                 })
             }
         };
-        // These escapes leave the JSON value unchanged, and protect a receiver that posts the raw body to a chat.
+        // Escape `<` and `@`, so that they trigger no mentions if the receiver posts the raw body to a chat. The
+        // decoded JSON value is unchanged.
         let body = body
             .to_string()
             .replace('<', "\\u003c")

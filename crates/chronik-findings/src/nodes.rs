@@ -21,7 +21,8 @@ pub fn certificate(
 ) -> Option<Finding> {
     let left = until_ms.saturating_sub(now.ms);
     let validity = until_ms.saturating_sub(from_ms);
-    // A short-lived certificate is renewed automatically, after two thirds of its validity.
+    // Warn later about a short-lived certificate, because it is renewed automatically after two thirds of its validity
+    // period.
     let notice = if validity < 5 * DAY_MS {
         validity / 5
     } else {
@@ -84,8 +85,10 @@ impl Advertised<'_> {
         })
     }
 
-    /// Returns findings for the other nodes that `from` cannot connect to, but only if a minority of the addresses
-    /// failed. A node in a container may be unable to reach any advertised address, or just its own.
+    /// Returns findings for the other nodes that `from` cannot connect to. Returns none if half or more of the
+    /// addresses failed, because the cause may then be `from` itself: a node in a container may be unable to reach any
+    /// advertised address. Such a node may also fail to reach only its own address, so that failure is not reported
+    /// either.
     pub fn unreachable(&self, from: NodeId, failures: &[(NodeId, String)]) -> Vec<Finding> {
         let is_minority = failures.len() * 2 < self.addresses.len();
         let others = self

@@ -22,7 +22,8 @@ pub enum Query {
     Events { since_ms: i64 },
     /// Sent between nodes. Returns a [`Watch`].
     Watch,
-    /// Sent between nodes. Returns the [`Logs`] for the given positions, which are grouped by topic.
+    /// Sent between nodes. Returns the [`Logs`] of the listed partitions. The query holds the positions to check,
+    /// grouped by topic.
     Logs(Vec<(String, Vec<Position>)>),
 }
 
@@ -35,7 +36,7 @@ pub type Logs = Vec<Option<LogInfo>>;
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     Test,
-    /// A duration of 0 ends a mute.
+    /// Mutes the alerts of a code, for one subject or for all. A duration of 0 ends the mute.
     Mute {
         code: String,
         subject: Option<String>,
@@ -54,7 +55,7 @@ pub struct Delivery {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Findings {
     pub findings: Vec<Finding>,
-    /// The losses of the queried group.
+    /// The records that the queried group has lost.
     pub losses: Vec<Loss>,
     /// The alerts, including those for the findings of other nodes.
     pub alerts: Vec<AlertStatus>,
@@ -71,7 +72,7 @@ pub struct Clients {
     pub clients: Vec<ClientUse>,
     /// The number of clients that were omitted because of the report's limit.
     pub left_out: usize,
-    /// The length of the period for which the node remembers every client.
+    /// How far back the node's record of clients is complete, in milliseconds.
     pub watched_ms: u64,
     /// Whether the user may see only its own clients.
     pub only_own: bool,

@@ -41,7 +41,7 @@ pub fn span(ms: i64) -> String {
     }
 }
 
-/// `1 record`, `2 records`.
+/// Formats a record count, such as `1 record` or `2 records`.
 pub fn records(count: i64) -> String {
     words::counted(count.try_into().unwrap_or(0), "record")
 }

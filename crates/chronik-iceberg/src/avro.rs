@@ -28,7 +28,8 @@ impl Writer {
         self.0.extend_from_slice(bytes.as_ref());
     }
 
-    /// Writes the index of the non-null branch of `["null", T]`. The caller then writes the value.
+    /// Writes the branch index that marks an optional value (the union `["null", T]`) as non-null. The caller then
+    /// writes the value.
     pub(crate) fn present(&mut self) -> &mut Self {
         self.long(1);
         self
@@ -145,8 +146,8 @@ pub(crate) fn encode<T>(
     file.0.into()
 }
 
-/// Fails unless the file has exactly this schema and at least one record, because a file that is truncated after its
-/// header must not be read as a table without files.
+/// Decodes the records of a file. Fails unless the file has exactly this schema. Also fails if it has no records, so
+/// that a file that was truncated after its header is not read as an empty table.
 pub(crate) fn decode<T>(
     bytes: &[u8],
     schema: &str,

@@ -117,7 +117,7 @@ impl Commit {
             if change.removes.contains(&entry.path) {
                 entry.status = Status::Deleted;
                 entry.snapshot_id = next.id();
-                // The bounds are values from rows, which may have been erased.
+                // Clear the column bounds of a removed file, because they may contain values from erased rows.
                 entry.statistics.lower_bounds.clear();
                 entry.statistics.upper_bounds.clear();
                 removed.push(entry.clone());
@@ -132,8 +132,8 @@ impl Commit {
         match added {
             Some(added) if is_full => full_files.push(added),
             Some(added) if removed.is_empty() => small_files.push(added),
-            // A replacement goes where the replaced small files were. The remainder of a full-size file goes first,
-            // because it has the oldest records.
+            // Keep the small files ordered by age. A file that replaces small files takes their position. A small file
+            // that is left over from rewriting a full-size file goes first, because it has the oldest records.
             Some(added) => {
                 let replaced = small_files.iter().rposition(|entry| !entry.is_live());
                 small_files.insert(replaced.map_or(0, |last| last + 1), added);

@@ -1,7 +1,7 @@
 //! Writes rows as a Parquet file in memory.
 //!
-//! Invariant: every field has its Iceberg id. Apart from the file itself, the writer holds one row group and no
-//! reference to its input.
+//! Invariant: every field in the file carries its Iceberg field id. Apart from the encoded file, the writer keeps only
+//! one row group in memory, and no reference to its input.
 
 mod column;
 mod layout;
@@ -57,8 +57,9 @@ pub enum Value<'a> {
     Map(Vec<[Value<'a>; 2]>),
 }
 
-/// The capacity that is reserved once a file has a full row group. glibc allocates a block of this size with its own
-/// `mmap`, so unused pages cost nothing, whereas a buffer that doubles would leave its old blocks in the heap.
+/// The buffer capacity that is reserved once a file has a full row group. Reserving it at once saves memory: glibc
+/// allocates a block of this size with its own `mmap`, so unused pages cost nothing. A buffer that grew by doubling
+/// would leave its old blocks in the heap.
 const LARGE_FILE_BYTES: usize = 48 << 20;
 
 /// A whole Parquet file.
@@ -171,7 +172,8 @@ impl RowGroup {
             .try_for_each(|(node, value)| self.add(node, value, repetition))
     }
 
-    /// `repetition` is the level of the first entry that the value adds to each of its columns.
+    /// Adds `value` to the leaf columns under `node`. `repetition` is the repetition level of the first entry that is
+    /// added to each column.
     fn add(&mut self, node: &Node, value: &Value<'_>, repetition: i16) -> Result<(), Invalid> {
         let mismatch = || Invalid::new(format!("a value does not fit the column {}", node.id));
         let present = Levels {
@@ -254,8 +256,8 @@ fn statistics(layout: &Layout, groups: &[RowGroupMetaData]) -> Statistics {
                 .iter()
                 .filter_map(|chunk| chunk.max_bytes_opt())
                 .max();
-            // The Parquet library leaves a string untruncated if no shorter string is greater. The bounds are omitted
-            // in that case.
+            // Omit the bounds if the upper bound is too long. This happens when the Parquet library cannot truncate it,
+            // because no shorter string is greater.
             if let Some((lower, upper)) = lower
                 .zip(upper)
                 .filter(|(_, upper)| upper.len() <= BOUND_BYTES_MAX)

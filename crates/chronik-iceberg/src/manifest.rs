@@ -18,7 +18,7 @@ const DATA: i64 = 0;
 const UNPARTITIONED: i64 = 0;
 const PARQUET: &str = "PARQUET";
 
-/// A smaller data file is merged with others.
+/// A data file below this size counts as small, and is merged with other small files.
 pub const SMALL_FILE_BYTES: i64 = 16 << 20;
 
 /// What the snapshot that wrote a manifest did with a file.

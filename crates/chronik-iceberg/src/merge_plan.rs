@@ -11,8 +11,9 @@ const RUN_FILES_MIN: usize = 8;
 /// Limits the number of requests and the duration of one merge.
 const MERGE_FILES_MAX: usize = 64;
 
-/// Returns the longest run of the newest files in which no file has more than a third of the rows. The run is cut after
-/// the file with which the result reaches full size. `small_files` is in order of arrival.
+/// Returns the range of `small_files` to merge, or `None` if no merge is due. `small_files` is in order of arrival. The
+/// range is the longest run of the newest files in which no file has more than a third of the rows. It ends early once
+/// its files add up to a full-size file.
 pub fn files_to_merge(small_files: &[Entry]) -> Option<Range<usize>> {
     let mut rows = 0_i64;
     let mut largest = 0;

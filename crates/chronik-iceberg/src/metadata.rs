@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::{Invalid, Schema};
 
-/// The property that holds the version's number. A mismatch reveals a file that was copied, or that another program has
-/// derived.
+/// The property that holds the version's number. If it differs from the number in the file name, the file was copied or
+/// was written by another program.
 const VERSION: &str = "chronik.version";
 /// The property that holds the version of Chronik's additions to the Iceberg format: names, properties and Avro
 /// schemas.
@@ -196,9 +196,10 @@ impl Metadata {
         self.schemas.push(schema);
     }
 
-    /// Removes the snapshots that were superseded at or before `superseded_ms`, and the schemas that only they used. A
-    /// snapshot's own age is ignored, because otherwise a query of a rarely written table would lose its files. Returns
-    /// the number of removed snapshots.
+    /// Removes the snapshots that were superseded at or before `superseded_ms`, and the schemas that only they used.
+    /// Returns the number of removed snapshots. Expiry does not count from a snapshot's creation: in a rarely written
+    /// table, an old snapshot would then expire as soon as it was superseded, while queries may still be reading its
+    /// files.
     pub fn expire_snapshots(&mut self, superseded_ms: i64) -> usize {
         let successors = self.snapshots.iter().skip(1);
         let expired = successors

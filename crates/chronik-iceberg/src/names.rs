@@ -1,7 +1,8 @@
 //! The object keys of a table's files, relative to the table's location.
 //!
-//! The name of a manifest or data file begins with the version that first uses it. A sweep of version N can therefore
-//! distinguish orphans from the files of a commit in progress.
+//! The name of a manifest or data file begins with the number of the version that first uses it. A sweep, which deletes
+//! unreferenced files, can therefore leave the files of a commit in progress alone: their number is higher than that of
+//! the newest version.
 
 pub const METADATA: &str = "metadata";
 pub const MANIFESTS: &str = "manifests";
@@ -43,7 +44,8 @@ pub fn version_of_file(name: &str) -> Option<u64> {
     number(version).filter(|_| is_ours)
 }
 
-/// The key of an object for probing the store. Any sweep deletes it.
+/// The key of a temporary object that tests the store's conditional writes. Its name has version 0, so any sweep
+/// deletes it.
 pub fn probe(random: u64) -> String {
     file(MANIFESTS, 0, random, PROBE)
 }

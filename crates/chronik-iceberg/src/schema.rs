@@ -61,7 +61,7 @@ pub enum Primitive {
     rename_all_fields = "kebab-case"
 )]
 pub enum Nested {
-    /// Parquet needs at least one field.
+    /// A struct. It must have at least one field, because Parquet does not allow an empty struct.
     Struct { fields: Vec<Field> },
     List {
         element_id: i32,

@@ -9,7 +9,7 @@ pub struct Decoding {
     pub schema_id: String,
     /// `AVRO`, `PROTOBUF` or `JSON`, if the schema was found.
     pub format: Option<&'static str>,
-    /// JSON on one line, or why the bytes cannot be decoded.
+    /// The decoded data as one line of JSON, or the reason why the bytes cannot be decoded.
     pub json: Result<String, String>,
 }
 

@@ -11,8 +11,8 @@ const SAMPLE_BYTES: usize = 2048;
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(rename_all = "lowercase")]
 pub enum Encoding {
-    /// Text if it looks like text. Otherwise a key or header of 4 or 8 bytes is an integer, one of
-    /// 16 bytes is a UUID, and the rest is hex.
+    /// Decodes the bytes as text if they look like text. Otherwise, a key or header is shown as an integer if it has 4
+    /// or 8 bytes, and as a UUID if it has 16. Anything else is shown as hex.
     #[default]
     Auto,
     /// UTF-8, with U+FFFD for invalid bytes.
@@ -37,7 +37,7 @@ pub struct Encodings {
 /// The decoded form of some bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decoded<'a> {
-    /// Text, which has fields if it is JSON.
+    /// Text. If it is JSON, filters and columns can access its fields.
     Text(Cow<'a, str>),
     /// The JSON that results from decoding the bytes with a schema.
     Json(&'a str),

@@ -46,7 +46,7 @@ pub struct Catalog {
     store: Store,
     rng: Rng,
     loads: Semaphore,
-    /// Held while data files are read to count rows.
+    /// A single permit, held while data files are read to count rows, so that only one count runs at a time.
     counts: Semaphore,
 }
 

@@ -1,7 +1,7 @@
 //! The requests to erase the rows of some keys from one table. No I/O.
 //!
-//! Invariant: a key is never stored or logged. A new writer therefore knows of no erasure until the client repeats its
-//! request.
+//! Invariant: the keys to erase are never written to storage or logged. A writer that takes over the table therefore
+//! learns of an erasure only when the client repeats its request.
 
 mod keys;
 
@@ -107,14 +107,15 @@ impl Erasures {
         self.waiting.front().map(|(erasure, _)| erasure)
     }
 
-    /// Drops the dry runs that their clients no longer poll. Call it between two steps.
+    /// Drops the dry runs that their clients no longer poll. Do not call this while a step of an erasure is running,
+    /// because [`Self::update`] expects that erasure to still be first in the queue.
     pub(crate) fn drop_abandoned(&mut self, now: Instant) {
         self.waiting.retain(|(erasure, polled)| {
             !erasure.is_dry_run || now.since(*polled) < ABANDONED_AFTER
         });
     }
 
-    /// Stores the new state of the first erasure after a step.
+    /// Stores the new state of the first erasure in the queue, after the table's task has run one step of it.
     pub(crate) fn update(&mut self, erasure: Erasure) {
         let former = self
             .waiting
@@ -156,8 +157,8 @@ pub(crate) fn unswept_since_ms(metadata: &Metadata) -> Option<i64> {
     )
 }
 
-/// Clears the mark if the sweep of version `swept` has deleted the last files with erased rows, and returns whether it
-/// did.
+/// Removes the [`ERASED`] property if no file contains erased rows any more, and returns whether it did. `swept` is a
+/// table version whose unreferenced files have already been deleted.
 pub(crate) fn clear_mark(swept: &mut Metadata) -> bool {
     let oldest = swept
         .snapshots()

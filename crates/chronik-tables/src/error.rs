@@ -24,17 +24,17 @@ pub(crate) enum Error {
     OtherTopic(TopicId),
     /// This writer has seen the table before, but the store now has no version of it, for example after a lost mount.
     Vanished,
-    /// The folder has files of this version, but its newest metadata has an earlier version.
+    /// The table's folder has files of this version, but its newest metadata file has an earlier version.
     Incomplete(u64),
     /// The table has this mode, which the writer does not support.
     OtherMode(String),
-    /// The topic's name now belongs to another id.
+    /// The topic was deleted and recreated, so its name now has another topic id.
     TopicReplaced,
     Cluster(ClientError),
     Registry(RegistryError),
-    /// The table has typed columns, which new rows would lack.
+    /// The table has typed columns, but the writer has no schema registry to fill them.
     NoRegistry,
-    /// This folder of the store lacks the list of the topic's last erasure.
+    /// The topic has had an erasure, but the list of erased records is missing from this folder of the store.
     ErasuresMissing(String),
     /// No record has arrived for this long.
     RecordTimeout(Duration),

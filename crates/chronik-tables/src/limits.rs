@@ -1,8 +1,9 @@
 //! The limits that the tables of a node share: turns (permits) for reading records, and memory for files that are being
 //! uploaded.
 //!
-//! Invariant: neither limit makes a table wait long for another table's request. A round releases its turn when its
-//! source stalls, and writes a smaller file when hanging uploads hold the memory.
+//! Invariant: neither limit makes a table wait long for another table's request. A round (one read of a topic into a
+//! data file) releases its turn when the partition leader or the schema registry stalls. It writes a smaller file when
+//! hanging uploads have used up the memory budget.
 
 use std::time::Duration;
 
@@ -11,9 +12,10 @@ use tokio::time::{sleep, timeout};
 
 /// The memory budget for files, per thread.
 const FILE_MEMORY_BYTES: usize = 56 << 20;
-/// A larger file is counted as this size, which fits in the budget while no other file is being uploaded.
+/// The most that one file counts against the memory budget, even if it is larger. This amount always fits while no
+/// other file is being uploaded.
 pub(crate) const ONE_FILE_BYTES_MAX: usize = 40 << 20;
-/// A file of this size always fits.
+/// A file of up to this size is always allowed, even if the memory budget is used up.
 const AVAILABLE_BYTES_MIN: usize = 64 << 10;
 
 /// Adds an amount to a shared counter, and subtracts it again when dropped.
@@ -34,10 +36,12 @@ impl Drop for Share<'_> {
 
 pub(crate) struct Limits {
     turns: Semaphore,
-    /// Tables with a backlog queue here first, so that a table without a backlog waits for only one of them.
+    /// A table with a backlog must get one of these permits before it queues for a turn. This keeps the queue for turns
+    /// short, so that a table without a backlog waits for only one table with a backlog.
     backlogs: Semaphore,
     waiting: watch::Sender<usize>,
-    /// Held while a file is searched or rewritten, which takes the memory of a row group.
+    /// A permit is held while a data file is searched or rewritten, because that work keeps a Parquet row group in
+    /// memory.
     pub(crate) rewrites: Semaphore,
     memory: usize,
     stored: watch::Sender<usize>,

@@ -20,7 +20,8 @@ pub trait Node: Send + Sync {
     fn registry(&self) -> Option<Registry>;
 }
 
-/// Each round has a client of its own, so that no request waits behind another table's.
+/// Connects a Kafka client through `node`. Each round uses a client of its own, so that its requests do not wait behind
+/// those of another table.
 pub(crate) async fn connect(node: &Arc<dyn Node>) -> Result<Client, ClientError> {
     let sender = Arc::clone(node);
     let options = ClientOptions {

@@ -43,7 +43,7 @@ pub(crate) struct Log {
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
-/// The jump of a position that was outside its partition's log.
+/// Records that a position was moved, because it was outside its partition's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Gap {
     pub(crate) partition: PartitionId,
@@ -89,8 +89,8 @@ impl Progress {
             return Ok(progress);
         };
         for (partition, position) in &mut progress.positions {
-            // A table can be ahead of the backup that a topic was restored from. New records then have offsets below
-            // the table's position.
+            // The topic was restored from a backup, which may end before the table's position. Move the position back
+            // to the end of the restored records, because new records are appended from there.
             position.offset = Offset::new(copied.end(partition.get(), position.offset.get()));
             // The leader epochs of two different topics are not comparable.
             position.epoch = None;

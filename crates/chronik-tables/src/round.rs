@@ -1,8 +1,8 @@
 //! Reads a topic's committed records into one data file.
 //!
 //! Upholds invariant I21: the file has exactly the records between the previous positions and the new ones, except for
-//! erased records. This also holds after an error. A round that waits long for a request holds neither a turn nor rows,
-//! unless no other table is waiting.
+//! erased records. This also holds after an error. If a request is slow while another table is waiting, the round gives
+//! up its turn (its permit to read), and holds no rows in memory while it waits.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -26,8 +26,9 @@ use crate::typed::{Columns, Converter};
 
 /// A round ends after the row group with which the file reaches this size.
 const FILE_BYTES: usize = 32 << 20;
-/// The size of a fetch from one leader, which copies these bytes at the same priority as it serves producers. A fetch
-/// lists all partitions, so its size grows with their number.
+/// The range for the size of a fetch from one leader. The size is kept small, because the leader serves these fetches
+/// at the same priority as producers. It grows with the number of partitions, because each fetch request lists them
+/// all.
 const FETCH_BYTES: RangeInclusive<usize> = (256 << 10)..=(4 << 20);
 const FETCH_BYTES_PER_PARTITION: usize = 4 << 10;
 /// How long a round keeps its turn while it waits for a request, or for memory.
@@ -78,7 +79,7 @@ pub(crate) type Stops = BTreeMap<PartitionId, Offset>;
 pub(crate) enum Previous {
     ReachedStops,
     LeftBacklog,
-    /// The next round does not take a turn until its source has responded.
+    /// The previous round failed. The next round waits for a response from its source before it takes a turn.
     Failed,
 }
 
@@ -87,7 +88,7 @@ struct Rows<'a> {
     file: FileWriter,
     is_empty: bool,
     converter: Converter<'a>,
-    /// How long a request may keep other tables waiting.
+    /// How long a request may take before the round gives up its turn to a waiting table.
     stall_timeout: Duration,
 }
 
@@ -195,8 +196,8 @@ impl<'a> Source<'a> {
                     waiting.retain(|id, _| left_out.is_none_or(|(of, _)| of == *id));
                     stalled = Some(waiting);
                 }
-                // After a stall, the round ends with the rows that it has, so that the next round can wait without
-                // holding any.
+                // If a round stalls after it has read rows, it ends with those rows. The next round can then wait for
+                // the source without holding rows in memory.
                 End::Stalled | End::Done => break,
                 End::Failed(failure) => {
                     // A damaged batch stops only its own partition.
@@ -258,7 +259,7 @@ impl<'a> Source<'a> {
             Err(error) if damaged_partition(&error).is_none() => return Err(error),
             Ok(None) | Err(_) => {}
         }
-        // The timeout grows, so that a source that is merely slow does not lose every turn.
+        // Increase the stall timeout, so that a table whose source is slow but working does not lose every turn.
         let waited = self.client.clock().now().since(start);
         rows.stall_timeout = ((rows.stall_timeout + waited) * 2).min(TURN_MAX);
         Ok(())
@@ -277,8 +278,8 @@ impl<'a> Source<'a> {
             stop: Stop::Offset(*stop),
         };
         let ranges: Vec<_> = stops.iter().map(range).collect();
-        // The size limit for a single batch stays at its high default: it costs nothing until such a batch arrives, and
-        // a lower limit would stop the table.
+        // Leave the size limit for a single batch at its high default. It costs no memory until a large batch arrives,
+        // and with a lower limit the table could not read past that batch.
         let options = FetcherOptions {
             isolation: IsolationLevel::ReadCommitted,
             max_bytes,
@@ -358,7 +359,8 @@ impl<'a> Source<'a> {
 
 async fn next(fetcher: &mut Fetcher) -> Result<Option<FetchedRecord>, Error> {
     match timeout(RECORD_TIMEOUT, fetcher.next()).await {
-        // Retention has moved the log start offset, which the next round will read.
+        // Retention has moved the log start offset past the position. End this round; the next one continues at the new
+        // log start offset.
         Ok(Err(ClientError::OffsetOutOfRange { .. })) => Ok(None),
         Ok(fetched) => Ok(fetched?),
         Err(_) => Err(Error::RecordTimeout(RECORD_TIMEOUT)),

@@ -21,7 +21,8 @@ pub(crate) const ERROR_COLUMN_ID: i32 = 9;
 pub(crate) const KEY_COLUMNS: [(i32, Primitive); 2] =
     [(5, Primitive::String), (6, Primitive::Binary)];
 
-/// The `kafka_` columns of format 2. A table of format 1 gains them after its typed columns, so they have no fixed ids.
+/// The `kafka_` columns that table format 2 adds. They have no fixed column ids, because a table that is upgraded from
+/// format 1 appends them after its typed columns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum OwnColumn {
@@ -60,8 +61,8 @@ impl OwnColumn {
 pub(crate) struct Decoded {
     /// The decoded key as JSON.
     pub(crate) key: Option<String>,
-    /// Whether the raw key is stored too, because the JSON lacks part of the key, or because the key may only appear to
-    /// have a schema.
+    /// Whether the raw key is stored in addition to the JSON. This is the case if the JSON lacks part of the key, or if
+    /// the key may be plain bytes that happen to start like a schema id.
     pub(crate) keeps_key_bytes: bool,
     /// The typed values, indexed by column position. The leading positions, those of the `kafka_` columns, are null.
     pub(crate) typed: Vec<Value<'static>>,
@@ -106,7 +107,8 @@ pub(crate) fn first_schema() -> Schema {
     Schema { id: 0, fields }
 }
 
-/// The last millisecond of the year 9999. Python and Spark's Python API fail a whole query on a later time.
+/// The last millisecond of the year 9999. A later timestamp is stored as null, because it would fail the whole query in
+/// Python readers and in Spark's Python API.
 const TIMESTAMP_MS_MAX: i64 = 253_402_300_799_999;
 
 /// Builds the row for a record. `own_columns` lists the [`OwnColumn`]s that the table has, with their positions.

@@ -21,7 +21,8 @@ const BAD_ROW_MS: &str = "chronik.bad-row-ms";
 /// The table property that holds the latest gaps: `partition:from:to:time in milliseconds`, separated by commas.
 const GAPS: &str = "chronik.gaps";
 const GAPS_MAX: usize = 20;
-/// The maximum number of second columns in a report. InspectTable returns all of them.
+/// The maximum number of second columns in a report. A second column is added when a field changes its type.
+/// InspectTable returns all columns.
 const SECOND_COLUMNS_MAX: usize = 50;
 /// A table is behind if it has not caught up for two intervals plus this margin.
 const BEHIND_MARGIN: Duration = Duration::from_secs(60);
@@ -170,7 +171,8 @@ pub(crate) fn count_bad_rows(metadata: &mut Metadata, added: &Statistics, now_ms
         .insert(BAD_ROWS.to_owned(), count.to_string());
 }
 
-/// Stores gaps in the table version that skips over them, so that every later writer reports them.
+/// Adds gaps to the table's properties. They are committed together with the positions that skip them, so that every
+/// later writer reports them too.
 pub(crate) fn add_gaps(metadata: &mut Metadata, gaps: &[Gap], now_ms: i64) {
     if gaps.is_empty() {
         return;

@@ -2,8 +2,8 @@
 //!
 //! Upholds invariant I21: a version is created only if it does not exist yet, and only after all its files. A failed
 //! commit deletes nothing, because it may still take effect. Every commit begins with [`Table::load`] instead of a
-//! cached version: once a sweep has deleted an old version, a paused writer can create it again, and the recreated
-//! version is not part of the table.
+//! cached version. A cached version may be so old that a sweep has deleted its successor. Creating that successor again
+//! would then succeed, but the result would not be part of the table.
 
 mod erased;
 mod sweep;
@@ -24,8 +24,8 @@ use crate::{Error, rows};
 
 /// The number of newest versions that a sweep keeps, for readers that have just read the version hint.
 const VERSIONS_KEPT: u64 = if cfg!(test) { 2 } else { 20 };
-/// A writer that finds a newer version this many times while it writes the version hint leaves the hint to the other
-/// writer.
+/// The maximum number of attempts to write the version hint. If each attempt finds a newer version, another writer is
+/// active and will write the hint.
 const HINT_ATTEMPTS: usize = 3;
 
 pub(crate) struct Table {
@@ -39,7 +39,7 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) fn new(store: &Store, name: &str, rng: Rng) -> Self {
         let root = match &store.url {
-            // Iceberg's readers do not decode percent signs.
+            // The path is not percent-encoded, because Iceberg's readers do not decode it.
             StoreUrl::Directory(path) => format!("file://{}", path.display()),
             StoreUrl::Bucket(_) => store
                 .objects
@@ -54,7 +54,8 @@ impl Table {
         }
     }
 
-    /// Fails if the store lets an object be created twice. If the probe object is not deleted here, a sweep deletes it.
+    /// Checks that the store supports conditional writes, by creating one object twice. Fails if the second attempt
+    /// succeeds. A sweep deletes any probe object that is left behind.
     pub(crate) async fn probe(&self) -> Result<(), Error> {
         let key = self.key(&names::probe(self.rng.next_u64()));
         let create = || {

@@ -1,5 +1,5 @@
-//! The task that writes one table: it runs a round in each interval, a merge after each commit, and maintenance when it
-//! is due.
+//! The task that writes one table. In each interval it runs a round, which copies new records into the table. It also
+//! merges small files after each commit, and runs maintenance when it is due.
 //!
 //! Invariant: an idle table makes no request to the store until rows expire. The task's in-memory state decides only
 //! when it loads the table, and never what it commits.
@@ -128,8 +128,8 @@ impl Task {
             let is_partial = !self.unavailable.is_empty();
             self.previous = Previous::LeftBacklog;
             if error.is_some() {
-                // Clear the stop offsets, so that a partition that cannot reach its stop does not block the other
-                // partitions at theirs.
+                // Clear the stop offsets. New stops are set only once all partitions have reached theirs, so a failing
+                // partition would otherwise block the others.
                 self.seen = None;
                 self.previous = Previous::Failed;
                 self.backlog.stops.clear();
@@ -268,8 +268,8 @@ impl Task {
         let before = progress.clone();
         let stops = &self.backlog.stops;
         let stops = match self.previous {
-            // Skip time slicing after a failure, because an unreadable partition would keep the other partitions in its
-            // time slice.
+            // Skip time slicing after a failure. A slice ends only when all partitions have reached its end, so an
+            // unreadable partition would block the others.
             Previous::Failed => stops.clone(),
             Previous::ReachedStops | Previous::LeftBacklog => {
                 self.slices
@@ -292,8 +292,8 @@ impl Task {
         Ok(read)
     }
 
-    /// Loads the newest version. A new table first gets a version without files, so that the presence of a data file
-    /// always proves that a table existed.
+    /// Loads the newest version, and creates the table if it does not exist. The first version is committed without
+    /// files. Data files in a folder without metadata therefore always mean that metadata was lost.
     async fn open(&mut self) -> Result<(Metadata, Progress), Error> {
         let mut base = self.table.load().await?;
         if self.version_seen == 0 || base.version() < self.version_seen {
@@ -362,8 +362,8 @@ impl Task {
         change(&mut self.controls.status.lock());
     }
 
-    /// Records the outcome of a step in the status, and logs a failure once. A conflict is not treated as a failure,
-    /// because one follows each change of writer.
+    /// Records the outcome of a step in the status, and logs a failure once. A commit conflict is not treated as a
+    /// failure, because it is expected whenever the table moves to another writer.
     fn report(&self, step: &str, error: Option<Error>, of: fn(&mut Status) -> &mut Option<String>) {
         if matches!(error, Some(Error::Conflict)) {
             return;

@@ -1,8 +1,9 @@
 //! Decodes keys and values with their schemas, for one round.
 //!
-//! Invariant: an unavailable registry delays the record; only a definite response from the registry makes it a bad row.
-//! Nothing is cached beyond the round, so the next round finds a schema that was registered late. If the columns lack
-//! any part of a key or value, the row contains the original and the reason.
+//! Invariant: if the schema registry is unavailable, the record waits. It becomes a bad row (one with a `kafka_error`)
+//! only on a definite response, such as an unknown schema id. Nothing is cached beyond the round, so the next round
+//! finds a schema that was registered late. If the columns lack any part of a key or value, the row also contains the
+//! original bytes and the reason.
 
 mod binding;
 mod columns;
@@ -103,7 +104,7 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Converts a record to a row. The row matches [`Self::columns`] as of after the call, which may add columns.
+    /// Converts a record to a row, and adds any columns that it needs. The row matches the updated [`Self::columns`].
     pub(crate) async fn row<'r>(
         &mut self,
         record: &'r FetchedRecord,
@@ -187,7 +188,8 @@ impl<'a> Converter<'a> {
         let (json, repeated) = convert::parse(&value.json)?;
         let (typed, losses) = convert::row(&bound.binding, json, is_text);
         let (allowed, forbidden) = match losses.undeclared {
-            // Format 1 has no column for a note.
+            // An undeclared field that the schema allows gets only a note. A table of format 1 has no column for notes,
+            // so there the field is an error.
             Some(field)
                 if !self.columns.own.is_empty() && schema.validate(&value.bytes).is_ok() =>
             {
@@ -240,7 +242,8 @@ impl<'a> Converter<'a> {
     fn bind(&mut self, key: ValueType, root: &ColumnType, type_name: Option<&str>) {
         let last_id = self.columns.last_id();
         let binding = self.columns.bind(root);
-        // New columns invalidate the cached bindings, whose leaf counts are those of the narrower table.
+        // Clear the cached bindings if columns were added, because each binding stores leaf column counts that may now
+        // be too low.
         if self.columns.last_id() != last_id || self.bindings.len() >= BINDINGS_MAX {
             self.bindings.clear();
         }
@@ -310,7 +313,8 @@ impl<'a> Converter<'a> {
             }
             Ok(None) => Lookup::Missing,
             Err(error) if error.is_not_found() => Lookup::Missing,
-            // Binary data can look as if it began with a schema GUID, and older registries have no route for GUIDs.
+            // Treat any 404 for a GUID as a missing schema. Older registries have no route for GUIDs, and binary data
+            // can look as if it began with a schema GUID.
             Err(error)
                 if error.status() == Some(404)
                     && matches!(

@@ -1,7 +1,8 @@
 //! The fields of an X.509 certificate that principals, metrics and verification need.
 //!
-//! `x509-cert` decodes the times and extensions. Names and the signed part stay encoded, because decoding would reorder
-//! the attributes of a name, and so change its principal.
+//! The `x509-cert` crate decodes the times and extensions. The issuer, the subject and the signed part of the
+//! certificate stay encoded, because that crate would reorder the attributes of a name, which would change the
+//! principal.
 
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc5280::{
@@ -15,7 +16,7 @@ use crate::der::{self, BOOLEAN, CONTEXT, Der, INTEGER, OCTET_STRING, SEQUENCE};
 use crate::distinguished_name;
 use crate::pss::Pss;
 
-/// The end of a connection that a certificate identifies.
+/// Whether a certificate identifies the server or the client.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose {
     Server,
@@ -101,7 +102,8 @@ impl<'a> Certificate<'a> {
             && self.key_usage.is_none_or(may_sign)
     }
 
-    /// Whether the certificate has one of the forms that Java accepts and webpki rejects. [`crate::path`] lists them.
+    /// Whether the certificate has a property that Java accepts but webpki rejects. See [`crate::path`] for the list.
+    /// `is_peer` is true for the peer's own certificate, and false for an intermediate.
     pub(crate) fn has_java_only_form(&self, is_peer: bool) -> bool {
         let usages = self.extended_key_usage.map(ExtendedKeyUsage::from_der);
         let usages = usages.and_then(Result::ok);
@@ -195,7 +197,8 @@ impl<'a> Certificate<'a> {
                 "2.5.29.30" => self.has_name_constraints = true,
                 "2.5.29.35" => self.authority_key_identifier = value,
                 "2.5.29.37" => self.extended_key_usage = Some(value),
-                // Key identifiers, CRL locations and policies restrict nothing that is checked here.
+                // Ignore key identifiers, CRL locations and policies, even if they are marked critical, because they do
+                // not affect any check that this crate makes.
                 "2.5.29.14" | "2.5.29.31" | "2.5.29.32" => {}
                 _ => self.has_unknown_critical_extension |= is_critical,
             }
@@ -204,8 +207,8 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// Reads a time as seconds since 1970. An earlier or invalid time becomes 0, so a certificate that ends then counts as
-/// expired.
+/// Reads a time as seconds since 1970. An invalid time, or one before 1970, becomes 0. A certificate with such an end
+/// time therefore counts as expired.
 fn time(validity: &mut Der<'_>) -> der::Result<u64> {
     let time = Time::from_der(validity.any()?.encoded);
     Ok(time.map_or(0, |time| time.to_unix_duration().as_secs()))

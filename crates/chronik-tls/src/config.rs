@@ -45,7 +45,8 @@ impl Credentials {
         identity: Option<CertifiedKey>,
         trusted: Option<Vec<CertificateDer<'static>>>,
     ) -> Result<Self, TlsError> {
-        // A list only restricts what may be used, so it may also name items that rustls lacks, such as TLSv1.1.
+        // The configured lists of protocols and cipher suites act only as filters. An entry that rustls does not
+        // support, such as TLSv1.1, is therefore not an error.
         let allows = |list: &[String], name: &str| {
             list.is_empty() || list.iter().any(|item| item.eq_ignore_ascii_case(name))
         };

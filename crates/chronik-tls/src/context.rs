@@ -33,7 +33,7 @@ pub enum Role {
 pub struct TlsContext {
     settings: TlsSettings,
     current: RwLock<Arc<Stores>>,
-    /// Limits the concurrent handshake steps to half of the processors.
+    /// Limits how many handshakes do CPU work at the same time, to half the number of processors.
     steps: Arc<Semaphore>,
     failed_handshakes: AtomicU64,
 }
@@ -49,8 +49,8 @@ pub struct Established<R, W> {
     pub peer_subject: Option<String>,
     /// The end of the peer certificate's validity, in seconds since 1970.
     pub peer_not_after: Option<u64>,
-    /// The SHA-256 of the server's certificate, for channel binding (modelled on RFC 5929). The two ends have different
-    /// values if a proxy with another certificate is between them.
+    /// The SHA-256 of the server's certificate, for channel binding (modelled on RFC 5929). Client and server compute
+    /// different values if a proxy with another certificate sits between them.
     pub binding: Vec<u8>,
 }
 

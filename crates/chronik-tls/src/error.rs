@@ -31,7 +31,8 @@ pub(crate) enum StoreError {
     Jceks,
 }
 
-/// Describes what is wrong with a certificate, as the predicate of a sentence, such as "has expired".
+/// Describes what is wrong with a certificate. The text completes a sentence that begins with "the certificate", for
+/// example "has expired".
 pub(crate) fn explain(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {

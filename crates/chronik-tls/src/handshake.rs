@@ -1,6 +1,7 @@
 //! Runs a TLS handshake, and explains a failure in plain words.
 //!
-//! A signature can take milliseconds, so each step runs on a blocking thread, and only a few steps run at a time.
+//! A signature can take milliseconds of CPU time. Received handshake messages are therefore processed on a blocking
+//! thread, and only for a few handshakes at a time.
 
 use std::fmt;
 use std::io;
@@ -37,7 +38,7 @@ pub enum HandshakeError {
     NotTls,
     /// The handshake did not finish within the timeout.
     TimedOut,
-    /// One end rejected the other.
+    /// The client or the server rejected the handshake.
     Refused(Error),
 }
 

@@ -10,7 +10,8 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::certificate::Certificate;
 
-/// Checks only the alternative names that webpki reads, which are the names that name constraints cover.
+/// Checks the host name with webpki, which uses only the subject alternative names. Unlike the common name, those names
+/// are covered by a CA's name constraints.
 pub(crate) fn verify_strictly(
     der: &CertificateDer<'_>,
     name: &ServerName<'_>,

@@ -13,7 +13,8 @@ use crate::{jks, pbe, pem, pkcs12, private_key};
 pub(crate) struct Entries {
     pub(crate) certificates: Vec<CertificateDer<'static>>,
     pub(crate) keys: Vec<Key>,
-    /// The positions of the certificates that a PKCS#12 or JKS store contains only as part of a key's chain.
+    /// The positions in `certificates` of those that a PKCS#12 or JKS store contains only as issuers in a key's chain,
+    /// and not as entries of their own.
     pub(crate) issuers: Vec<usize>,
 }
 
@@ -37,10 +38,10 @@ pub(crate) enum KeyError {
 }
 
 impl Entries {
-    /// Detects the format from the content, because Kafka's default store type is JKS, and Java also reads PKCS#12
-    /// files under that type.
+    /// Reads a store, detecting its format from the content. The configured store type is unreliable: Kafka's default
+    /// is JKS, and Java also reads PKCS#12 files under that type.
     pub(crate) fn read(bytes: &[u8], password: Option<&str>) -> der::Result<Self> {
-        // The comments between PEM blocks may be in any encoding.
+        // Tolerate invalid text, because the comments between PEM blocks may be in any encoding.
         let text = chronik_io::text::decode(bytes);
         let text = text.unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
         let entries = match bytes {

@@ -1,12 +1,13 @@
-//! Validates the certification paths that Java accepts but webpki rejects because they have one of these forms:
+//! A fallback validator for certification paths that Java accepts but webpki rejects. It accepts a valid path only if
+//! the path has one of these forms:
 //!
 //! - the peer's certificate is of version 1 (`openssl x509 -req` without extensions), or has `CA:TRUE`
 //!   (`openssl req -x509`);
 //! - a certificate has critical policies or key identifiers, or the usage `anyExtendedKeyUsage`;
 //! - a signature is RSASSA-PSS with other parameters than webpki's.
 //!
-//! A path without one of these forms is never accepted here; the search then only reports what is wrong with it.
-//! Out of scope: name constraints. A path through a CA with name constraints is never valid here.
+//! For any other path, this module only helps to explain why it was rejected. Out of scope: name constraints. A path
+//! through a CA with name constraints is never valid here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,9 +61,9 @@ impl Search<'_> {
         }
     }
 
-    /// Finds a valid path from `certificate` to an anchor, and returns whether an intermediate above `certificate` has
-    /// one of the forms that this module lists. `depth` is the number of intermediates from the peer's certificate up
-    /// to and including `certificate`.
+    /// Finds a valid path from `certificate` to an anchor. Returns whether any intermediate above `certificate` has a
+    /// form that only Java accepts (see the module doc). `depth` is the number of intermediates from the peer's
+    /// certificate up to and including `certificate`.
     fn find_issuer(
         &self,
         certificate: &Certificate<'_>,

@@ -11,7 +11,7 @@ use crate::der::{self, Der, INTEGER, OCTET_STRING, SEQUENCE};
 use crate::error::StoreError;
 use crate::jks;
 
-/// More iterations would delay a node's start by minutes.
+/// The maximum iteration count of a key derivation. More iterations would delay a node's start by minutes.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
 /// The purpose of a derived key, numbered as in RFC 7292.

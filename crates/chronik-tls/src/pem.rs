@@ -17,7 +17,8 @@ pub(crate) fn read(text: &str) -> der::Result<Entries> {
         let (body, _) = rest.split_once("-----END ").ok_or(StoreError::Malformed)?;
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
-                // OpenSSL appends its trust settings to a trusted certificate.
+                // Keep only the first DER element, because OpenSSL appends its trust settings to a `TRUSTED
+                // CERTIFICATE`.
                 let certificate = Der(&decode(body)?).any()?.encoded.to_vec();
                 entries.certificates.push(certificate.into());
             }

@@ -25,7 +25,8 @@ pub(crate) fn signer(
             p521::ecdsa::SigningKey::from_slice(key.private_key).ok()?,
         )),
         Some(key) => {
-            // Java stores an EC key without its public key, which ring requires and verifies.
+            // Add the public key from the certificate. Java stores an EC private key without it, but `ring` requires it
+            // and checks that the two match.
             let complete = EcPrivateKey {
                 private_key: key.private_key,
                 parameters: None,

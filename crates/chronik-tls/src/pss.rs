@@ -1,8 +1,9 @@
 //! Verifies a certificate's RSASSA-PSS signature (RFC 8017) with the parameters that the certificate specifies.
 //!
-//! The `ring` crate verifies only a salt of the digest's length, but OpenSSL before 3.1 signs with the longest salt
-//! that fits. All inputs are public, so nothing here needs to run in constant time. Out of scope: SHA-1, a mask with
-//! another hash function, and other salt lengths with keys above 4,096 bits.
+//! The `ring` crate supports only a salt that is as long as the digest, but OpenSSL before 3.1 signs with the longest
+//! salt that fits. This module therefore implements the verification for other salt lengths. All inputs are public, so
+//! nothing here needs to run in constant time. Out of scope: SHA-1, a mask with another hash function, and other salt
+//! lengths with keys above 4,096 bits.
 
 use crypto_bigint::modular::runtime_mod::{DynResidue, DynResidueParams};
 use crypto_bigint::{Encoding as _, U64, U4096};

@@ -1,6 +1,6 @@
 //! The state of one TLS connection, without I/O, on rustls's unbuffered API.
 //!
-//! The caller provides the buffers, so a session at a record boundary holds none.
+//! The caller provides the buffers, so a session holds no buffer between complete records.
 
 use std::io;
 
@@ -38,7 +38,8 @@ pub(crate) struct Session {
 /// The output from processing received records.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// The decrypted bytes that did not fit in the reader's buffer. The unread ones begin at `plaintext_start`.
+    /// The decrypted bytes that did not fit in the reader's buffer. The bytes from `plaintext_start` on have not been
+    /// read yet.
     plaintext: Vec<u8>,
     plaintext_start: usize,
     /// Handshake messages and alerts, which must be sent before any later record.
@@ -75,8 +76,8 @@ impl Session {
         self.run_on_incoming(Then::Nothing).map(drop)
     }
 
-    /// Decrypts `bytes`, which must begin with [`Self::incoming`], into `to`. Keeps the unprocessed input, and the
-    /// plaintext that does not fit.
+    /// Decrypts `bytes` into `to`. `bytes` must begin with the contents of [`Self::incoming`]. Unprocessed input, and
+    /// plaintext that does not fit in `to`, are buffered in the session.
     pub(crate) fn decrypt(&mut self, bytes: &mut [u8], to: &mut ReadBuf<'_>) -> io::Result<()> {
         let (consumed, _) = self.run(bytes, to, Then::Nothing).map_err(invalid)?;
         self.incoming = bytes[consumed..].to_vec();
@@ -120,7 +121,7 @@ impl Session {
         mut then: Then<'_>,
     ) -> Result<(usize, usize), Error> {
         let mut consumed = 0;
-        // After a failure, the loop continues only to fetch the alert that reports the failure.
+        // After a failure, keep looping only until rustls has produced the alert that reports the failure to the peer.
         while self.failure.is_none() || self.state().wants_write() {
             let rest = &mut bytes[consumed..];
             let (discard, step) = match &mut self.engine {

@@ -260,9 +260,9 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Tries a password as given, and then as Kafka would read it from a properties file: trimmed, and with each double
-/// backslash replaced by a single one. An environment variable that was written for Kafka's image has that escaped
-/// form.
+/// Calls `open` with the password as given. If that fails, retries with the password as Kafka would read it from a
+/// properties file: trimmed, and with each double backslash replaced by a single one. Environment variables that were
+/// written for Kafka's container image use that escaped form.
 fn with_password<T, E>(
     password: Option<&str>,
     open: impl Fn(Option<&str>) -> Result<T, E>,

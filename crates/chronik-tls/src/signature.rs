@@ -20,7 +20,8 @@ use crate::pss::{Pss, RSASSA_PSS};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
-/// In TLS 1.3, only the first algorithm of a scheme is used, so P-521 comes first among those with SHA-512.
+/// The ECDSA algorithms that `ring` lacks. P-521 comes first among those with SHA-512, because in TLS 1.3 only the
+/// first algorithm of a signature scheme is used.
 static ECDSA: [Ecdsa; 5] = [
     Ecdsa(Curve::P521, Hash::Sha512),
     Ecdsa(Curve::P384, Hash::Sha512),
@@ -36,7 +37,7 @@ static PSS_KEY_SCHEMES: [(u16, &RsaParameters); 3] = [
     (0x080b, &signature::RSA_PSS_2048_8192_SHA512),
 ];
 
-/// The algorithms of `ring` come first, so that a peer that has a choice uses them.
+/// All supported signature algorithms. Those of `ring` come first, so that a peer that has a choice uses them.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = ring_provider().signature_verification_algorithms;
     let added = || {
@@ -125,15 +126,16 @@ pub(crate) fn has_signed_certificate(
         |algorithm: &&Algorithm| *algorithm.public_key_alg_id() == *issuer.key_algorithm;
     let is_named =
         |algorithm: &&Algorithm| *algorithm.signature_alg_id() == *certificate.signature_algorithm;
-    // Return `None` only if the key type or the algorithm is unknown. A mismatch between them is not an unsupported
-    // algorithm, because another CA with the same name may have another type of key.
+    // Return `None` (unsupported) only if the key type or the signature algorithm is unknown. If both are known but do
+    // not go together, the result is `Some(false)`, because the real issuer may be another CA with the same name and a
+    // different key type.
     ALGORITHMS.all.iter().find(is_of_key)?;
     ALGORITHMS.all.iter().find(is_named)?;
     let mut algorithms = ALGORITHMS.all.iter().filter(is_of_key).filter(is_named);
     Some(algorithms.any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok()))
 }
 
-/// Whether the key is an RSA key that is too short to have 2,048 bits.
+/// Whether the certificate has an RSA key of fewer than 2,048 bits, judging by the size of the encoded key.
 pub(crate) fn has_short_key(certificate: &Certificate<'_>) -> bool {
     has_rsa_key(certificate) && certificate.key.len() < 2048 / 8
 }
@@ -167,7 +169,8 @@ enum Hash {
 }
 
 impl Hash {
-    /// In TLS 1.2 a scheme names only the hash function, not the curve.
+    /// The ECDSA signature scheme for this hash function. In TLS 1.2 a scheme specifies only the hash function, so the
+    /// curve in its name does not matter.
     const fn scheme(self) -> SignatureScheme {
         match self {
             Self::Sha256 => SignatureScheme::ECDSA_NISTP256_SHA256,

@@ -35,7 +35,8 @@ impl Stores {
         client_auth: ClientAuth,
         role: Role,
     ) -> Result<Self, TlsError> {
-        // Compute the digests first, so that a file that changes during the load is loaded again.
+        // Compute the digests before loading. If a file changes during the load, the next check then sees a different
+        // digest and reloads it.
         let digests = StoreKind::ALL.map(|kind| settings.digest(kind));
         Self::new(digests, settings.load()?, client_auth, role)
     }
@@ -98,9 +99,9 @@ impl Stores {
             || intermediates.any(|intermediate| !is_current(intermediate.subject))
     }
 
-    /// Checks another node's chain as handshakes in both directions would. Without `host`, the host name is not
-    /// checked. The error is the predicate of a sentence about the certificate. `now` is in seconds since 1970. Blocks
-    /// on the file system if there is no trust store.
+    /// Checks another node's certificate chain as a handshake would, with that node both as the server and as the
+    /// client. Without `host`, the host name is not checked. The error text completes a sentence that begins with "the
+    /// certificate". `now` is in seconds since 1970. Blocks on the file system if there is no trust store.
     pub fn check_peer(
         &self,
         chain: &[CertificateDer<'_>],
@@ -142,8 +143,9 @@ impl Stores {
         host_name::verify(&self.chain()[0], &name).map_err(|error| describe(&error, "serverAuth"))
     }
 
-    /// Checks that this certificate can replace that of `previous`: a client that accepts the previous certificate for
-    /// one of `hosts` must have no reason to reject this one, other than its CA. `now` is in seconds since 1970.
+    /// Checks that the certificate in these stores can replace the one in `previous`. A client that accepted the
+    /// previous certificate for one of `hosts` must also accept the new one, provided that it trusts the new CA. `now`
+    /// is in seconds since 1970.
     pub fn check_can_replace(
         &self,
         previous: &Self,

@@ -45,8 +45,8 @@ pub enum WriteHalf<W = OwnedWriteHalf> {
     Tls(TlsWriter<W>),
 }
 
-/// Decrypts the data from a socket. A close without `close_notify` counts as a normal end of stream, because all
-/// protocols here are framed.
+/// Decrypts the data from a socket. A close without `close_notify` counts as a normal end of stream, because every
+/// protocol that uses this reader frames its messages, and so detects a truncated one.
 pub struct TlsReader<R> {
     socket: R,
     session: Arc<Mutex<Session>>,

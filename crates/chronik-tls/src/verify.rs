@@ -1,6 +1,5 @@
-//! Verifies a peer's certificate. It is accepted if it is itself in the trust store (such as a self-signed one from
-//! keytool), if webpki validates its path, or if it has one of the forms that [`crate::path`] lists and passes the
-//! validation there.
+//! Verifies a peer's certificate. It is accepted in three cases: it is itself in the trust store (such as a self-signed
+//! one from keytool); webpki validates its path; or the fallback validator in [`crate::path`] accepts it.
 //!
 //! A trusted certificate that is not a CA cannot be the issuer of another certificate.
 
@@ -211,7 +210,8 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     trust: Trust,
-    /// The issuers that the server advertises. A Java client presents a certificate only if its chain has one of them.
+    /// The issuer names that the server sends in its certificate request. A Java client presents a certificate only if
+    /// its chain has one of these issuers.
     issuers: Vec<DistinguishedName>,
     is_required: bool,
 }
@@ -293,8 +293,8 @@ fn verify_tls12(
     }
 }
 
-/// TLS 1.3 allows fewer schemes than TLS 1.2. A key that is restricted to RSASSA-PSS is verified in the same way in
-/// both versions.
+/// Verifies the signature of a TLS 1.3 handshake. rustls does this, because TLS 1.3 allows fewer schemes than TLS 1.2.
+/// The exception is a key that is restricted to RSASSA-PSS, which is verified in the same way in both versions.
 fn verify_tls13(
     message: &[u8],
     der: &CertificateDer<'_>,

@@ -1,5 +1,5 @@
-//! A rate limit in bytes per second. It tracks the time at which the bytes counted so far are within the limit, or
-//! "paid for".
+//! A rate limit in bytes per second. The limiter tracks the time until which work must pause so that the bytes counted
+//! so far stay within the limit. At that time the bytes are "paid for".
 //!
 //! Out of scope: waiting for that time, which each caller implements itself.
 
@@ -25,8 +25,8 @@ impl ByteRate {
         self.rate
     }
 
-    /// Sets the rate. A change clears the accumulated delay, which could otherwise last long after a very low rate was
-    /// raised.
+    /// Sets the rate. A change clears the accumulated delay, because a delay from a very low rate could otherwise last
+    /// long after the rate was raised.
     pub fn set_rate(&mut self, rate: Option<u64>) {
         if rate != self.rate {
             *self = Self::new(rate);

@@ -1,7 +1,7 @@
 //! The levels of the feature `chronik.version`.
 
-/// A level of `chronik.version`. A record or peer message of a level is written only after the
-/// cluster has finalised that level, which requires that every node supports it.
+/// A level of `chronik.version`. Each variant lists the records, peer messages and settings that the level introduces.
+/// Nodes write those only after the cluster has finalised the level, which requires that every node supports it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(i16)]
 pub enum ChronikVersion {
@@ -37,7 +37,8 @@ pub enum ChronikVersion {
     /// The backup: its objects of format 1, `chronik.remote.backup`, version 1 of the node report, and stored keys
     /// in AlterUserScramCredentials.
     Backup = 11,
-    /// Deletion from the backup, the objects that mark the backup's horizon, and version 2 of the node report.
+    /// Deletion from the backup, the objects that mark the backup's horizon (the earliest time that can be restored),
+    /// and version 2 of the node report.
     BackupSweep = 12,
     /// Tiered storage: `remote.storage.enable=true`, `chronik.remote.store.id`, and manifests that may hold the only
     /// copy of some records.
@@ -58,24 +59,27 @@ pub enum ChronikVersion {
     GroupAcls = 18,
     /// `Oidc:` principals, and the peer messages about their console sessions.
     SingleSignOn = 19,
-    /// A broker that slows down the others can step aside, and is then a leader or ISR member only where a partition
-    /// needs it. Nodes that support this level probe their links to other nodes.
+    /// A broker that slows down the others can step aside: it gives up its leaderships and ISR memberships, except
+    /// where a partition needs it. Nodes that support this level probe their links to other nodes.
     Progress = 20,
-    /// The `ControllerElected` records in the metadata log, and the Raft messages that compare these histories between
-    /// nodes. Every compacted log has a `segment-gaps` file. Nodes that support this level serve SalvageLogs.
+    /// The `ControllerElected` records in the metadata log, and the Raft messages with which nodes compare their
+    /// histories of those elections. Every compacted log has a `segment-gaps` file. Nodes that support this level serve
+    /// SalvageLogs.
     Histories = 21,
     /// The cluster stores what the files of `chronik.apply` have declared. Nodes that support this level serve
     /// RecordAppliedFiles. A console session stores the UserInfo data from its login.
     AppliedFiles = 22,
     /// Nodes that support this level serve DescribeDiagnostics and AlterAlerts, and keep `diagnostics.json`.
     Findings = 23,
-    /// Replica fetches have a window, so that several of them can wait at the leader at once.
+    /// Replica fetches have a flow-control window, so that a follower can have several fetches waiting at the leader at
+    /// once.
     ReplicationWindow = 24,
-    /// The metadata counts record losses in the logs that hold ids, and lists the erasures of tables. Nodes that
-    /// support this level take over the applied files of a backup.
+    /// The metadata stores how often each log that holds schema ids or producer epochs may have lost records. It also
+    /// lists the erasures of tables. Nodes that support this level take over a backup's record of the files that
+    /// `chronik.apply` has applied.
     Decisions = 25,
-    /// Nodes that support this level report their disk fault and their clients' load in probes. The controller, instead
-    /// of the node, then writes the fault to the metadata.
+    /// Nodes that support this level report their disk fault and their clients' load in link probes. The controller
+    /// then writes such a node's fault to the metadata, whereas older nodes write their own.
     HealthReports = 26,
 }
 

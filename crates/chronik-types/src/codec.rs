@@ -1,7 +1,7 @@
 //! The primitives of Chronik's own binary formats: big-endian integers, and length-prefixed strings and lists.
 //!
-//! Upholds invariant I14 for bytes from disk and network: a count never causes a larger allocation than the remaining
-//! bytes could fill. Out of scope: CRCs, which belong to the enclosing file formats.
+//! Upholds invariant I14 for input from disk and network: an element count in the input never causes a larger
+//! allocation than the remaining bytes could fill. Out of scope: CRCs, which belong to the enclosing file formats.
 
 use std::fmt;
 

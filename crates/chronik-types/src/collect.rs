@@ -1,7 +1,8 @@
 //! Collects an iterator into a `BTreeMap` or a `BTreeSet` with little machine code.
 //!
-//! `collect()` sorts the items first, and the compiler generates that sort, about 8 KB, for every call. `collect()` is
-//! faster for many thousands of sorted items, so code that builds such a map still uses it.
+//! The standard `collect()` sorts the items first, and the compiler generates about 8 KB of sorting code for every call
+//! site. Inserting the items one by one avoids that code. For many thousands of sorted items, use `collect()`, which is
+//! faster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +20,8 @@ pub trait CollectBTree: Iterator + Sized {
 
 impl<I: Iterator> CollectBTree for I {}
 
-/// A `BTreeMap` or a `BTreeSet` of `T`. `Extend` is not used, because its second implementation, for references, would
-/// make the item type ambiguous.
+/// A `BTreeMap` or a `BTreeSet` that accepts items of type `T`. The standard `Extend` trait cannot serve this purpose,
+/// because these collections implement it for both values and references, which would make the item type ambiguous.
 pub trait BTree<T>: Default {
     /// Inserts the item.
     fn add(&mut self, item: T);

@@ -3,15 +3,15 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-/// The maximum size for a conversion from bytes, which takes quadratic time. Any number of [`Decimal::DIGITS_MAX`]
-/// digits fits in it.
+/// The maximum length in bytes that [`Decimal::from_bytes`] accepts, because the conversion takes quadratic time. Any
+/// number with [`Decimal::DIGITS_MAX`] digits fits in this length.
 const BYTES_MAX: usize = 512;
 
 /// A decimal number with the value `digits` times ten to the power of minus `scale`. `1.0` and `1` are equal only after
 /// [`Self::reduced`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decimal {
-    /// False for zero.
+    /// Whether the number is negative. Always false for zero.
     is_negative: bool,
     /// Has no leading zeros, so it is empty for zero.
     digits: String,
@@ -128,7 +128,7 @@ impl Decimal {
         Some(self)
     }
 
-    /// The form without trailing zeros, which equal numbers share.
+    /// Removes trailing zeros, so that numbers with the same value have the same representation.
     #[must_use]
     pub fn reduced(mut self) -> Self {
         let length = self.digits.trim_end_matches('0').len();
@@ -160,7 +160,9 @@ impl Decimal {
         let (Ok(dividend), Ok(modulus @ 1..)) = (digits(self), digits(divisor)) else {
             return self == divisor;
         };
-        // 64 zeros are enough, because a divisor of 64 bits has fewer than 64 factors of two or five.
+        // The dividend's digits are multiplied by ten for each unit of difference in scale. Each multiplication adds
+        // only a factor of two and a factor of five, and a 64-bit divisor has fewer than 64 of either. More than 64
+        // multiplications therefore cannot change the result.
         let zeros = (divisor.scale - self.scale).min(64);
         zeros >= 0 && (0..zeros).fold(dividend % modulus, |rest, _| rest * 10 % modulus) == 0
     }
@@ -205,7 +207,7 @@ impl Decimal {
     }
 }
 
-/// The notation of Java's `BigDecimal`, in which Confluent's server stores a number.
+/// Formats the number as Java's `BigDecimal` does, which is how Confluent's Schema Registry stores numbers.
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.is_negative { "-" } else { "" };

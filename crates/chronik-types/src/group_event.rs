@@ -1,4 +1,5 @@
-//! The parts of a group's events that the coordinator writes and the findings parse.
+//! The text fragments in the events of a consumer group. The group coordinator writes these events, and the
+//! `chronik-findings` crate parses them to detect problems.
 //!
 //! Events travel between nodes and releases as text, so these strings must not change.
 
@@ -25,7 +26,8 @@ pub fn joined(member_id: &str, client_id: &str, host: &str) -> String {
     format!("{MEMBER}{member_id} (client {client_id} at {host}) joined")
 }
 
-/// Parses the event of [`joined`]. Returns the prefix of the member's later events, and its client with its host.
+/// Parses an event that [`joined`] produced. Returns two parts: `member <id> `, with which that member's later events
+/// begin, and `<client id> at <host>`.
 #[must_use]
 pub fn parse_joined(event: &str) -> Option<(&str, &str)> {
     let (member, client) = event.strip_suffix(") joined")?.split_once("(client ")?;

@@ -16,8 +16,9 @@ pub enum GroupProtocol {
 impl GroupProtocol {
     /// Every group protocol.
     pub const ALL: [Self; 3] = [Self::Consumer, Self::Share, Self::Streams];
-    /// The level of `chronik.version` that the features of these protocols require. The level cannot be lowered, so
-    /// once the records of such groups have been written, no node that ignores them can become a coordinator.
+    /// The level of `chronik.version` that is required before any of these protocols can be enabled. That level cannot
+    /// be lowered. So once records of such groups exist, an older node that would ignore them cannot become a
+    /// coordinator.
     pub const NEEDS: ChronikVersion = ChronikVersion::Groups;
 
     /// The group type in ListGroups, and the prefix of its group configurations.

@@ -1,5 +1,5 @@
-//! Why a link between two nodes does not work, and why a node that slows down the others has stepped aside from
-//! leadership and ISRs.
+//! The types that describe slow or unreachable nodes: why a link between two nodes fails, and why a node that slows
+//! down the others has stepped aside (given up its leaderships and ISR memberships).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -32,7 +32,7 @@ impl LinkFailure {
         Self::Handshake,
     ];
 
-    /// The name in logs, metrics and the status.
+    /// The name in logs, metrics and the cluster status.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -62,15 +62,15 @@ impl fmt::Display for LinkFailure {
     }
 }
 
-/// Why a node has stepped aside, which means that it is a leader or ISR member only where a partition needs it. The
-/// numbers are stored in the metadata log.
+/// Why a node has stepped aside. Such a node gives up its leaderships and ISR memberships, except where a partition
+/// needs it. The numbers are stored in the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AsideCause {
-    /// The node is one end of the failing links.
+    /// Links to or from this node are failing.
     FailedLinks = 1,
     /// The node's own disk or process stalls.
     Stalls = 2,
-    /// The node is one end of the links that delay commits.
+    /// Slow replication to or from this node delays commits.
     SlowReplication = 3,
     /// The node is fenced repeatedly.
     Flapping = 4,
@@ -85,7 +85,7 @@ impl AsideCause {
         Self::Flapping,
     ];
 
-    /// The name in logs, metrics and the status.
+    /// The name in logs, metrics and the cluster status.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -118,7 +118,8 @@ impl fmt::Display for AsideCause {
     }
 }
 
-/// How a node that has stepped aside affects the partitions of one leader, as a follower of those partitions.
+/// How a follower that has stepped aside (see [`AsideCause`]) affects the partitions that it replicates from one
+/// leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Holdup {
     /// The node slows down the commits of these partitions, or would do so.
@@ -127,12 +128,13 @@ pub enum Holdup {
     Stopped,
 }
 
-/// The commits that one node delays.
+/// The other nodes with which one slow node delays commits, either as their follower or as their leader.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Holdups {
-    /// The leaders that it delays as their follower. Other leaders are unaffected.
+    /// The leaders whose commits this node delays as a follower. Other leaders are unaffected.
     pub leaders: BTreeMap<NodeId, Holdup>,
-    /// The followers for which its own commits wait. Partitions that it leads without them are unaffected.
+    /// The followers that this node, as a leader, must wait for before it commits. Its partitions without these
+    /// followers are unaffected.
     pub followers: BTreeSet<NodeId>,
 }
 

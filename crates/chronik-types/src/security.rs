@@ -56,7 +56,7 @@ impl Principal {
         Self::new(format!("{}{name}", Self::OIDC_PREFIX).into())
     }
 
-    /// See [`Self::oidc`].
+    /// Whether this principal logged in through single sign-on. See [`Self::oidc`].
     pub fn is_oidc(&self) -> bool {
         self.text.starts_with(Self::OIDC_PREFIX)
     }
@@ -78,8 +78,8 @@ impl Principal {
         self.as_str() == TABLE_WRITER
     }
 
-    /// The super user as which a node applies the files of `chronik.apply`. No login can produce a principal of this
-    /// type.
+    /// The super user that a node acts as when it applies the files of `chronik.apply`. No login can produce a
+    /// principal of this type.
     pub fn startup_files() -> Self {
         Self::new(STARTUP_FILES.into())
     }

@@ -76,7 +76,8 @@ pub struct TransactionMarker {
     pub producer_id: ProducerId,
     /// The epoch of the control batch. In [`TransactionVersion::V2`] it is above the epoch of the records.
     pub producer_epoch: ProducerEpoch,
-    /// The leader epoch of the coordinator's partition; -1 in an operator's abort.
+    /// The leader epoch of the coordinator's `__transaction_state` partition, or -1 if an operator aborted the
+    /// transaction.
     pub coordinator_epoch: i32,
     /// Commit or abort.
     pub result: TransactionResult,

@@ -24,14 +24,14 @@ pub fn some_of(names: impl IntoIterator<Item = impl fmt::Display>) -> String {
 pub fn shell_word(word: impl fmt::Display) -> String {
     let word = word.to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.,/:@%+=".contains(c);
-    // zsh expands a leading equals sign.
+    // A word with a leading equals sign needs quotes, because zsh would expand it.
     if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
         return word;
     }
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// `1 move`, `2 moves`.
+/// Formats a count with its noun, such as `1 move` or `2 moves`.
 pub fn counted(count: usize, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),

@@ -9,8 +9,8 @@ use super::Value;
 use crate::{Invalid, Primitive};
 
 pub(super) const DECIMAL_BYTES: i32 = 16;
-/// Values are converted in batches of this many levels, because the Parquet library's byte array type is larger than
-/// most values.
+/// The number of entries that are passed to the Parquet library at a time. Batching saves memory, because each value
+/// must be converted to the library's byte array type, which is larger than most values.
 const LEVELS_PER_WRITE: usize = 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

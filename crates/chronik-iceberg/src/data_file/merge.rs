@@ -1,9 +1,9 @@
 //! Copies the rows of a stored file column by column, without assembling the rows.
 //!
-//! Columns are only ever added, so a stored column has the same levels as in the current schema. A column that the file
-//! lacks is null wherever its nearest stored ancestor is present. The levels of any stored column under that ancestor
-//! show where that is. Out of scope: a bound on the memory of one row with a huge list whose items have gained hundreds
-//! of fields.
+//! Columns are only ever added, so a stored column has the same definition and repetition levels as in the current
+//! schema. A column that the file lacks is filled with nulls, and those need levels too. They are derived from another
+//! stored column under the nearest enclosing struct, list or map that the file has. Out of scope: a bound on the memory
+//! of one row with a huge list whose items have gained hundreds of fields.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ pub(super) const ROWS_PER_READ: usize = 1024;
 enum Source {
     /// The file's column at this position.
     Stored(usize),
-    /// The file lacks the column. Its levels are derived from the table's column at position `leaf`, limited to the
-    /// levels of their common ancestor.
+    /// The file lacks the column, so it is filled with nulls. Their levels are copied from the table's column at
+    /// position `leaf`, and capped at `ancestor`, the levels of the nearest field that encloses both columns.
     Relative { leaf: usize, ancestor: Levels },
 }
 
@@ -46,7 +46,8 @@ impl FileWriter {
         let mut first = 0;
         for index in 0..file.num_row_groups() {
             let group = file.get_row_group(index)?;
-            // Flush first, because two nearly full row groups would double the memory use.
+            // Flush the buffered rows before copying a large row group, because holding two nearly full row groups
+            // would double the memory use.
             if group.metadata().total_byte_size() >= ROW_GROUP_BYTES as i64 / 4 {
                 self.flush()?;
             }
@@ -60,8 +61,8 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Copies one row group. The levels of the added columns can be many times larger than the row group, in which case
-    /// the copy takes several steps.
+    /// Copies one row group. If the table has many columns that the file lacks, their null entries can take far more
+    /// memory than the row group itself. The rows are then copied in several steps.
     fn copy_group(
         &mut self,
         from: &dyn RowGroupReader,

@@ -15,8 +15,9 @@ use crate::table::Table;
 use crate::typed::Columns;
 
 const TIME_MAX: Duration = Duration::from_secs(8);
-/// Files with rows both before and after the cutoff time are read until either of these limits is reached. For further
-/// such files, all rows are counted.
+/// Limits on the data files that are read for an exact row count. Only files with rows on both sides of the cutoff time
+/// need to be read. Once either limit is reached, all rows of each further such file are counted as older than the
+/// cutoff.
 const READ_BYTES_MAX: i64 = 16 << 20;
 const READ_FILES_MAX: usize = 16;
 

@@ -14,7 +14,8 @@ const SHAPES_MAX: usize = 32;
 
 /// A key's values by their paths.
 type Fields = BTreeMap<String, String>;
-/// For each set of shared paths, the requested keys by their [`signatures`].
+/// An index of the requested keys. The outer map is keyed by the field paths that a requested key shares with a stored
+/// key. The inner map leads from each of the requested key's [`signatures`] to its position in the request.
 type Index = BTreeMap<Vec<String>, BTreeMap<Vec<String>, usize>>;
 
 /// How a stored key matches a requested key. Each variant holds the position of the key in the request.
@@ -79,7 +80,7 @@ impl Keys {
     fn index_for(&self, stored: &Fields) -> Index {
         let mut index = Index::new();
         for (given, position) in &self.records {
-            // A plain key can match only a record with a single field.
+            // A plain key (one that is not a JSON object) can match only an object with a single field.
             let plain = [given, stored]
                 .iter()
                 .filter(|fields| fields.contains_key(""))
@@ -94,8 +95,8 @@ impl Keys {
                     .cloned(),
             );
             let (common, with_renamed) = signatures(given, &shared);
-            // If a field was renamed, its value must match too, because the remaining fields alone may match many
-            // customers.
+            // If each key has a field that the other lacks, the field may have been renamed. Its value must then match
+            // too, because the shared fields alone may match the keys of many customers.
             let is_renamed = shared.len() < given.len().min(stored.len());
             let found = if is_renamed {
                 with_renamed
@@ -209,8 +210,9 @@ fn without_nulls(fields: &Fields) -> Fields {
         .collect()
 }
 
-/// Returns the values at the shared paths, and for each other field, the same list with that field's value appended.
-/// The types of the values are ignored.
+/// Returns the value lists by which keys are compared. The first result holds the values at the `shared` paths. The
+/// second has one list for each other non-null field, which may have been renamed: the shared values followed by that
+/// field's value. The types of the values are ignored.
 fn signatures(fields: &Fields, shared: &[String]) -> (Vec<String>, Vec<Vec<String>>) {
     let untyped = |value: &String| {
         value

@@ -1,10 +1,11 @@
-//! The offsets of erased rows, which a rebuilt table leaves out. They are stored outside the table's folder:
+//! Lists of the offsets of erased rows, so that a rebuilt table can leave those records out. The lists are stored
+//! outside the table's folder:
 //!
 //! ```text
 //! chronik=erased/TOPIC/TABLE_UUID-ERASURE_ID-RANDOM.json
 //! ```
-//! Release 0.6.0 wrote no erasure id. The topic's `chronik.table.erasures` names the topic's earlier folders and its
-//! last erasure.
+//! File names from release 0.6.0 have no erasure id. The topic setting `chronik.table.erasures` holds the names of
+//! earlier folders with lists for the topic, and the id of the topic's last erasure.
 //!
 //! Invariant: a list contains no record keys, and is stored before its rows are erased. Out of scope: removing a list
 //! once no backup has its records.
@@ -20,7 +21,7 @@ use crate::Error;
 use crate::progress::Progress;
 use crate::rows::Identity;
 
-/// No topic can have this name.
+/// The folder of the lists. It cannot clash with a table's folder, because `=` is not allowed in topic names.
 const FOLDER: &str = "chronik=erased";
 const VERSION: u8 = 1;
 const ROWS_PER_LIST: usize = 20_000;
@@ -91,8 +92,8 @@ impl Table {
             if is_missing && of.snapshots().is_empty() {
                 return Err(Error::ErasuresMissing(folder));
             }
-            // This table's own lists are skipped unless there is a takeover, because only a takeover reads the same
-            // records again.
+            // Skip the lists that this table wrote, because it has already passed those records. The exception is a
+            // takeover (another topic continues the table), which can read the same records again.
             names.retain(|name| {
                 name.ends_with(".json")
                     && (settings.takeover.is_some() || !name.starts_with(&of.table_uuid))
@@ -106,8 +107,8 @@ impl Table {
         let mut rows = Vec::new();
         for keys in keys.chunks(READS_MAX) {
             for list in try_join_all(keys.iter().map(|key| self.read_list(key.clone()))).await? {
-                // A restored topic has a new id, so all lists apply to it. The timestamp distinguishes its restored
-                // records from new ones.
+                // A restored topic has a new id, so apply all lists to it, regardless of their topic id. A new record
+                // at an erased offset is still kept, because its timestamp differs.
                 if settings.is_imported || list.topic_id == settings.topic_id.to_string() {
                     rows.extend(list.rows.into_iter().filter(is_ahead));
                 }

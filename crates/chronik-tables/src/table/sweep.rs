@@ -1,8 +1,9 @@
 //! Deletes old versions, and the files that the newest version does not reference.
 //!
-//! Invariant: a file is deleted only if its version number is at most that of the newest version. Every later version
-//! derives from the newest one, so none can reference a deleted file. Files that Chronik did not name are kept, and
-//! nothing is deleted if a manifest cannot be read.
+//! Invariant: a file is deleted only if the newest version does not reference it, and the version number in its name is
+//! at most that of the newest version. Every later version derives from the newest version, so it cannot reference a
+//! deleted file. Files whose names do not follow Chronik's pattern are kept. Nothing is deleted if a manifest cannot be
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,8 +22,8 @@ impl Table {
     pub(crate) async fn sweep(&self, newest: &Metadata) -> Result<usize, Error> {
         let version = newest.version();
         let versions = self.versions().await?;
-        // If `newest` is no longer the newest version, it may have been deleted and then created again by a paused
-        // writer.
+        // Stop if `newest` is no longer the newest version. It may be an old version that was deleted and then
+        // recreated by a paused writer, so its list of referenced files cannot be trusted.
         if versions.iter().max() != Some(&version) {
             return Err(Error::Conflict);
         }
@@ -53,8 +54,8 @@ impl Table {
         Ok(count)
     }
 
-    /// Fails if versions later than the loaded one have existed, as in a partly copied folder. A writer that continued
-    /// would delete their files in a sweep.
+    /// Fails if the folder shows that versions later than `loaded` have existed, as in a partly copied folder. The
+    /// writer must not continue then, because a sweep would delete the files of those versions.
     pub(crate) async fn check_complete(&self, loaded: u64) -> Result<(), Error> {
         let hinted = match self.get(names::HINT).await {
             Ok(hint) => String::from_utf8_lossy(&hint).trim().parse().unwrap_or(0),

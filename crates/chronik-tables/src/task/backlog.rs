@@ -7,10 +7,11 @@ use crate::round::{Logs, Stops};
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// The stop offsets are kept until all of them are reached, so that a busy partition cannot starve the others.
+    /// The offset at which rounds stop reading each partition. New stops are set only after all are reached, so that a
+    /// busy partition cannot starve the others.
     pub(super) stops: Stops,
-    /// The oldest recorded last stable offsets, and the oldest recorded high watermarks, that the table has not reached
-    /// yet.
+    /// Two marks from earlier rounds that the table has not reached yet: the oldest with last stable offsets, and the
+    /// oldest with high watermarks.
     marks: [Option<Mark>; 2],
 }
 
@@ -31,8 +32,9 @@ impl Backlog {
         }
     }
 
-    /// Updates the marks after a round that began at `start`. Returns two times: one whose last stable offsets the
-    /// table has now reached, and one whose high watermarks it has reached.
+    /// Updates the marks after a round that began at `start`, and returns how far the table has caught up. The table
+    /// now has all records below the last stable offsets as of the first returned time, and below the high watermarks
+    /// as of the second. Each time is `None` if no mark was reached.
     pub(super) fn reached(
         &mut self,
         start: Instant,
@@ -41,7 +43,8 @@ impl Backlog {
     ) -> [Option<Instant>; 2] {
         let is_reached = |Mark(_, offsets): &Mark| {
             offsets.iter().all(|(id, offset)| {
-                // The log may have lost records since the mark was taken.
+                // Cap the offset at the current high watermark, because the log may have lost records since the mark
+                // was taken.
                 let end = logs.known.get(id).map_or(*offset, |log| log.high_watermark);
                 progress
                     .positions

@@ -18,8 +18,8 @@ use crate::Error;
 use crate::erasure::{self, Erasure, Match};
 use crate::rows::{KEY_COLUMNS, identities};
 
-/// A step ends once it has reached both this time and `STEP_FILES` files. It must check that many, because a round, a
-/// merge and retention can each add a file between two steps.
+/// A step of an erasure ends once it has run for this long and has checked `STEP_FILES` files. A round, a merge and
+/// retention can each add a file between two steps, so an erasure that checked fewer files per step might never finish.
 const STEP_TIME: Duration = Duration::from_secs(5);
 const STEP_FILES: i64 = 4;
 const RETRY: Duration = Duration::from_secs(2);

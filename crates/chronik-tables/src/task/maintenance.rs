@@ -16,7 +16,7 @@ use crate::limits::Share;
 use crate::rows::{TIMESTAMP_COLUMN_ID, older_than};
 use crate::{Error, erasure};
 
-/// The logger's name, which is an interface.
+/// The log target of this module. It must not change, because operators' logging configurations can refer to it.
 const LOGGER: &str = "chronik_tables::task::upkeep";
 
 /// The interval between sweeps is the length of the table's history, and the interval between retention passes is the
@@ -26,7 +26,7 @@ const SWEEP_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 const RETENTION_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
 /// How long a merge or a rewrite waits for memory. The table's rounds are blocked meanwhile.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The longest wait for the oldest row to expire.
+/// The longest delay before the next retention pass, even if the oldest row expires later.
 const RETENTION_WAIT_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Default)]
@@ -40,8 +40,8 @@ pub(super) struct Maintenance {
     /// The number of consecutive failures of the sweep (or the merge before it), and of the retention step.
     sweep_failures: u32,
     retention_failures: u32,
-    /// The retention cutoff in microseconds. It is fixed during a pass, because otherwise the pass would rewrite its
-    /// last file forever.
+    /// The retention cutoff in microseconds. It is fixed during a pass, because with an advancing cutoff more rows
+    /// would keep expiring, and the pass would rewrite its last file forever.
     cutoff: Option<i64>,
 }
 
@@ -65,7 +65,8 @@ impl Task {
         let Some(interval) = self.retention_interval() else {
             return;
         };
-        // The first pass runs early, because the table may move to another writer more often than once per interval.
+        // Run the first pass early. Otherwise a table that moves to another writer more than once per interval would
+        // never get a pass.
         let is_first = !std::mem::replace(&mut self.maintenance.has_planned_retention, true);
         let at = self.now() + if is_first { INTERVAL_MIN } else { interval };
         schedule_by(&mut self.maintenance.next_retention, at);

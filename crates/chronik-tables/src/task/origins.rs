@@ -14,7 +14,8 @@ use crate::progress::{Gap, Log, Position, Progress};
 /// that is not listed was empty.
 const FIRST_ENDS: &str = "chronik.first-ends";
 
-/// The bounds of each log when it was first seen, which may be long before the store accepts the first commit.
+/// The bounds of each partition's log when this writer first saw it. They are kept in memory, because the store may not
+/// accept the first commit until much later.
 #[derive(Default)]
 pub(super) struct Origins(BTreeMap<PartitionId, Log>);
 
@@ -57,7 +58,8 @@ impl Origins {
     }
 }
 
-/// Returns the parts of the compacted ranges whose records the table should have contained.
+/// Returns the parts of the `compacted` ranges that count as gaps: those whose records were written after the writer
+/// first saw the partition.
 pub(super) fn lost(metadata: &Metadata, mut compacted: Vec<Gap>) -> Vec<Gap> {
     let ends = first_ends(metadata);
     compacted.retain_mut(|gap| {

@@ -1,8 +1,8 @@
 //! Ends each round of a backfill at the same timestamp in all partitions, so that a query over a short time range opens
 //! few files.
 //!
-//! The search finds the timestamp up to which the records fill about one file. Any result is correct, because it
-//! affects only the order of the work.
+//! A search finds the timestamp up to which the records fill about one file. The records up to that timestamp form a
+//! slice. An inaccurate result does no harm, because it affects only the order in which records are read.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use crate::progress::Progress;
 use crate::round::{Source, Stops};
 
-/// The target size of a slice. It tolerates an estimation error in both directions: a file below 16 MiB is merged, and
-/// a round ends at 32 MiB.
+/// The target size of a slice. It lies midway between 16 MiB, below which a file needs merging, and 32 MiB, at which a
+/// round ends. This allows for an estimation error in both directions.
 const SLICE_BYTES: i64 = 24 << 20;
-/// The minimum slice size per partition, because the last fetch from each partition reads past its stop offset. With
-/// many partitions, a slice therefore spans several files.
+/// The minimum slice size per partition. The last fetch from each partition reads past its stop offset, so smaller
+/// slices would waste more of the fetched data. With many partitions, a slice therefore spans several files.
 const SLICE_BYTES_PER_PARTITION: i64 = 64 << 10;
 /// The number of offsets in a slice until the size of a row is known.
 const FIRST_OFFSETS: i64 = 10_000;
@@ -128,8 +128,8 @@ async fn search(
         }
         let offsets = ahead(progress, &stops);
         if offsets < wanted - wanted / 4 {
-            // The stop offsets do not change before the timestamp of the next record, so the lower bound can move
-            // there.
+            // Move the lower bound up to the timestamp of the next record, because any time before that gives the same
+            // stop offsets.
             let next = found
                 .values()
                 .flatten()

@@ -36,5 +36,5 @@ pub(crate) struct Record {
 /// The name of the single field of [`Binding::Whole`].
 pub(super) const WHOLE: &str = "value";
 
-/// See [`Binding::DecimalParts`].
+/// The name of the field that holds the decimal as text in a [`Binding::DecimalParts`] struct.
 pub(super) const NUMBER: &str = "number";

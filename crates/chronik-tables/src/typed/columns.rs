@@ -16,8 +16,8 @@ use crate::{Error, rows};
 
 /// The property that holds [`Origins`] as JSON.
 const ORIGINS: &str = "chronik.columns";
-/// The maximum number of columns, counted at any depth. A change event has each column twice, and a PostgreSQL table
-/// has up to 1,600 columns.
+/// The maximum number of columns, counted at any depth. It allows for change events from PostgreSQL: a table there has
+/// up to 1,600 columns, and an event has each column twice (before and after the change).
 pub(super) const COLUMNS_MAX: i32 = 4_000;
 const NAME_CHARS_MAX: usize = 128;
 /// Iceberg's metadata columns. Spark cannot read a table that has one of these names.
@@ -105,12 +105,14 @@ impl Columns {
         self.state.origins.needs_registry = true;
     }
 
-    /// Whether queries may rely on `kafka_key` and `kafka_value` containing the whole Kafka Connect envelope.
+    /// Whether `kafka_key` and `kafka_value` must keep the whole Kafka Connect envelope. Format 1 stored it there, so
+    /// existing queries may rely on it.
     pub(super) const fn keeps_envelopes(&self) -> bool {
         self.state.origins.has_format_1_rows
     }
 
-    /// Whether queries may rely on the records of an Avro union being JSON in one column, as in format 1.
+    /// Whether an Avro union of records must be stored as JSON in a single column. Format 1 stored it that way, so
+    /// existing queries may rely on it.
     pub(super) fn keeps_unions_whole(&self) -> bool {
         let origins = &self.state.origins;
         let is_whole = |column: &Field| {
@@ -191,7 +193,8 @@ impl State {
         let mut taken = taken_names(columns);
         for ((field, candidates), position) in fields.iter().zip(&candidates).zip(&mut positions) {
             let is_free = |at: &&usize| !claimed.contains(*at);
-            // The first field may exceed the limit, because Parquet does not allow an empty struct.
+            // The first field of a struct gets a column even beyond the column limit, because Parquet does not allow an
+            // empty struct.
             if position.is_none() && (self.last_id < COLUMNS_MAX || columns.is_empty()) {
                 let (id, kind) = self.new_type(&field.kind);
                 let suffix = candidates

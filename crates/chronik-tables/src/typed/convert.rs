@@ -12,7 +12,8 @@ const TREE_VALUES_MAX: usize = 500_000;
 /// The maximum number of values that a row may hold in memory, including nulls. A few bytes can encode thousands of
 /// values.
 const ROW_VALUES_MAX: usize = 1_000_000;
-/// One value takes as much memory as this many null entries of a column.
+/// The number of null entries in a column that take as much memory as one value. Used to count nulls against
+/// [`ROW_VALUES_MAX`].
 const ENTRIES_PER_VALUE: usize = 8;
 
 /// Parses JSON, and also returns a description of any data that parsing lost. A value whose tree would be too large is
@@ -126,7 +127,7 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Converts an object to a struct, which ends with its last non-null field.
+    /// Converts an object to a struct. Trailing null fields are omitted.
     fn record(
         &mut self,
         record: &'a Record,

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::rows::{self, OwnColumn};
 
-/// The maximum number of identities for one column, which many event types can share. Further fields find the column by
-/// name.
+/// The maximum number of field identities stored for one column. A limit is needed because many event types can share a
+/// column. Fields beyond the limit find the column by name.
 const IDENTITIES_MAX: usize = 256;
 
 /// The facts about columns that the table's schema does not record, by column id.
@@ -30,19 +30,19 @@ pub(super) struct Origins {
     continues: BTreeMap<i32, i32>,
     /// Whether a schema from a registry has filled any columns.
     pub(super) needs_registry: bool,
-    /// Whether the table had rows in format 1. If so, the columns that queries over those rows read continue to be
-    /// filled.
+    /// Whether the table had rows in format 1. If so, new rows also fill the columns that format 1 used, so that
+    /// existing queries keep working.
     pub(super) has_format_1_rows: bool,
 }
 
 /// The positions of a struct's columns, by the names and the identities of their fields.
 pub(super) struct Index(BTreeMap<String, Vec<usize>>);
 
-/// The candidate columns for a field, best first. A match in an earlier list takes precedence over another field's
-/// match in a later list.
+/// The candidate columns for a field, in three lists of decreasing confidence. If two fields match the same column, the
+/// field that has it in the earlier list gets it.
 pub(super) struct Candidates {
-    /// Columns matched by the field's aliases in Avro. In Protobuf they are matched by the field's name within its
-    /// message, because generated schemas renumber their fields.
+    /// The most reliable matches. An Avro field is matched by its aliases. A Protobuf field is matched by its name
+    /// within its message rather than by its number, because generated schemas renumber their fields.
     pub(super) certain: Vec<usize>,
     /// Columns matched by the field's name within its Avro record, or by its Protobuf number.
     pub(super) likely: Vec<usize>,
@@ -153,8 +153,8 @@ impl Origins {
         Index(index)
     }
 
-    /// Records that `field` fills `column`, and that other versions of the field fill the columns with the ids
-    /// `others`.
+    /// Records that `field` fills `column`. `others` holds the ids of the columns that other schema versions of the
+    /// same field fill.
     pub(super) fn remember(
         &mut self,
         field: &ColumnField,

@@ -11,7 +11,8 @@ use chronik_types::Decimal;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
 const DAY_MICROS: i64 = 86_400_000_000;
-/// The days of the years 1 to 9999. Python's readers fail a whole query on a date outside this range.
+/// The years 1 to 9999, in days since the Unix epoch. A date outside this range is not stored in its column, because it
+/// would fail the whole query in Python readers.
 const DAYS: RangeInclusive<i64> = -719_162..=2_932_896;
 const DECIMAL_PRECISION: usize = 38;
 
@@ -79,7 +80,8 @@ pub(super) fn convert(of: &ColumnType, json: Json, is_text: bool) -> Option<Conv
     Some((exact, None))
 }
 
-/// Whether the double prints as the number that it was read from.
+/// Whether `value` prints as the same decimal as `number`, the text that it was parsed from. If not, parsing has
+/// rounded it.
 fn has_digits(value: f64, number: &str) -> bool {
     let reduced = |text: &str| Decimal::parse(text).map(Decimal::reduced);
     (number.len() <= f64::DIGITS as usize && value.is_normal())

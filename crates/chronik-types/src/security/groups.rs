@@ -31,8 +31,8 @@ impl Groups {
     /// The prefix of the principal in a group ACL.
     pub const PREFIX: &str = "Group:";
 
-    /// Creates the groups with these names. The name `*` is dropped: `Group:*` is not a wildcard, and no group may
-    /// obtain its ACLs either.
+    /// Creates the groups with these names. A group named `*` is dropped. `Group:*` in an ACL is not a wildcard, and it
+    /// must not match a group with that literal name either.
     pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         let names: BTreeSet<_> = names
             .into_iter()
@@ -54,7 +54,7 @@ impl Groups {
         }
     }
 
-    /// The known groups without the prefix, as in the token.
+    /// The names of the known groups without the `Group:` prefix, as they appear in the login token.
     pub fn names(&self) -> impl ExactSizeIterator<Item = &str> {
         self.principals()
             .iter()
@@ -62,7 +62,8 @@ impl Groups {
     }
 }
 
-/// Every request compares its groups with those of a cached decision, so clones are compared by pointer first.
+/// Compares by pointer first, as a fast path: every request compares its groups with those of a cached authorization
+/// decision, and the two are usually clones.
 impl PartialEq for Groups {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {

@@ -57,8 +57,8 @@ async fn a_completed_erasure_leaves_the_key_in_no_object_and_keeps_all_other_row
             () = run(&writers[1]) => {}
             () = erase => {}
         }
-        // Searching the bytes is enough, because the key appears as the lower bound in the footer and the manifest of
-        // each file that contains it.
+        // A search of the raw bytes is enough despite compression. The key is the lowest key of each file that contains
+        // it, so it appears as the lower bound in that file's footer and manifest.
         for (key, bytes) in store
             .objects
             .lock()
