@@ -1,7 +1,7 @@
-//! Decides which permission a request needs. The subjects `T-key` and `T-value` use the ACLs of the topic `T`, and any
-//! other subject uses the ACLs of a topic with the same name. This holds in every context. The settings of a context
-//! use the cluster's ACLs. So does any change of a mode, because IMPORT lets a request choose among the ids of the
-//! whole context.
+//! Decides which permission a request needs. In every context, the subjects `T-key` and `T-value` use the ACLs of the
+//! topic `T`, and any other subject uses the ACLs of a topic with the same name. The settings of a context use the
+//! cluster's ACLs. Changing a mode also uses the cluster's ACLs, even for a single subject, because in IMPORT mode a
+//! request chooses its schema id, and ids are shared by the whole context.
 
 use crate::request::Request;
 use crate::route::{Endpoint, Route};

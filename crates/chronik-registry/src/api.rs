@@ -1,4 +1,5 @@
-//! Confluent's REST API: dispatches a request to its handler, and checks the records that it returns.
+//! Confluent's REST API: dispatches a request to its handler, and checks that the records that the handler returns can
+//! be written.
 //!
 //! Every error is `{"error_code":N,"message":"..."}` with no other field, because clients decode it strictly.
 
@@ -80,7 +81,8 @@ pub struct Environment<'a> {
     pub may_read: &'a dyn Fn(&str) -> bool,
     /// Whether the client may register under the subjects of a topic. It is checked for the target of an alias.
     pub may_write: &'a dyn Fn(&str) -> bool,
-    /// Whether a topic validates its payloads against the schemas of a subject, given its context and name.
+    /// Given a subject's context and name, returns whether a topic validates its payloads against that subject's
+    /// schemas.
     pub validates_payloads: &'a dyn Fn(&str, &str) -> bool,
 }
 
@@ -133,7 +135,8 @@ impl Call<'_> {
             ServerVersion => Ok(Outcome::json(
                 &json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }),
             )),
-            // Serializers request a topic's associations first. With an empty list, they fall back to the topic's name.
+            // Always return an empty list of associations. Serializers first request the subjects associated with a
+            // topic, and an empty list makes them derive the subject from the topic's name.
             Associations => Ok(Outcome::json(&json!([]))),
             ListContexts => self.list_contexts(),
             DeleteContext(context) => self.delete_context(&context),
@@ -185,7 +188,7 @@ impl Call<'_> {
         )))
     }
 
-    /// Parses a subject from a query parameter. It defaults to the context of the request.
+    /// Parses a subject from a query parameter. A subject that names no context gets the context of the request.
     fn qualify(&self, text: &str) -> Subject {
         Subject::parse_in(self.context.as_deref().unwrap_or(DEFAULT_CONTEXT), text)
     }
@@ -199,8 +202,8 @@ impl Call<'_> {
         Ok(target)
     }
 
-    /// Runs `write` on the target of an alias. The caller has authorized the write only for the alias, so the target is
-    /// checked here.
+    /// Runs `write` on `subject`, or on its target if it is an alias. The caller has authorized the write only for
+    /// `subject`, so the permission to write to the target is checked here.
     fn write_through_alias(
         &self,
         subject: Subject,

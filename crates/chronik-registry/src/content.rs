@@ -12,22 +12,25 @@ pub(crate) const AVRO: &str = "AVRO";
 pub(crate) const JSON: &str = "JSON";
 pub(crate) const PROTOBUF: &str = "PROTOBUF";
 
-/// The property that holds the version number of a schema that was registered with one.
+/// The metadata property that holds a schema's version number. It is present only if the schema was registered with a
+/// version number.
 pub(crate) const VERSION_PROPERTY: &str = "confluent:version";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Content {
-    /// A string, because stored records can name a type that only a plug-in of another registry supports.
+    /// The schema type, such as `AVRO`. It is a string rather than an enum, because stored records can name a type that
+    /// only a plug-in of another registry supports.
     pub(crate) schema_type: String,
     pub(crate) text: String,
     pub(crate) references: Vec<Reference>,
     pub(crate) metadata: Option<Metadata>,
-    /// The registry only stores the rules. Clients run them.
+    /// The data contract rules. The registry only stores them, and clients run them.
     pub(crate) rule_set: Option<Value>,
 }
 
 impl Content {
-    /// Different contents can have the same GUID, so a GUID match must be confirmed by comparing the contents.
+    /// Computes the GUID, an MD5 digest of the content. Different contents can have the same GUID, so a GUID match must
+    /// be confirmed by comparing the contents.
     pub(crate) fn guid(&self) -> Guid {
         let mut digest = Md5::new();
         digest.update(&self.text);
@@ -55,7 +58,8 @@ impl Content {
         Guid(u128::from_be_bytes(digest.finalize().into()))
     }
 
-    /// Removes an empty rule set. Its only purpose is to prevent inheriting the previous version's rules.
+    /// Removes the rule set if it is empty. A request sends an empty rule set only to avoid inheriting the previous
+    /// version's rules, so it need not be stored.
     pub(crate) fn drop_empty_rules(&mut self) {
         let is_empty =
             |rules: &Value| rules.is_null() || rules.as_array().is_some_and(Vec::is_empty);
@@ -76,7 +80,8 @@ pub(crate) struct Reference {
     pub(crate) name: String,
     /// The referenced subject. It is in the context of the referring schema, unless it names another context.
     pub(crate) subject: String,
-    /// `-1` is the latest version. Registration replaces it with that version's number.
+    /// The referenced version, or `-1` for the latest version. Registration replaces `-1` with the actual version
+    /// number.
     pub(crate) version: i32,
 }
 
@@ -98,7 +103,7 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// Entries of `later` replace those of `self`.
+    /// Merges `later` into `self`. If both have an entry with the same key, the entry of `later` is kept.
     pub(crate) fn merge(mut self, later: Self) -> Self {
         self.tags.extend(later.tags);
         self.properties.extend(later.properties);
@@ -107,7 +112,7 @@ impl Metadata {
     }
 }
 
-/// Rules of `later` replace those of the same name in `earlier`.
+/// Merges two rule sets. A rule in `later` replaces the rule of the same name in `earlier`.
 pub(crate) fn merge_rule_sets(earlier: Value, later: Value) -> Value {
     let (Value::Object(mut merged), Value::Object(added)) = (earlier, later.clone()) else {
         return later;
@@ -153,7 +158,7 @@ impl fmt::Display for Guid {
     }
 }
 
-/// Clients and old releases write `null` for an empty list.
+/// Deserializes `null` as the type's default value, because clients and old releases write `null` for an empty list.
 pub(crate) fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

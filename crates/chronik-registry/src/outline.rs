@@ -92,8 +92,8 @@ enum Block<'a> {
 }
 
 impl Declarations {
-    /// Longer names are skipped, because they cannot be subjects. The limit also keeps the total size of the names
-    /// linear in the size of the text.
+    /// The maximum length of a message's full name. Longer names are skipped, because they cannot be subjects. The
+    /// limit also keeps the total size of the names linear in the size of the text.
     const NAME_BYTES_MAX: usize = crate::subject::SUBJECT_BYTES_MAX;
 
     /// Scans canonical text, which has one declaration per line, indented by two spaces for each enclosing declaration.

@@ -1,4 +1,5 @@
-//! Parses schemas with their references, which come only from the state, and limits the work of a request.
+//! Parses schemas together with their references, and limits the parsing work of one request. References are resolved
+//! only from the registry's state.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

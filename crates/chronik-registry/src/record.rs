@@ -111,7 +111,8 @@ impl Record {
     }
 }
 
-/// A parsed record key. Other registries and releases serialize the same key in several ways, called spellings here.
+/// A parsed record key. Other registries and releases can serialize the same key to different bytes. Each such byte
+/// form is called a spelling of the key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Schema(VersionKey),
@@ -169,8 +170,9 @@ pub(crate) enum Change {
     ClearSubject(Subject),
     Context(Arc<str>),
     MaxId(Arc<str>, i32),
-    /// The context and id of a schema whose write lost a race in Redpanda. The id is not assigned again, because in a
-    /// copy of the topic a valid record can look like such a write.
+    /// The context and id of a schema record that lost a race between concurrent writers in Redpanda. The schema is
+    /// ignored, but its id is never assigned again: if the topic was copied and its offsets changed, a valid record can
+    /// be mistaken for one that lost a race.
     LostRace(Arc<str>, i32),
     Tombstone,
 }
@@ -180,7 +182,8 @@ pub(crate) fn is_empty(value: &[u8]) -> bool {
     matches!(value.trim_ascii(), b"" | b"null" | b"\"\"")
 }
 
-/// Decodes a record. Returns `None` if it has no effect: an unknown key type, or a write that lost a race in Redpanda.
+/// Decodes a record. Returns `None` if the record has no effect: its key type is unknown, or Redpanda discarded it
+/// because it lost a race with a concurrent write.
 pub(crate) fn decode(
     offset: i64,
     key: &[u8],
@@ -217,8 +220,9 @@ pub(crate) fn decode(
     let Some(value) = value else {
         return Ok(Some((key, Change::Tombstone)));
     };
-    // A write that lost a race lands after its expected offset (`seq`). A record before that offset is valid, because
-    // copying a compacted topic lowers the offsets.
+    // Redpanda stores the offset that a write expects to get in the key (`seq`). A record at a higher offset lost a
+    // race with a concurrent write, and does not count. A record at a lower offset is valid, because copying a
+    // compacted topic lowers the offsets.
     let has_lost = fields.seq.is_some_and(|seq| seq < offset);
     Ok(match decode_value(key.clone(), value) {
         Ok(Change::Schema(lost)) if has_lost => {

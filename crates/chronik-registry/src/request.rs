@@ -15,7 +15,7 @@ pub struct Request {
     /// The query string without the question mark, still percent-encoded.
     pub query: String,
     pub body: Vec<u8>,
-    /// The wall clock, which a new version stores as its `ts`.
+    /// The current wall-clock time in milliseconds. A new version stores it as its timestamp (`ts`).
     pub now_ms: i64,
 }
 

@@ -58,7 +58,8 @@ pub(crate) enum Selector {
 impl Route {
     pub(crate) fn parse(request: &Request) -> Result<Self, Error> {
         let path = request.path.trim_matches('/');
-        // No route has nine segments, so a longer path matches nothing even though its remainder is not split.
+        // Split into at most nine segments. No route has that many, so a longer path matches no route even though its
+        // remainder stays unsplit.
         let segments = path.splitn(9, '/').filter(|_| !path.is_empty());
         let segments = segments.map(decode).collect::<Result<Vec<_>, _>>()?;
         let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
@@ -134,7 +135,7 @@ fn endpoint(method: &str, segments: &[&str], context: &str) -> Result<Option<End
     }))
 }
 
-/// Accepts `name`, `.name` and `:.name:`.
+/// Parses a context name that is written as `name`, `.name` or `:.name:`, and returns it as `.name`.
 pub(crate) fn context_name(text: &str) -> Result<String, Error> {
     let name = text.trim_matches(':');
     if name.contains(':') {

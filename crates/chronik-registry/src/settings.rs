@@ -102,7 +102,7 @@ impl Level {
 pub(crate) enum Mode {
     ReadWrite,
     ReadOnly,
-    /// On a context, it also overrides the modes of the context's subjects.
+    /// Read-only. If set on a context, it also overrides the modes of the context's subjects.
     ReadOnlyOverride,
     Import,
     /// In this mode, Confluent's paid server forwards changes to another registry. Chronik rejects the changes.

@@ -1,7 +1,8 @@
-//! The registry's state and its queries. Persistent maps make a snapshot cost nothing, and every lookup
-//! by subject, id, GUID or content takes logarithmic time.
+//! The registry's state and its queries. The maps are persistent data structures, which share memory between clones, so
+//! a snapshot of the state is cheap. Every lookup by subject, id, GUID or content takes logarithmic time.
 //!
-//! `replay` changes the state, and `removal` builds the records that remove parts of it.
+//! The `replay` module applies records to the state, and the `removal` module builds the records that remove parts of
+//! it.
 
 mod removal;
 mod replay;
@@ -31,28 +32,32 @@ pub struct State {
     /// The id counters of each context. An entry stays when its context is deleted, so that the context's ids are not
     /// reused.
     ids: OrdMap<Arc<str>, Ids>,
-    /// The number of ids that were skipped because records were lost, per topic id. The keys are `LOSSES_PREFIX`
-    /// followed by the topic id.
+    /// The number of schema ids that were skipped because the `_schemas` topic lost records. Each key is
+    /// `LOSSES_PREFIX` followed by the topic id.
     skipped: OrdMap<Arc<str>, i32>,
     /// The contexts that have a CONTEXT record.
     contexts: OrdSet<Arc<str>>,
     configs: OrdMap<Subject, Arc<Config>>,
     modes: OrdMap<Subject, Mode>,
-    /// Keys in the log that are spelled differently from [`Key::encode`] and have no tombstone.
+    /// Record keys in the log whose bytes differ from the output of [`Key::encode`] and that have no tombstone yet.
+    /// Compaction compares keys byte by byte, so each such spelling needs its own tombstone.
     spellings: OrdSet<(Key, Vec<u8>)>,
-    /// Versions that are not part of the state, although their records have no tombstone.
+    /// Versions that replay left out of the state, although their records have no tombstone. Either another schema
+    /// already had their id, or a CLEAR_SUBJECT record removed them.
     dropped: OrdSet<VersionKey>,
     /// Versions that were dropped because another schema already had their id. Entries can be stale, so a key counts
     /// only if it is still in `dropped`.
     duplicates: OrdSet<(i32, VersionKey)>,
-    /// The dropped versions that a replay after compaction could bring back, in which case they would claim an id.
+    /// The dropped versions that could reappear, and claim their id, if the topic is replayed after compaction.
+    /// Compaction can remove the record that caused them to be dropped.
     unstable: OrdSet<VersionKey>,
-    /// Settings that are not part of the state, although their records have no tombstone.
+    /// Settings that replay removed together with their subject's last version, as Karapace does. Their records have no
+    /// tombstone yet.
     dropped_settings: OrdSet<Key>,
     /// The reason why each unreadable record could not be read, by record key. A later record with the same key
     /// replaces the entry.
     unreadable: OrdMap<Vec<u8>, String>,
-    /// The first loss of records that no later record can repair.
+    /// Describes the first loss of records that no later record can repair. While it is set, writes are refused.
     damage: Option<Arc<str>>,
     bytes: usize,
 }
@@ -120,7 +125,8 @@ impl State {
         all.get(live.get_max()?).map(|version| &**version)
     }
 
-    /// A subject counts as soft-deleted when all its versions are.
+    /// Whether the subject exists and matches `filter`. A subject counts as soft-deleted when all its versions are
+    /// soft-deleted.
     pub(crate) fn has_subject(&self, subject: &Subject, filter: Filter) -> bool {
         let versions = self.subjects.get(subject);
         versions.is_some_and(|versions| match filter {
@@ -147,7 +153,7 @@ impl State {
         subjects.take_while(|subject| scope.covers(subject))
     }
 
-    /// The versions with this id in the context of `from`, starting at that subject.
+    /// The versions with this id in the context of the subject `from`, in subject order and starting at `from`.
     pub(crate) fn with_id(&self, id: i32, from: Subject) -> impl Iterator<Item = &Version> {
         let entries = self.by_id.range((id, from.at(i32::MIN))..);
         entries
@@ -191,8 +197,9 @@ impl State {
             .filter_map(|(_, key)| self.version(key))
     }
 
-    /// The highest id that the context ever had, or 0. It is at least the number of skipped ids, because a context
-    /// whose records were all lost may have used any of them.
+    /// The highest schema id that the context has ever used, or 0. The result is at least the number of ids that were
+    /// skipped after losses of records. This protects a context whose records were all lost, because it may have used
+    /// any of the skipped ids.
     pub(crate) fn max_id(&self, context: &str) -> i32 {
         self.ids
             .get(context)
@@ -292,7 +299,7 @@ pub(crate) struct Version {
     pub(crate) is_deleted: bool,
     /// Fields of the record that this release does not know.
     pub(crate) unknown: Map<String, Value>,
-    /// Set when a lookup first parses the version.
+    /// The schema's fingerprint, which is cached when a lookup first parses the version.
     pub(crate) fingerprint: OnceLock<Fingerprint>,
 }
 

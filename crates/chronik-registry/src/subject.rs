@@ -60,7 +60,8 @@ impl Subject {
         &*self.context == DEFAULT_CONTEXT
     }
 
-    /// Whether this is the default context as a whole, whose settings the API calls global.
+    /// Whether this is the default context as a whole. The REST API calls the settings of this scope the global
+    /// settings.
     pub(crate) fn is_top_level(&self) -> bool {
         self.is_context() && self.is_in_default_context()
     }

@@ -50,8 +50,8 @@ impl Source {
 }
 
 impl State {
-    /// Checks that the id belongs to the subject. The error is the message for the producer. The record name strategies
-    /// parse the schema, which can take long.
+    /// Checks that the id is registered under the subject that `usage` implies. The error is the message for the
+    /// producer. With a record name strategy, the check parses the schema, which can take a long time.
     pub fn check_id(&self, id: SchemaId, usage: Usage<'_>) -> Result<(), String> {
         self.find_in_subject(id, usage).map(drop)
     }
@@ -87,7 +87,8 @@ impl State {
         }
         let within = context.as_deref().unwrap_or(DEFAULT_CONTEXT);
         if usage.strategy == Strategy::TopicName {
-            // The loop above misses an alias whose own context does not contain this id, so the alias is checked here.
+            // Check whether the topic's subject is an alias. The loop above skips contexts that do not contain the id,
+            // so it misses an alias in such a context whose target is in another context.
             let subject = Subject::new(within, &topic_subject(usage));
             let target = self.alias(&subject).filter(|target| !target.is_context());
             return target

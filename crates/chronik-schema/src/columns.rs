@@ -11,7 +11,8 @@ use crate::{Invalid, Parsed, Schema};
 
 /// The maximum number of records, lists and maps that may enclose a column.
 const DEPTH_MAX: usize = 16;
-/// The maximum number of types to expand. If each type uses the next one twice, the tree doubles with each level.
+/// The maximum number of types to expand. A limit is needed because a small schema can yield a huge tree: if each type
+/// uses the next type twice, the tree doubles with each level.
 const TYPES_MAX: usize = 20_000;
 /// The number of digits in a decimal column.
 const DECIMAL_PRECISION: i32 = 38;
@@ -32,7 +33,8 @@ pub enum ColumnType {
         scale: i32,
         kind: Box<ColumnType>,
     },
-    /// Debezium's record of a `scale` and an unscaled `value`, kept as the text of the number.
+    /// Debezium's variable-scale decimal, which is a record with a `scale` and an unscaled `value`. The column holds
+    /// the number as text.
     VariableDecimal(Vec<ColumnField>),
     /// An ISO 8601 date or, if `takes_days` is set, also a count of days since 1970.
     Date {
@@ -197,7 +199,8 @@ impl Walk {
         Some(expanded)
     }
 
-    /// Adds fields that are not visited individually to the count of expanded types.
+    /// Adds `types` to the count of expanded types. Used for fields that do not go through `visit`, so that they also
+    /// count towards the limit.
     pub(crate) fn count(&mut self, types: usize) {
         self.types += types;
     }

@@ -6,7 +6,7 @@ use crate::{ColumnField, ColumnType};
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 
-/// `{"schema": …, "payload": …}`
+/// A JSON message that carries its own schema: `{"schema": …, "payload": …}`.
 #[derive(Debug)]
 pub struct Envelope {
     pub schema: Json,
@@ -67,7 +67,7 @@ fn column_type(schema: Option<&Json>, walk: &mut Walk) -> ColumnType {
         "array" => {
             walk.nested(|walk| ColumnType::List(column_type(schema.get("items"), walk).into()))
         }
-        // Connect writes a map with non-string keys as an array of pairs.
+        // Only a map with string keys becomes a map column, because Connect writes any other map as an array of pairs.
         "map" if schema.get("keys").and_then(|keys| text(keys, "type")) == Some("string") => {
             walk.nested(|walk| ColumnType::Map(column_type(schema.get("values"), walk).into()))
         }

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// Stands between the reader and the writer in the registry's message for an [`Incompatibility`]. Clients recognize the
-/// built-in registry's messages by it.
+/// The phrase between the reader's and the writer's schema in the registry's error message for an [`Incompatibility`].
+/// Clients look for this phrase to recognize a message from the built-in registry.
 pub const CANNOT_READ: &str = "cannot read data written with";
 
 /// One reason why a reader cannot read a writer's data.

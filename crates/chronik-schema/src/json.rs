@@ -1,7 +1,8 @@
 //! JSON that keeps the order of its keys and the text of its numbers.
 //!
-//! serde_json does the parsing. Its features that preserve key order and number text would affect every other use of it
-//! in the binary, so they stay off and the text of each number is taken from the input.
+//! serde_json does the parsing. It has Cargo features that preserve key order and number text, but they stay off
+//! because they would affect every other use of serde_json in the binary. Instead, this module takes the text of each
+//! number directly from the input.
 
 use std::fmt::{self, Write};
 
@@ -93,7 +94,8 @@ impl fmt::Display for Json {
     }
 }
 
-/// The input after the last number that the parser has reported.
+/// Finds the original text of each number. Holds the rest of the input, after the last number that the parser has
+/// reported.
 struct Numbers<'a>(&'a str);
 
 impl Numbers<'_> {

@@ -1,8 +1,8 @@
 //! JSON Schema, drafts 4 to 2020-12.
 //!
-//! Parsing resolves every `$ref` and yields one graph that no longer depends on the draft. The
-//! compatibility rules and the validator both start from that graph. Out of scope: meta-schemas and custom
-//! vocabularies; a keyword is checked for its type only, as Confluent's server does.
+//! Parsing resolves every `$ref` and yields one graph that no longer depends on the draft. The compatibility rules and
+//! the validator both start from that graph. Out of scope: meta-schemas and custom vocabularies. As on Confluent's
+//! server, parsing checks only that a keyword's value has the right type.
 
 mod columns;
 mod compatibility;
@@ -37,7 +37,8 @@ pub(crate) struct Parsed {
     /// The canonical text of each referenced schema, by its name.
     imports: BTreeMap<String, String>,
     graph: Graph,
-    /// Built when the first payload arrives. A schema for which no validator can be built can still be registered.
+    /// The payload validator, built when the first payload arrives. A schema can therefore be registered even if no
+    /// validator can be built for it.
     validator: OnceLock<Result<Validator, Invalid>>,
 }
 
@@ -117,7 +118,8 @@ impl Parsed {
         self.validate(&payload).map(|()| payload)
     }
 
-    /// The order of keys matters, as it does in a lookup on Confluent's server.
+    /// Whether both schemas have the same canonical text and references. The order of keys matters, as it does in a
+    /// schema lookup on Confluent's server.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         self.canonical == other.canonical && self.imports == other.imports
     }
@@ -135,8 +137,9 @@ impl Parsed {
 }
 
 impl Schema {
-    /// [`Schema::incompatibilities`] under the compatibility policy `LENIENT`, which only JSON Schema
-    /// has: a writer sends only the properties that it lists, and a reader ignores the others.
+    /// Like [`Schema::incompatibilities`], but under the compatibility policy `LENIENT`, which applies only to JSON
+    /// Schema. The policy assumes that a writer sends only the properties in its schema, and that a reader ignores
+    /// properties that are not in its own schema.
     pub fn lenient_incompatibilities(
         &self,
         writer: &Self,

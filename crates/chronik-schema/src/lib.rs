@@ -125,8 +125,8 @@ impl Schema {
         }
     }
 
-    /// The text of the Protobuf file that declares the records' messages: the schema itself, or its public import if
-    /// the schema has no messages.
+    /// Returns the text of the Protobuf file that declares the message types of records. That file is the schema
+    /// itself, or its public import if the schema has no messages.
     pub fn record_text(&self) -> Option<String> {
         match &self.0 {
             Parsed::Protobuf(schema) => Some(schema.record_text()),
@@ -152,8 +152,9 @@ impl Schema {
         }
     }
 
-    /// Whether `stored` is the form in which Karapace stores this schema, given the same references. Karapace sorts the
-    /// keys and reprints the numbers of JSON, and drops most options and the services of a descriptor.
+    /// Whether `stored` is the form in which Karapace stores this schema, given the same references. In a schema
+    /// written in JSON, Karapace sorts the keys and reformats the numbers. From a Protobuf descriptor, it drops the
+    /// services and most options.
     pub fn is_rewritten_as(&self, stored: &Self) -> bool {
         let json = |of: &Self| serde_json::from_str::<serde_json::Value>(of.canonical()).ok();
         match (&self.0, &stored.0) {

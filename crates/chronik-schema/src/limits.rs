@@ -15,8 +15,8 @@ const DECODED_BYTES_BASE: usize = 2 * TEXT_BYTES_MAX;
 const DECODED_BYTES_PER_PAYLOAD_BYTE: usize = 256;
 const DECODED_BYTES_MAX: usize = 128 << 20;
 
-/// The maximum size of the JSON that a payload of this size may decode to. Defaults and field names make the JSON
-/// larger than the payload: two bytes can hold a message of a thousand fields.
+/// The maximum size of the JSON that a payload of this size may decode to. Defaults and field names can make the JSON
+/// much larger than the payload. For example, a two-byte message can decode to a thousand fields with default values.
 pub(crate) fn decoded_bytes_max(payload_bytes: usize) -> usize {
     let allowance = payload_bytes.saturating_mul(DECODED_BYTES_PER_PAYLOAD_BYTE);
     DECODED_BYTES_MAX.min(DECODED_BYTES_BASE.saturating_add(allowance))
@@ -36,7 +36,7 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// The steps for converting a payload of this size.
+    /// Creates the budget for converting a payload of this size.
     pub(crate) fn for_payload(bytes: usize) -> Self {
         Self {
             steps_left: STEPS_MAX + STEPS_PER_PAYLOAD_BYTE * bytes,

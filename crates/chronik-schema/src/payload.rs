@@ -38,8 +38,8 @@ impl Schema {
         }
     }
 
-    /// Builds the validator, and returns the bytes of memory that it uses beyond what is proportional to the schema's
-    /// text.
+    /// Builds the validator and returns its estimated memory in bytes. The estimate excludes memory that is
+    /// proportional to the size of the schema's text.
     pub fn compile(&self) -> usize {
         match &self.0 {
             Parsed::Avro(_) | Parsed::Protobuf(_) => 0,

@@ -39,7 +39,8 @@ pub(crate) struct Parsed {
     canonical: String,
     /// Whether the schema was given as a descriptor. Reading a descriptor loses the custom options.
     is_from_descriptor: bool,
-    /// Built when the first record arrives, because most schemas are parsed only to be registered or compared.
+    /// The message layout for reading and writing records. It is built when the first record arrives, because most
+    /// schemas are parsed only to be registered or compared.
     layout: OnceLock<Result<Layout, Invalid>>,
 }
 
@@ -110,8 +111,9 @@ impl Parsed {
         Some(encode::encode(&self.file, &self.imports))
     }
 
-    /// Ignores the differences between a file and the descriptor that `protoc` compiles from it. A different message
-    /// index is not ignored, because records identify their message by its index.
+    /// Whether both schemas describe the same types. A file counts as equivalent to the descriptor that `protoc`
+    /// compiles from it. However, each message must have the same index in both schemas, because records identify their
+    /// message by its index.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         let custom = if self.is_from_descriptor || other.is_from_descriptor {
             CustomOptions::Ignore
@@ -124,7 +126,8 @@ impl Parsed {
             && self.comparable_imports() == other.comparable_imports()
     }
 
-    /// Map entries remain messages in this comparison, so equal files have equal message indexes.
+    /// Whether `stored` is the form in which Karapace stores this descriptor. The comparison keeps map entries as
+    /// messages, so that two files are equal only if their message indexes are equal.
     pub(crate) fn is_rewritten_as(&self, stored: &Self) -> bool {
         let kept = normalize::option_names(stored.file.clone());
         let bare = |of: &Self| {
@@ -156,8 +159,9 @@ impl Parsed {
         if findings.is_empty() {
             return Ok(findings);
         }
-        // Compare again with unmarked entry messages read as maps. Both interpretations have the same wire encoding, so
-        // the schemas are compatible if either comparison passes.
+        // Compare again, this time treating messages that look like map entries as maps even if they lack the
+        // `map_entry` option. Both interpretations have the same wire encoding, so the schemas are compatible if either
+        // comparison passes.
         let as_maps = compare(Entries::Unmarked)?;
         Ok(std::cmp::min_by_key(findings, as_maps, Vec::len))
     }
@@ -218,7 +222,8 @@ fn read(text: &str) -> Result<File, Invalid> {
     if !decode::is_base64(text) {
         return text::parse(text);
     }
-    // The registry stores the printed text, so a descriptor is valid only if that text is.
+    // The registry stores a descriptor as printed Protobuf text, so validate the descriptor by printing it and parsing
+    // that text.
     let printed = print::print(&decode::decode(text)?);
     let invalid = |cause: &str| Invalid::new(format!("the descriptor is not valid: {cause}"));
     let file = text::parse(&printed).map_err(|cause| invalid(&cause.to_string()))?;

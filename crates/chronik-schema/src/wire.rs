@@ -21,7 +21,8 @@ pub struct Framed<'a> {
 }
 
 impl<'a> Framed<'a> {
-    /// `header` is the value of the record's last [`KEY_HEADER`] or [`VALUE_HEADER`].
+    /// Splits a key or value into its schema id and payload. `header` is the value of the record's last [`KEY_HEADER`]
+    /// or [`VALUE_HEADER`]. Without a header, the id is read from the start of `data`.
     pub fn split(header: Option<&'a [u8]>, data: &'a [u8]) -> Result<Self, Invalid> {
         let (id, rest) = read_id(header.unwrap_or(data))?;
         let (indexes, data) = match header {
@@ -42,7 +43,8 @@ impl<'a> Framed<'a> {
         }
         data.first().filter(|magic| **magic <= 1)?;
         let framed = Self::split(None, data).ok()?;
-        // Every small 64-bit integer starts with the same bytes as schema id 0, which registries never assign.
+        // Treat an id of 0 or less as no id, because registries never assign one. Otherwise every small 64-bit integer
+        // would look like a payload with schema id 0.
         (!matches!(framed.id, SchemaId::Id(..=0))).then_some(Ok(framed))
     }
 

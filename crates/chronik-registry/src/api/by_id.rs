@@ -1,6 +1,6 @@
 //! `GET /schemas/ids/...` and `GET /schemas/guids/...`. A request is forbidden unless the client may read at least one
-//! subject that has the schema. Soft-deleted schemas are still returned, because records that use their id can still
-//! exist.
+//! subject that has the schema. Soft-deleted schemas are still returned, because topics can still hold records that use
+//! their ids.
 
 use std::collections::BTreeSet;
 
@@ -100,8 +100,9 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The error for an id without a readable version. `hidden` is a version that the client may not read, and the error
-/// does not reveal its subject.
+/// Returns the error for a schema id that has no readable version. `hidden` is set if a version has the id but the
+/// client may not read it. The error is then "forbidden" instead of "not found", and does not name the version's
+/// subject.
 fn missing(id: impl std::fmt::Display, hidden: Option<&Version>) -> Error {
     match hidden {
         None => Code::SchemaNotFound.with(format!("Schema {id} not found")),

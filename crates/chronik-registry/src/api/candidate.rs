@@ -50,8 +50,8 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Inherits metadata and rules from `latest` unless the request has its own, and merges in the defaults and
-    /// overrides of the configuration.
+    /// Sets the candidate's metadata and rules. They come from the request, or from the subject's `latest` version if
+    /// the request has none. The defaults and overrides in `config` are then merged in.
     pub(super) fn inherit(&mut self, latest: Option<&Version>, config: &Config) {
         let content = &mut self.content;
         let own = content.metadata.take();
@@ -71,7 +71,8 @@ impl Candidate {
         content.drop_empty_rules();
     }
 
-    /// Applies the rules that hold only for new versions, because schemas in old registries often break them.
+    /// Runs the stricter checks for new versions, unless `validateNewSchemas` is off. Existing and imported schemas are
+    /// exempt, because schemas in old registries often fail these checks.
     pub(super) fn check_new(&self, config: &Config) -> Result<(), Error> {
         if config.flag("validateNewSchemas") != Some(false) {
             self.schema.check_new()?;
@@ -89,7 +90,8 @@ impl Candidate {
 }
 
 impl Call<'_> {
-    /// `targets` says which versions the references may name.
+    /// Builds the candidate from a request body. `targets` selects the versions that its references may point to: only
+    /// live versions, or also soft-deleted ones.
     pub(super) fn candidate(
         &self,
         subject: &Subject,

@@ -1,4 +1,5 @@
-//! Checks a schema against earlier versions at the subject's level: `POST /compatibility/subjects/...`.
+//! Checks a schema against earlier versions, under the subject's compatibility level: `POST
+//! /compatibility/subjects/...`.
 
 use chronik_schema::{CANNOT_READ, Incompatibility, Schema};
 use serde_json::json;
@@ -12,7 +13,7 @@ use crate::settings::{Config, Level};
 use crate::state::{Filter, Version};
 use crate::subject::Subject;
 
-/// The maximum number of versions that a transitive level compares in one request.
+/// The maximum number of versions that one request compares under a transitive compatibility level.
 const COMPARED_VERSIONS_MAX: usize = 10_000;
 
 const MESSAGES_MAX: usize = 100;

@@ -95,8 +95,8 @@ impl Call<'_> {
         Ok(Outcome::json(&previous).after(records))
     }
 
-    /// Returns the scope's own fields together with its effective compatibility level. The top level always has a
-    /// configuration.
+    /// Returns the config fields that are set on the scope itself, together with its effective compatibility level.
+    /// Returns `None` if the scope has no config of its own, except for the top-level scope, which always has one.
     fn own_config_with_level(&self, scope: &Subject) -> Option<Map<String, Value>> {
         let own = self.state.own_config(scope).map(shown);
         let mut fields = own.or_else(|| scope.is_top_level().then(Map::new))?;

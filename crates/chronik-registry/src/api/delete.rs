@@ -104,8 +104,8 @@ impl Call<'_> {
         })
     }
 
-    /// Fails if another version refers to `target`. A soft-deleted referrer stays readable by id, so it still prevents
-    /// a permanent delete.
+    /// Fails if another version refers to `target`. A soft-deleted version that refers to `target` prevents only a
+    /// permanent delete: it stays readable by id, so its references must remain resolvable.
     fn require_unreferenced<'v>(
         &self,
         target: &Version,
@@ -125,7 +125,8 @@ impl Call<'_> {
     }
 }
 
-/// The versions that a delete takes into account.
+/// Returns the filter for the versions that a delete considers. A permanent delete includes soft-deleted versions, and
+/// a soft delete does not.
 fn affected(is_permanent: bool) -> Filter {
     if is_permanent {
         Filter::All

@@ -121,7 +121,8 @@ impl<'a> Call<'a> {
             .filter(|subject| self.may_read(subject))
     }
 
-    /// With `aliases=true`, returns the selected aliases, grouped by their target subject.
+    /// Returns the aliases in `selection`, grouped by their target subject. The result is empty unless the request has
+    /// `aliases=true`.
     fn selected_aliases(&self, selection: &Selection) -> BTreeMap<Subject, Vec<String>> {
         let mut selected: BTreeMap<_, Vec<_>> = BTreeMap::new();
         if !self.query.flag("aliases") {

@@ -83,12 +83,13 @@ impl<'a> Call<'a> {
 
 enum Match {
     Equivalent,
-    /// The version comes from another registry, and matches the form in which that registry may have stored the schema.
+    /// The version was written by another registry, which may have altered the schema when storing it. The version
+    /// matches that altered form of the candidate.
     Rewritten,
 }
 
-/// Compares a candidate with a stored version. The version's `Fingerprint` is cached, so a version with a different
-/// fingerprint is parsed only once across all requests.
+/// Compares a candidate with a stored version. The version's `Fingerprint` is cached when the version is first parsed,
+/// so later requests can rule out a non-matching version without parsing it again.
 fn compare(
     parser: &Parser<'_>,
     wanted: &Candidate,
@@ -109,7 +110,8 @@ fn compare(
     let stored = parser.parse_stored(version).ok()?;
     version.fingerprint.get_or_init(|| Fingerprint::of(&stored));
     let is_equivalent = if wanted.content.schema_type == JSON {
-        // The order of keys is part of a JSON Schema's identity.
+        // Compare the canonical texts, because JSON Schemas whose keys are in a different order count as different
+        // schemas.
         has_same_references && stored.canonical() == wanted.content.text
     } else {
         wanted.schema.is_equivalent(&stored)
@@ -126,16 +128,17 @@ fn is_foreign(version: &Version) -> bool {
     version.timestamp_ms.is_none()
 }
 
-/// The order is ignored for a version from another registry, because normalization sorts the references and that
-/// registry may not have done so.
+/// Whether `version` has the same references as `wanted`. Their order is ignored for a version written by another
+/// registry, because Chronik's normalization sorts references and that registry may not have sorted them.
 fn has_same_references(wanted: &Content, version: &Version) -> bool {
     let [wanted, stored] = [wanted, &version.content].map(|content| &content.references);
     wanted == stored
         || (is_foreign(version) && BTreeSet::from_iter(wanted) == BTreeSet::from_iter(stored))
 }
 
-/// Compares everything except the schema text. The request may lack references and the version property, because a
-/// client that has the schema only as generated code sends the referenced types inline and omits that property.
+/// Whether `version` matches `wanted` in everything except the schema text. `wanted` may omit the references and the
+/// property `confluent:version`. This supports clients that have the schema only as generated code: they send the
+/// referenced types inline and do not send that property.
 fn may_be_equivalent(wanted: &Content, version: &Version) -> bool {
     let stored = &*version.content;
     let metadata = |content: &Content| -> Metadata {

@@ -54,7 +54,8 @@ impl Call<'_> {
         Ok(respond(mode).after(records))
     }
 
-    /// With `recursive`, the modes of the context's subjects are deleted too.
+    /// Deletes the mode of a scope. If the scope is a context and the request has `recursive=true`, also deletes the
+    /// modes of its subjects.
     pub(super) fn delete_mode(&self, scope: &Subject) -> Result<Outcome, Error> {
         let state = self.state;
         let is_recursive = self.query.flag("recursive");
@@ -70,9 +71,9 @@ impl Call<'_> {
         Ok(respond(previous).after(records))
     }
 
-    /// Removes the scope's soft-deleted versions, because the import may need their ids and version numbers. It writes
-    /// tombstones, which are permanent, whereas the effect of a CLEAR_SUBJECT record depends on what compaction has
-    /// removed.
+    /// Returns the records that remove the scope's soft-deleted versions before an import, which may need their ids and
+    /// version numbers. Fails if the scope has live versions. The records are tombstones rather than a CLEAR_SUBJECT
+    /// record, because the effect of CLEAR_SUBJECT on a replay depends on which records compaction has removed.
     fn clear_for_import(&self, scope: &Subject) -> Result<Vec<Record>, Error> {
         let state = self.state;
         if state

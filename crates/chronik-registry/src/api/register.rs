@@ -1,7 +1,8 @@
 //! Registers a schema: `POST /subjects/SUBJECT/versions`.
 //!
-//! Equal content has the same id within a context. New content gets the highest id that the context ever had, plus one.
-//! Only IMPORT mode takes an id from the request, and never an id that belongs to other content.
+//! Within a context, schemas with equal content have the same id. New content gets the highest id that the context has
+//! ever used, plus one. A request can choose the id only in IMPORT mode, and it cannot choose an id that belongs to
+//! other content.
 
 use super::candidate::{Candidate, SchemaBody};
 use super::{Call, Outcome};
@@ -13,7 +14,8 @@ use crate::settings::{Config, Mode};
 use crate::state::{Filter, Version};
 use crate::subject::{GLOBAL_CONTEXT, Subject, VersionKey};
 
-/// The maximum number of findings in an incompatibility error, which ends up in a producer's log.
+/// The maximum number of findings in an incompatibility error. The error is kept short because it ends up in a
+/// producer's log.
 const QUOTED_MESSAGES_MAX: usize = 20;
 
 impl Call<'_> {
@@ -33,7 +35,8 @@ impl Call<'_> {
             body.version.get_or_insert(-1);
         }
         let latest = self.state.latest(subject);
-        // A request without a schema changes only the metadata, rules or tags.
+        // A request without a schema reuses the schema of the latest version, and changes only the metadata, rules or
+        // tags.
         let has_schema = !body.schema.trim().is_empty();
         if let Some(Version { content, .. }) = latest.filter(|_| !has_schema) {
             body.schema.clone_from(&content.text);

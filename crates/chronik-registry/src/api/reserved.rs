@@ -1,5 +1,5 @@
-//! With `validateFields`, the property `confluent:reserved` lists names that no top-level field may have,
-//! and a new version must keep the list.
+//! Checks reserved field names if the setting `validateFields` is on. The metadata property `confluent:reserved` lists
+//! names that no top-level field may have, and a new version must not remove a name from that list.
 
 use std::collections::BTreeSet;
 

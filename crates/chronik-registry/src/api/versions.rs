@@ -31,7 +31,8 @@ impl<'a> Call<'a> {
         selector: Selector,
     ) -> Result<Outcome, Error> {
         let version = self.select_in_any_context(subject, selector, self.query.filter())?;
-        // A node sends this parameter before it enables payload validation.
+        // Before a node enables payload validation for a topic, it sends this parameter to check that the schema can
+        // validate payloads.
         if self.query.flag("checkPayloadValidation") {
             self.parser.parse_stored(version)?.check_validation()?;
         }

@@ -43,7 +43,8 @@ pub(super) struct View<'a> {
 }
 
 impl Call<'_> {
-    /// Applies the parameters `format`, `findTags` and `referenceFormat` (`reference_format` in Python).
+    /// Builds the response view of a version. Applies the query parameters `format`, `findTags` and `referenceFormat`,
+    /// which the Python client spells `reference_format`.
     pub(super) fn view<'v>(&self, version: &'v Version) -> Result<View<'v>, Error> {
         let content = &*version.content;
         let mut references = content.references.clone();

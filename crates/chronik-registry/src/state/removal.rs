@@ -1,10 +1,11 @@
 //! Builds the records for deletions, in such a way that compaction neither restores deleted data nor loses track of a
 //! used id.
 //!
+//! The records follow these rules:
 //! - A context's highest id is recorded before any of its versions is removed or replaced.
-//! - If two versions had the same id, the dropped one gets a tombstone before the record of the kept one is rewritten
-//!   or removed.
-//! - Every spelling of a key gets a tombstone.
+//! - If replay dropped a version because another version had the same id, the dropped version gets a tombstone before
+//!   the other version's record is rewritten or removed.
+//! - Every spelling (serialized form) of a key gets its own tombstone.
 
 use std::sync::Arc;
 
@@ -12,20 +13,21 @@ use super::{Filter, State, Version};
 use crate::record::{Key, Record};
 use crate::subject::{DEFAULT_CONTEXT, Subject, VersionKey};
 
-/// The record that counts skipped ids has this prefix and a topic id in place of a context name. It cannot clash with a
-/// context, because context names have no colon.
+/// Marks the NOOP record that counts the ids skipped after a loss of records. In place of a context name, its key has
+/// this prefix followed by the topic id. That name cannot clash with a context, because context names have no colon.
 pub(super) const LOSSES_PREFIX: &str = ":lost:";
-/// The number of ids to skip per loss of records. It exceeds the highest id that a registry has assigned, even if an
-/// import or a restore has skipped some.
+/// The number of schema ids to skip each time that the topic loses records. The lost ids are unknown, so the number is
+/// chosen to exceed the highest id that a registry has assigned, even if an import or a restore has left gaps.
 const IDS_PER_LOSS: i32 = 1_000_000;
 const VERSIONS_PER_LOSS: i32 = 1_000;
 
 impl State {
-    /// Returns the records that a leader commits, in this order, after it has loaded the topic and before any other
-    /// write. They keep compaction from changing the ids that another registry assigned.
+    /// Returns records that store each context's highest id, followed by tombstones for the dropped versions and
+    /// settings that could reappear after compaction. A leader commits them in this order, after it has loaded the
+    /// topic and before any other write. They keep compaction from changing the ids that another registry assigned.
     ///
-    /// These records also advance the next id of every context by `count`. After a restore from a backup, this prevents
-    /// reuse of the ids that were assigned since the backup.
+    /// The records advance the next id of every context by `count`, which may be 0. After a restore from a backup, this
+    /// prevents reuse of the ids that were assigned since the backup.
     pub fn skip_ids(&self, count: i32) -> Vec<Record> {
         let default: Arc<str> = DEFAULT_CONTEXT.into();
         let named = self.used_contexts().filter(|context| **context != default);
@@ -38,9 +40,10 @@ impl State {
             .collect()
     }
 
-    /// The highest version number that a subject may have had, or 0. References and clients pin version numbers, so a
-    /// subject that was last changed before a loss of records skips the numbers that may have been lost. Other subjects
-    /// keep counting from 1.
+    /// The highest version number that a subject may have used, or 0. References and clients pin version numbers, so a
+    /// number must not be reused after the topic has lost records. For a subject that was last changed before such a
+    /// loss, the result therefore covers the numbers that may have been lost. Other subjects are numbered from 1 as
+    /// usual.
     pub(crate) fn last_used_version(&self, subject: &Subject) -> i32 {
         let last = self.versions(subject, Filter::All).next_back();
         let number = last.map_or(0, |last| last.key.version.max(0));
@@ -60,9 +63,9 @@ impl State {
         self.skipped.values().copied().fold(0, i32::saturating_add)
     }
 
-    /// Returns the records that advance the next id of every context past the ids that the topic may have lost. Returns
-    /// no records if the log already accounts for this number of losses. If an earlier skip record was lost too, its
-    /// ids are skipped again.
+    /// Returns the records that advance the next id of every context past the ids that lost records may have assigned.
+    /// `losses` is the number of times that the topic has lost records. Returns no records if the log already accounts
+    /// for that many losses. If the record of an earlier skip was lost too, that skip is repeated.
     pub fn skip_lost_ids(&self, topic_id: &str, losses: u32) -> Vec<Record> {
         let name: Arc<str> = format!("{LOSSES_PREFIX}{topic_id}").into();
         let wanted = i32::try_from(losses)
@@ -77,7 +80,8 @@ impl State {
         records
     }
 
-    /// Returns the records that write a version. They may replace the record of a version with the same id.
+    /// Returns the records that write a version. If this overwrites a stored version, its dropped duplicates (other
+    /// schemas with the same id) get tombstones first, so that they cannot claim the id after compaction.
     pub(crate) fn write_version(&self, version: &Version) -> Vec<Record> {
         let duplicates = self.duplicates_of(&version.key);
         let tombstones = duplicates.flat_map(|key| self.tombstones(&Key::Schema(key.clone())));
@@ -124,8 +128,9 @@ impl State {
 
     /// Returns the records that soft-delete all versions of a subject. `last` is its highest version.
     pub(crate) fn soft_delete_subject(&self, last: &VersionKey) -> Vec<Record> {
-        // The dropped versions need tombstones first. Compaction will remove the subject's previous DELETE_SUBJECT
-        // record, and without it a CLEAR_SUBJECT record would no longer drop them on replay.
+        // First write tombstones for the subject's dropped versions. The new DELETE_SUBJECT record lets compaction
+        // remove the previous one. A replay would then see those versions as live, and the CLEAR_SUBJECT record that
+        // dropped them would no longer do so, because it drops only soft-deleted versions.
         let subject = &last.subject;
         let dropped = self
             .dropped

@@ -14,7 +14,8 @@ use crate::subject::{Subject, VersionKey};
 /// The estimated memory of one entry in the maps, excluding its strings.
 const ENTRY_BYTES: usize = 832;
 
-/// The maximum number of unreadable keys that are tracked. A topic with more cannot belong to a schema registry.
+/// The maximum number of unreadable keys that are tracked. A topic with more unreadable keys cannot belong to a schema
+/// registry, so it is marked as damaged.
 const UNREADABLE_KEYS_MAX: usize = 1000;
 
 impl State {
@@ -114,8 +115,8 @@ impl State {
         }
     }
 
-    /// Karapace drops a subject's settings when its last version is deleted, without writing a record for that. Replay
-    /// does the same.
+    /// Removes a subject's settings if `key` is its only remaining version. This mirrors Karapace, which drops the
+    /// settings when the last version is deleted but writes no record for that.
     fn drop_settings_with_last_version(&mut self, key: &VersionKey) {
         let subject = &key.subject;
         let versions = self.versions(subject, Filter::All).take(2);
@@ -204,7 +205,8 @@ impl State {
         self.dropped.remove(&key);
         self.unstable.remove(&key);
 
-        // Two leaders of another registry may have assigned the same id twice. The first schema keeps the id.
+        // If the id is not new, check whether it already belongs to a different schema. That can happen if two leaders
+        // of another registry both assigned it. The first schema keeps the id, and the later version is dropped.
         if !self.raise_max_id(&key.subject.context, version.id) {
             let holder = self.with_id(version.id, key.subject.whole_context()).next();
             match holder.map(|holder| holder.content.clone()) {
@@ -287,8 +289,8 @@ impl State {
     }
 }
 
-/// Compares two schema texts, ignoring formatting. A registry that stores texts as they arrive can have the same id
-/// with differently formatted texts.
+/// Compares two schema texts, ignoring formatting. Another registry may store texts exactly as clients sent them, so
+/// versions with the same id can differ in formatting.
 fn is_same_text(one: &str, other: &str) -> bool {
     let json = |text| serde_json::from_str::<Value>(text).ok();
     match (json(one), json(other)) {

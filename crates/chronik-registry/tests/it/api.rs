@@ -42,7 +42,8 @@ fn contents_with_one_guid_have_different_ids() {
 
 #[test]
 fn each_compatibility_level_checks_the_right_directions_and_versions() {
-    // `long` reads `int`, and `double` reads both. The subject has `double` and then `int`.
+    // In Avro, a `long` schema can read `int` data, and a `double` schema can read both. The subject's first version is
+    // `double`, and its second is `int`. Each pair says whether that level accepts `long` as the next version.
     let levels = [
         ("NONE", true),
         ("BACKWARD", true),

@@ -85,7 +85,7 @@ pub(super) fn describe(temporal: Temporal) -> String {
     format!("a {name} such as \"{example}\" in whole {unit}, or a count of {unit}")
 }
 
-/// The bytes are months, days and milliseconds, each as a little-endian `u32`.
+/// Formats an Avro duration in ISO 8601. The bytes hold months, days and milliseconds, each as a little-endian `u32`.
 pub(super) fn format_duration(bytes: &[u8]) -> Option<String> {
     let ([months, days, millis], []) = bytes.as_chunks() else {
         return None;

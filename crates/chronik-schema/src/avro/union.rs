@@ -41,12 +41,12 @@ impl<'a> Shape<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
     Bare(usize),
-    /// The value is the only member of an object, whose key names the branch.
+    /// The value is wrapped as `{"branch": value}`, so the key names the branch.
     Wrapped(usize),
 }
 
-/// Selects a branch. A wrapped value has priority, then the first branch that fits exactly, then the first that fits
-/// loosely.
+/// Selects the branch for a value. If the value is wrapped as `{"branch": value}`, the key decides. Otherwise the first
+/// branch that fits exactly is selected, or else the first that fits loosely.
 pub(super) fn choose(
     types: &Types,
     branches: &[Id],

@@ -1,9 +1,10 @@
 //! Finds the reasons why a reader's schema would reject records of a writer's schema. The rules and their names are
 //! those of Confluent's registry.
 //!
-//! A pair of nodes is assumed to be compatible until a check refutes that. The pairs that relied on the assumption are
-//! then checked again. Recursive schemas therefore need no stack, and no pair is explored twice. A second pass follows
-//! the refuted pairs from the root and reports them with their paths.
+//! The comparison works on pairs of a reader's node and a writer's node. A pair is assumed to be compatible until a
+//! check refutes that. The pairs that relied on the assumption are then checked again. Recursive schemas therefore need
+//! no stack, and no pair is explored twice. A second pass follows the refuted pairs from the root and reports them with
+//! their paths.
 //!
 //! `docs/schema-formats.md` lists the changes that pass the check although they can make a value invalid.
 
@@ -91,7 +92,7 @@ struct Pair {
     dependents: Vec<usize>,
 }
 
-/// A result of checking a pair. Its path is relative to that pair.
+/// A problem found while checking a pair of nodes. Its path is relative to that pair.
 enum Finding {
     Broken(Incompatibility),
     Nested { path: String, pair: usize },

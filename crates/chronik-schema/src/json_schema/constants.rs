@@ -9,8 +9,8 @@ use super::instance;
 use super::meter::key_of;
 use super::model::{Combinator, Graph, Id, Shape};
 
-/// The minimum number of branches for a set lookup. With fewer, the detailed error of each branch is more useful than
-/// the speed.
+/// The minimum number of branches for which a set lookup is used. With fewer branches, a detailed error for each branch
+/// is more useful than the faster lookup.
 const BRANCHES_MIN: usize = 3;
 
 /// Returns the lookup keys of the constant branches, and the remaining branches.
@@ -22,7 +22,8 @@ pub(super) fn split(
     let mut keys = BTreeSet::new();
     let mut others = Vec::new();
     for &id in branches {
-        // Only single values are merged. A long `enum` is already a lookup, and many lists of branches may refer to it.
+        // Only branches with a single value are merged into the set. A long `enum` is already checked with a lookup,
+        // and it could be copied many times, because many `anyOf` or `oneOf` lists may refer to it.
         let own = only_value(graph, id).filter(|_| branches.len() >= BRANCHES_MIN);
         let Some(key) = own.as_ref().map(key_of) else {
             others.push(id);

@@ -1,7 +1,8 @@
 //! Reads a payload into the values that the validator works on.
 //!
-//! serde_json's own deserializer for `Value` is not used, for two reasons. It has no memory limit, and with the feature
-//! `raw_value` it replaces an object that has a special key with the JSON in that key's string.
+//! serde_json's own deserializer for `Value` is not used, for two reasons. First, it has no memory limit. Second, with
+//! the feature `raw_value` it reserves a special object key: it parses the string under that key as JSON, and replaces
+//! the whole object with the result.
 
 use std::fmt;
 
@@ -24,7 +25,7 @@ pub(super) fn text(payload: &[u8]) -> Result<&str, Invalid> {
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
 }
 
-/// The parser limits the depth to 127.
+/// Parses a payload as JSON, within the memory limit. serde_json limits the nesting depth to 127.
 pub(super) fn parse(payload: &[u8]) -> Result<Value, Invalid> {
     let mut parser = serde_json::Deserializer::from_str(text(payload)?);
     let value = Reader(&mut 0).deserialize(&mut parser);

@@ -1,7 +1,7 @@
 //! Loads the subschemas that are reachable from the root into a [`Graph`], using a work queue.
 //!
-//! A keyword of another draft is ignored like any unknown keyword. Out of scope: checks of definitions that nothing
-//! refers to.
+//! A keyword that the schema's draft does not define is ignored like any unknown keyword. Out of scope: checking
+//! definitions that nothing refers to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,8 @@ use crate::{Budget, Invalid};
 /// The budget steps that one node costs. This limits a graph to 500,000 nodes.
 const NODE_STEPS: usize = 4;
 
-/// The keywords that constrain each type, even without `type`.
+/// For each type, the keywords that constrain values of that type. They apply even if the subschema has no `type`
+/// keyword.
 const KINDS: [(&str, &[&str]); 4] = [
     (
         "array",
@@ -488,7 +489,8 @@ impl<'a> Loader<'a> {
         Ok(self.nodes.len() - 1)
     }
 
-    /// Points every reference at the end of its chain.
+    /// Points every reference directly at the final target of its chain of references. Fails if the references form a
+    /// cycle.
     fn shorten_references(&mut self) -> Result<(), Invalid> {
         for mut id in 0..self.nodes.len() {
             let mut chain = Vec::new();

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::Invalid;
 
 /// Matches each left branch with a distinct one of `right_count` right branches, and returns the partner of each left
-/// branch. `fits` is called as rarely as possible, starting with the partners in `guesses`.
+/// branch. `guesses` holds the likely partner of each left branch. Those pairs are tried first, so that `fits` is
+/// called as rarely as possible.
 pub(super) fn match_branches(
     guesses: &[usize],
     right_count: usize,

@@ -1,8 +1,8 @@
 //! Limits the time and the stack of one validation, for which the jsonschema crate has no setting.
 //!
-//! The translated schema applies each subschema only after a custom keyword has charged its cost. Once a limit is
-//! reached, no further subschema is entered, and the validation result is discarded. The crate passes no context to a
-//! keyword, so the meter is thread-local.
+//! The schema is translated so that a custom keyword runs before each subschema and charges the cost of that subschema
+//! to a meter. Once a limit is reached, no further subschema is entered, and the validation result is discarded. The
+//! meter is thread-local, because the crate passes no context to a custom keyword.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,20 +17,20 @@ use crate::Invalid;
 /// The name of the custom keyword, whose value is a [`Check`].
 pub(super) const KEYWORD: &str = "x-check";
 
-/// A step is about one subschema applied to one value.
+/// The allowance of steps for one payload. A step is roughly the work of applying one subschema to one value.
 const STEPS: Allowance = Allowance {
     fixed: 50_000,
     per_byte: 64,
 };
 
-/// The allowance for pattern matching, counted as pattern states times bytes matched. The engine rarely visits all
-/// states.
+/// The allowance for pattern matching, counted as pattern states times bytes matched. That product is the worst case,
+/// because the regex engine rarely visits all states.
 const PATTERN_STATES: Allowance = Allowance {
     fixed: 16_000_000,
     per_byte: 512,
 };
 
-/// Half of a thread's stack.
+/// The stack space that one validation may use, which is half of a thread's stack.
 const STACK_BYTES_MAX: usize = 1 << 20;
 
 /// How many bytes of a string are read in one step.
@@ -126,8 +126,8 @@ pub(super) struct Cost {
     pub(super) steps: usize,
     pub(super) item_steps: usize,
     pub(super) member_steps: usize,
-    /// The number of states in the patterns for a string value. `name_states` is the same for the patterns for member
-    /// names.
+    /// The number of regex states in the patterns that apply to a string value. `name_states` counts the states in the
+    /// patterns that apply to an object's member names.
     pub(super) string_states: usize,
     pub(super) name_states: usize,
 }

@@ -1,8 +1,8 @@
 //! A schema as a graph of nodes with one constraint each, the same for every draft.
 //!
-//! A subschema with keywords of several kinds, such as `type` and `enum`, is a conjunction of one node per kind, and a
-//! list of types is a disjunction. Confluent's compatibility rules are defined on that form. Out of scope: annotations,
-//! except the `format` of dates and times.
+//! A subschema with keywords of several kinds, such as `type` and `enum`, becomes a conjunction with one node per kind.
+//! A list of types becomes a disjunction. Confluent's compatibility rules are defined on that form. Out of scope:
+//! annotations, except the `format` of dates and times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,7 +119,7 @@ pub(super) struct Range {
 }
 
 pub(super) struct Strings {
-    /// Whether `type` names this kind. If not, values of other kinds pass.
+    /// Whether the `type` keyword requires a string. If not, values that are not strings pass.
     pub(super) is_typed: bool,
     pub(super) length: Range,
     pub(super) pattern: Option<String>,
@@ -155,7 +155,7 @@ pub(super) struct Arrays {
     pub(super) unevaluated: Option<Id>,
     pub(super) contains: Option<Id>,
     pub(super) contains_count: Range,
-    /// The keywords of `tuple` and `additional` in the schema's draft.
+    /// The keyword names that the schema uses for `tuple` and `additional`, which depend on its draft.
     pub(super) keywords: [&'static str; 2],
 }
 

@@ -1,7 +1,8 @@
 //! Regular expressions: estimates their cost and runs them on the linear-time engine.
 //!
-//! That engine has no look-around and no backreferences. Look-aheads right after a leading `^`, which schema generators
-//! write for e-mail addresses and passwords, are split off into separate patterns.
+//! The linear-time engine supports neither look-around nor backreferences. However, schema generators write look-aheads
+//! right after a leading `^` for e-mail addresses and passwords. To support these, each such look-ahead is split off
+//! and run as a separate pattern.
 
 mod alphabet;
 mod live_states;
@@ -93,7 +94,8 @@ pub(super) fn outline(pattern: &str) -> Result<Outline, &'static str> {
     if !outer.is_empty() {
         return Err("has a '(' without a ')'");
     }
-    // An anchored pattern with at most one quantifier, such as a length limit, can match in only one way.
+    // An anchored pattern with at most one quantifier, such as a length limit, can match in only one way. Its length
+    // therefore bounds the states visited per byte, however large the repetition count is.
     if pattern.starts_with('^') && choices <= 1 {
         states = states.min(pattern.len());
     }
@@ -222,9 +224,10 @@ impl Engine {
     /// Translates a pattern of `patternProperties` for the jsonschema crate, which runs these patterns itself.
     pub(super) fn compile_for_names(&mut self, text: &str) -> Option<String> {
         let hir = self.parse(text)?;
-        // The printed form has no nested character classes, which the crate would misread by JavaScript's rules.
+        // Use the printed form of the parsed pattern, because it has no nested character classes. The jsonschema crate
+        // follows JavaScript's regex rules and would misread a nested class.
         let translated = hir.to_string();
-        // The pattern is built here only to measure its size, which the crate does not report.
+        // The first regex is built only to measure its size, which the jsonschema crate does not report.
         self.build(&hir, self.compiled_bytes_max)?;
         self.options().build(&json!({"pattern": translated})).ok()?;
         Some(translated)

@@ -25,7 +25,8 @@ const MAPS: [&str; 6] = [
     "properties",
 ];
 
-/// The substitute for a meta-schema, which schemas refer to without declaring it as a reference.
+/// An accept-all schema that stands in for the meta-schemas of json-schema.org. Schemas use `$ref` to point to a
+/// meta-schema without declaring it as a schema reference.
 static ANYTHING: Json = Json::Bool(true);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,7 +67,7 @@ struct Resource<'a> {
     json: &'a Json,
     base: Option<Uri<String>>,
     draft: Draft,
-    /// The resource of the whole document.
+    /// The index of the resource for the whole document that contains this resource.
     document: usize,
 }
 
@@ -116,8 +117,8 @@ impl<'a> Resolver<'a> {
         let (name, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let here = &self.resources[from.resource];
         if name.is_empty() {
-            // Schema generators give nested schemas an id but still use `#` for the whole document, so fall back to the
-            // document.
+            // Look in the current resource first, and then in the whole document. The fallback is needed because schema
+            // generators give nested schemas an id but still use `#` to mean the whole document.
             let found = self.find(from.resource, fragment);
             return found.or_else(|| self.find(here.document, fragment));
         }
@@ -158,7 +159,8 @@ impl<'a> Resolver<'a> {
         Located { json, resource }
     }
 
-    /// `fragment` is a JSON Pointer or the name of an anchor.
+    /// Finds the subschema that `fragment` names within a resource. `fragment` is a JSON Pointer or the name of an
+    /// anchor.
     fn find(&self, resource: usize, fragment: &str) -> Option<Located<'a>> {
         let fragment = percent_decode_str(fragment).decode_utf8().ok()?;
         let start = self.start(resource);
@@ -198,7 +200,7 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Records the ids and anchors in `json`. The JSON parser has limited the depth.
+    /// Records the ids and anchors in `json`. The JSON parser's nesting limit bounds the recursion.
     fn index(&mut self, json: &'a Json, mut resource: usize) {
         let members = match json {
             Json::Object(members) => members,
@@ -212,8 +214,8 @@ impl<'a> Resolver<'a> {
         };
         let id = id.unwrap_or_default();
         let (name, fragment) = id.split_once('#').unwrap_or((id, ""));
-        // Before draft 2019-09, an id next to a `$ref` is ignored. The id of a document is an exception, because the
-        // document needs it.
+        // Before draft 2019-09, an id next to a `$ref` is ignored. The id at the root of a document is still used,
+        // because it sets the document's base URI.
         let Resource {
             json: outer, draft, ..
         } = self.resources[resource];

@@ -13,7 +13,7 @@ pub(super) enum Style {
     Canonical,
     /// With the keys sorted by their UTF-16 code units, as in Java.
     Sorted,
-    /// Sorted, and with one spelling for equal numbers.
+    /// Like `Sorted`, but equal numbers are also written identically, such as `1` and `1.0`.
     Comparable,
 }
 
@@ -59,7 +59,8 @@ fn write(out: &mut String, json: &Json, style: Style) {
     }
 }
 
-/// Unlike serde_json, Confluent's server writes hexadecimal digits in upper case.
+/// Writes `text` as a JSON string, as Confluent's server does. serde_json is not used because it writes the hexadecimal
+/// digits of an escape in lower case, while Confluent's server uses upper case.
 fn write_string(out: &mut String, text: &str) {
     out.push('"');
     for c in text.chars() {

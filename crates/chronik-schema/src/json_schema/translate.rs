@@ -1,8 +1,9 @@
 //! Writes a [`Graph`] as the draft 2020-12 document that the jsonschema crate compiles.
 //!
-//! Each subschema is one entry of `$defs`, so the document is shallow and refers only to itself. Each entry begins with
-//! a charge to the meter. `anyOf`, `oneOf` and `not` become conditions of an `if`. Otherwise the crate would report
-//! their failure with every error of every branch, each with a copy of the value.
+//! Each subschema is one entry of `$defs`, so the document is shallow and refers only to itself. Each entry first
+//! charges its cost to the meter (see the `meter` module). `anyOf`, `oneOf` and `not` are wrapped as the condition of
+//! an `if`, so that a failure yields one short error. Otherwise the crate would report every error of every branch,
+//! each with a copy of the value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -157,7 +158,8 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Recurses only into the parts of one subschema, which are at most two levels deep.
+    /// Adds the keywords for `shape` to this entry. The recursion is bounded, because it enters only the parts of one
+    /// subschema, which are at most two levels deep.
     fn add(&mut self, shape: &Shape) -> Result<(), Invalid> {
         if let Some(name) = type_name(shape) {
             self.push("type", name.into());
@@ -227,7 +229,8 @@ impl Entry<'_> {
         } else {
             json!({"if": {keyword: list}, "else": failure})
         };
-        // With this form, an invalid nullable value gets the specific error of the non-null branch.
+        // If the branches are null and one other schema, apply that schema directly to non-null values. An invalid
+        // value then gets its specific error instead of the generic one.
         if let Some(other) = nullable {
             schema = json!({"if": {"type": "null"}, "then": schema, "else": self.in_place(other)});
         }
@@ -287,7 +290,8 @@ impl Entry<'_> {
             .values()
             .map(|value| super::instance::parse(value.to_string().as_bytes()));
         let list = list.collect::<Result<Vec<_>, _>>()?;
-        // The crate hashes strings, and compares other values one by one.
+        // The crate looks up strings by hash, but compares other values one by one. For such values, a long list is
+        // replaced with a set lookup, and a short list is charged for its comparisons.
         if !list
             .iter()
             .all(|value| value.is_string() || value.is_null())
@@ -354,8 +358,8 @@ impl Entry<'_> {
         self.set_below("unevaluatedProperties", objects.unevaluated);
         self.definition.has_unevaluated |= objects.unevaluated.is_some();
 
-        // `required` needs no charge of its own: its check ends at the first missing name, so the charge per member
-        // covers it.
+        // `required` adds no steps to the cost. Its check stops at the first missing name, so it does about one lookup
+        // per member of the object, which `member_steps` already covers.
         if !objects.required.is_empty() {
             self.set("required", json!(objects.required));
         }

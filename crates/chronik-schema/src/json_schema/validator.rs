@@ -1,7 +1,7 @@
 //! Validates payloads with the jsonschema crate, with bounded time and stack use for any schema.
 //!
-//! The meter bounds each validation. This file rejects schemas that are meaningless, or that would be too expensive for
-//! the crate to compile or to drop.
+//! The `meter` module limits the work of each validation. This module rejects a schema in advance if it is meaningless,
+//! or if the crate would need too much time or stack to compile it or to drop the compiled validator.
 
 use std::sync::Arc;
 
@@ -17,10 +17,12 @@ use super::text::{excerpt, quote};
 use super::translate::{Definition, PATTERN_KEYWORD, Translation, translate};
 use crate::{Budget, DEPTH_MAX, Invalid};
 
-/// The maximum length of a chain of subschemas and references, because the crate drops a chain recursively.
+/// The maximum length of a chain of subschemas and references. The crate drops a compiled validator recursively, so a
+/// longer chain could overflow the stack.
 const CHAIN_MAX: usize = 500;
 
-/// The deepest nesting below an `unevaluated` keyword, which the crate compiles with large stack frames.
+/// The maximum depth of the subschemas that an `unevaluatedProperties` or `unevaluatedItems` keyword depends on. It is
+/// low because the crate compiles these keywords with large stack frames.
 const UNEVALUATED_DEPTH_MAX: usize = 12;
 
 /// The estimated memory of one subschema after the crate has compiled it.
@@ -60,7 +62,7 @@ impl Validator {
             .map_err(|cause| Invalid::new(format!("the schema cannot validate payloads: {cause}")))
     }
 
-    /// An error names the path in the payload, but never includes a value from the payload.
+    /// Validates a payload. An error names the path in the payload, but never includes a value from the payload.
     pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Invalid> {
         let instance = instance::parse(payload)?;
         if meter::run(payload.len(), || self.compiled.is_valid(&instance))? {
@@ -140,8 +142,8 @@ fn check_in_place(definitions: &[Definition]) -> Result<(), Invalid> {
                 "it nests more than {DEPTH_MAX} subschemas that apply to the same value"
             )));
         }
-        // To compile an `unevaluated` keyword, the crate walks all of these nested subschemas and collects what they
-        // evaluate.
+        // Charge the budget for compiling an `unevaluated` keyword. The crate walks all nested subschemas that apply to
+        // the same value, and collects the properties and items that they evaluate.
         if definition.has_unevaluated {
             if depth > UNEVALUATED_DEPTH_MAX {
                 return Err(Invalid::new(format!(

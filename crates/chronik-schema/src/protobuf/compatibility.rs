@@ -16,8 +16,8 @@ use crate::{Budget, Incompatibility, Invalid};
 /// The comparison stops at this many findings.
 const FINDINGS_MAX: usize = 100;
 
-/// A resolved file with the messages that it can refer to. Built-in messages are left out, because they are the same
-/// for the reader and the writer.
+/// One side of a comparison, the reader or the writer: a resolved file and the messages that it can refer to. Built-in
+/// messages are left out, because they are the same on both sides.
 pub(super) struct Side<'a> {
     file: &'a File,
     /// The messages by full name, each with the length of the package prefix in that name.
@@ -87,7 +87,7 @@ pub(super) fn compare<'a>(
 struct Comparison<'a> {
     reader: &'a Side<'a>,
     writer: &'a Side<'a>,
-    /// Pairs of the reader's and the writer's message.
+    /// The message pairs that are still to be compared, each as (reader's message, writer's message).
     pending: VecDeque<(&'a Message, &'a Message)>,
     seen: BTreeSet<(&'a str, &'a str)>,
     findings: Vec<Incompatibility>,
@@ -166,7 +166,8 @@ impl<'a> Comparison<'a> {
         self.match_by_name(&reader.types.messages, &writer.types.messages);
     }
 
-    /// A oneof keeps one value, so the writer must not be able to set two of its fields.
+    /// Reports fields that the reader has in `oneof` but that the writer can set at the same time. A oneof keeps only
+    /// one value, so the other value would be lost.
     fn moves_into(&mut self, path: &str, oneof: &Oneof, written: &FieldsByNumber) {
         let origins = || oneof.fields.iter().filter_map(|f| written.get(&f.number));
         let Some((first, first_origin)) = origins().next() else {
@@ -211,7 +212,7 @@ impl<'a> Comparison<'a> {
         self.report(rule, path, message);
     }
 
-    /// Returns the broken rule and the reason for it.
+    /// Compares the types of a field. Returns the broken rule and the reason, or `None` if the types are compatible.
     fn types(&mut self, reader: &'a Type, writer: &'a Type) -> Option<Broken> {
         if let (Type::Map(key, value), Type::Map(written_key, written_value)) = (reader, writer) {
             let keys = self.types(key, written_key);
@@ -253,7 +254,8 @@ impl<'a> Comparison<'a> {
 
 type Broken = (&'static str, &'static str);
 
-/// Strings, bytes and messages are encoded alike whether they are repeated or not.
+/// Compares the labels of a field (`optional`, `required` or `repeated`), and returns the broken rule, if any. Only
+/// numeric fields are checked, because strings, bytes and messages are encoded alike whether they are repeated or not.
 fn labels(reader: &Field, writer: &Field) -> Option<Broken> {
     let encoding = Encoding::of(&reader.ty);
     let is_repeated = |field: &Field| field.label == Some(Label::Repeated);
@@ -269,7 +271,7 @@ fn labels(reader: &Field, writer: &Field) -> Option<Broken> {
     Some(("FIELD_NUMERIC_LABEL_CHANGED", reason))
 }
 
-/// Types with the same encoding can replace each other.
+/// How a type is encoded on the wire. Types with the same encoding can replace each other.
 #[derive(Clone, Copy, PartialEq)]
 enum Encoding {
     Varint,

@@ -17,11 +17,12 @@ use super::option_text::group_by_key;
 use super::{descriptor, editions, tokens};
 use crate::{DEPTH_MAX, Invalid};
 
-/// The name prefix of an empty placeholder message that occupies the message index of a group. The index is appended to
-/// it.
+/// The name prefix of an empty placeholder message, which takes the position of a group's message so that later
+/// messages keep their indexes. The placeholder's index is appended to the prefix.
 pub(super) const GROUP_PLACEHOLDER: &str = "GroupAtIndex";
 
-/// Every statement of Protobuf text has a `;` or a `{`, so text is never mistaken for base64.
+/// Whether `text` consists only of base64 characters. Protobuf source text is never mistaken for base64, because every
+/// statement has a `;` or a `{`.
 pub(super) fn is_base64(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\n".contains(&byte);
     text.trim().bytes().all(is_digit)
@@ -108,8 +109,8 @@ impl Scope {
                 fields: each(fields, |field| self.field(field, &mut nested))?,
             });
         }
-        // In text, a group is declared within its field. An empty placeholder takes its position here, so that later
-        // messages keep their indexes.
+        // A descriptor lists the message of a group among the other messages, but Protobuf text declares it within its
+        // field. Put an empty placeholder at that position in the list, so that later messages keep their indexes.
         let last = nested.messages.iter().rposition(Option::is_some);
         let listed = nested
             .messages

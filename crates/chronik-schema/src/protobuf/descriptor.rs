@@ -53,7 +53,7 @@ pub(super) struct Message {
     pub reserved_names: Vec<String>,
 }
 
-/// The end is inclusive in an enum and exclusive in a message.
+/// A range of reserved or extension numbers. The end is inclusive in an enum and exclusive in a message.
 #[derive(prost::Message)]
 pub(super) struct Range {
     #[prost(int32, optional, tag = "1")]

@@ -2,7 +2,8 @@
 //! needed because the registry stores text, and clients parse that text without support for editions. Records keep
 //! their meaning.
 //!
-//! Out of scope: delimited message fields, which only a group can express.
+//! Out of scope: message fields with `message_encoding = DELIMITED`. Without editions, only a proto2 group has that
+//! encoding.
 
 use std::collections::BTreeSet;
 
@@ -123,7 +124,8 @@ pub(super) fn lower(file: &mut File) -> Result<(), Invalid> {
 }
 
 impl Features {
-    /// Merges a field's features over the file's. The supported editions allow field features only at these two levels.
+    /// Returns the features of a field. The field's own settings override those of the file, which are in `self`. The
+    /// supported editions allow field features only at these two levels.
     fn of_field(self, field: &Field) -> Self {
         let own = FieldOptions::decode(field.options()).ok();
         let own = own.and_then(|options| options.features).unwrap_or_default();

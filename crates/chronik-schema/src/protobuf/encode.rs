@@ -32,8 +32,8 @@ pub(super) fn encode(file: &File, references: &[(String, File)]) -> String {
         syntax: file.syntax.map(|syntax| syntax.name().to_owned()),
         ..Default::default()
     };
-    // A client links the descriptor, and that fails if a needed import is missing or a listed import cannot be found.
-    // So the used built-in files are added and unknown imports are dropped.
+    // Add the built-in files that the schema uses to its imports, and drop unknown imports. A client fails to link the
+    // descriptor if a needed import is missing or if a listed import cannot be found.
     let references: BTreeSet<_> = references.iter().map(|(name, _)| name.as_str()).collect();
     let written = file.imports.iter().map(|(kind, n)| (*kind, n.as_str()));
     let implied = file.builtins_used.iter().map(|n| (ImportKind::Plain, *n));
@@ -106,8 +106,8 @@ impl Encoder {
 
     fn enumeration(&self, enumeration: &Enum) -> descriptor::Enum {
         let mut values: Vec<_> = enumeration.values.iter().collect();
-        // Normalization sorts negative values first, but a client can link a proto3 enum only if its first value is
-        // zero.
+        // Move the zero value to the front. Normalization sorts negative values first, but a client can link a proto3
+        // enum only if its first value is zero.
         if self.is_proto3
             && let Some(zero) = values.iter().position(|value| value.number == 0)
         {
@@ -219,7 +219,8 @@ fn service(service: &Service) -> descriptor::Service {
     }
 }
 
-/// `past_end` is added to the end of each range: 1 if the descriptor's end is exclusive, otherwise 0.
+/// Converts the number ranges in `statements` to descriptor ranges. `past_end` is added to the end of each range: 1 if
+/// the descriptor's end is exclusive, otherwise 0.
 fn ranges(statements: &[Vec<Reserved>], past_end: i32) -> Vec<descriptor::Range> {
     let ranges = statements.iter().flatten().filter_map(|item| match item {
         Reserved::Range(start, end) => Some(descriptor::Range {

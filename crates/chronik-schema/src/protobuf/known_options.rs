@@ -208,7 +208,7 @@ fn encode_message<'v>(table: &[Known], find: impl Fn(&Known) -> Option<&'v Value
     bytes
 }
 
-/// Leaves out a value that does not fit the type.
+/// Appends `value` to `bytes` as the field `number`. Writes nothing if the value does not match the type `kind`.
 fn encode_value(number: u32, kind: &Kind, value: &Value, bytes: &mut Vec<u8>) {
     match (kind, value) {
         (Bool, Value::Word(word)) => encoding::bool::encode(number, &(word == "true"), bytes),

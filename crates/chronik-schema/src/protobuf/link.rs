@@ -18,7 +18,8 @@ use crate::{DEPTH_MAX, Invalid};
 pub(super) const NAME_BYTES_MAX: usize = 512;
 
 pub(super) fn link(file: &mut File, imports: &mut [(String, File)]) -> Result<(), Invalid> {
-    // The first declaration of a name wins.
+    // Declare the schema first, then its references, then the built-in files, because the first declaration of a name
+    // takes precedence.
     let mut symbols = Symbols::new();
     symbols.declare_file(file, None)?;
     for (name, import) in imports.iter() {
@@ -151,7 +152,7 @@ impl Symbols {
         Ok(index)
     }
 
-    /// Searches from the innermost scope outwards, or only the root if `name` starts with a dot.
+    /// Looks up a name. Searches from the innermost scope outwards, or only the root if `name` starts with a dot.
     fn find(&self, scope: usize, name: &str, is_wanted: fn(Kind) -> bool) -> Option<&Symbol> {
         let (scope, name) = name.strip_prefix('.').map_or((scope, name), |n| (0, n));
         std::iter::successors(Some(scope), |&scope| self.0[scope].parent).find_map(|scope| {

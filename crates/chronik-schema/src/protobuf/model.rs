@@ -1,5 +1,5 @@
-//! A `.proto` file as a tree, with what a descriptor would lose: option text, labels as they were
-//! written, and the grouping of statements. Out of scope: comments.
+//! A `.proto` file as a syntax tree. It keeps details that a descriptor would lose: the text of options, the labels as
+//! they were written, and the grouping of statements. Out of scope: comments.
 
 use prost_types::field_descriptor_proto::{Label, Type as WireType};
 
@@ -44,7 +44,8 @@ pub(super) enum ImportKind {
 /// The declarations that both a file and a message can contain.
 #[derive(Clone, Default)]
 pub(super) struct Types {
-    /// Records identify their message by its index, so this order must never change.
+    /// The messages in declaration order. This order must never change, because records identify their message by its
+    /// index.
     pub messages: Vec<Message>,
     pub enums: Vec<Enum>,
     pub extends: Vec<Extend>,
@@ -233,7 +234,7 @@ impl Value {
     }
 }
 
-/// `by_id` becomes `byId`.
+/// Returns the default JSON name of a field: `by_id` becomes `byId`.
 pub(super) fn json_name(field_name: &str) -> String {
     let mut parts = field_name.split('_');
     let first = parts.next().unwrap_or_default().to_owned();

@@ -78,8 +78,8 @@ pub(super) fn sort(file: &mut File) {
     });
 }
 
-/// Prints a resolved file in a form that is equal for the file and for its descriptor. The order of fields is
-/// significant.
+/// Prints a resolved file in a form for comparison, in which a source file and the descriptor compiled from it give the
+/// same text. Files that differ in the order of their fields give different texts.
 pub(super) fn comparable_text(mut file: File, custom: CustomOptions) -> String {
     walk(&mut file, &mut |node| match node {
         Node::Field(Field { name, options, .. }) => {
@@ -95,8 +95,8 @@ pub(super) fn comparable_text(mut file: File, custom: CustomOptions) -> String {
     print::print(&file)
 }
 
-/// The names of the options that a file uses, except `deprecated` and `optimize_for`, which Karapace keeps only in
-/// part.
+/// Returns the names of the options that a file uses. `deprecated` and `optimize_for` are left out, because Karapace
+/// does not always preserve them when it stores a schema.
 pub(super) fn option_names(mut file: File) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     walk(&mut file, &mut |node| {
@@ -224,8 +224,8 @@ fn restore_maps(message: &mut Message, entries: Entries) {
     }
 }
 
-/// Adds the option `map_entry` to messages that look like map entries, because Karapace stores the entries of a
-/// descriptor's maps as ordinary messages.
+/// Adds the option `map_entry` to messages that look like map entries. The option can be missing because Karapace
+/// stores the map entries of a descriptor as ordinary messages.
 fn mark_entries(message: &mut Message) {
     let names = message
         .fields
@@ -283,7 +283,8 @@ fn merge_extends(extends: &mut Vec<Extend>) {
     extends.iter_mut().for_each(|e| qualify(&mut e.extendee));
 }
 
-/// A declared custom option gets its full name, and `(a).b = 1` becomes `(a) = { b: 1 }`.
+/// Returns the options sorted, merged and in a normal form. A declared custom option gets its full name, and `(a).b =
+/// 1` becomes `(a) = { b: 1 }`.
 pub(super) fn resolved_options(mut settings: Vec<Setting>) -> Vec<Setting> {
     for setting in &mut settings {
         if let Some(extension) = &setting.extension {

@@ -30,8 +30,8 @@ pub(super) fn setting(tokens: &mut Tokens) -> Result<Setting, Invalid> {
             let names = tokens.word()?.split('.').filter(|name| !name.is_empty());
             parts.extend(names.map(str::to_owned));
         }
-        // The depth limit applies here, because normalization turns each part of the name into one nesting level of the
-        // value.
+        // Apply the depth limit to the parts of the name, because normalization turns each part into one nesting level
+        // of the value.
         check_depth(tokens, parts.len())?;
     }
     let mut parts = parts.into_iter();

@@ -46,8 +46,8 @@ impl Codec<'_> {
         })
     }
 
-    /// Returns the message that [`Self::decode`] decodes, in the same form as [`Self::validated`]. It also accepts a
-    /// payload without message indexes.
+    /// Validates a payload for decoding, and returns the position of its message in the layout and the message's bytes.
+    /// Unlike [`Self::validated`], it also accepts a payload without message indexes. [`Self::decode`] uses it.
     pub(super) fn shown<'p>(&self, payload: &'p [u8]) -> Result<(usize, &'p [u8]), Invalid> {
         let validated = self.validated(payload);
         validated.or_else(|cause| self.validated_without_indexes(payload).ok_or(cause))
@@ -88,7 +88,7 @@ impl Codec<'_> {
         Ok(payload)
     }
 
-    /// Returns the position of the record's message in the layout, and its bytes.
+    /// Validates a payload. Returns the position of its message in the layout, and the message's bytes.
     fn validated<'p>(&self, mut payload: &'p [u8]) -> Result<(usize, &'p [u8]), Invalid> {
         let message = self.layout.position(self.find_by_indexes(&mut payload)?)?;
         let checked = validate::check(self.layout, message, payload, 0);
@@ -96,9 +96,9 @@ impl Codec<'_> {
         Ok((message, payload))
     }
 
-    /// Validates the payload as the file's first message without indexes, which is how
-    /// `@kafkajs/confluent-schema-registry` writes it. No message begins with a byte below 8, so a record with up to
-    /// three indexes is never mistaken for this form.
+    /// Validates the payload as the file's first message with no message indexes before it, which is how
+    /// `@kafkajs/confluent-schema-registry` writes it. A payload with up to three indexes is never mistaken for this
+    /// form: its first byte, the index count, is below 8, and no valid message begins with such a byte.
     fn validated_without_indexes<'p>(&self, payload: &'p [u8]) -> Option<(usize, &'p [u8])> {
         let first = self.file.types.messages.first()?;
         let message = self.layout.position(first).ok()?;
@@ -159,8 +159,8 @@ impl Codec<'_> {
 }
 
 /// Returns the nested message with this index. Serializers that take indexes from a compiled descriptor also count the
-/// messages generated for maps and groups, which the text does not list. An index past the listed messages must come
-/// from such a serializer, so the unlisted messages are subtracted from it.
+/// messages generated for maps and groups, which the schema text does not list. An index past the listed messages must
+/// come from such a serializer, so the number of generated messages is subtracted from it.
 fn nested(outer: &Message, index: usize) -> Option<&Message> {
     let messages = &outer.types.messages;
     messages.get(index).or_else(|| {

@@ -1,5 +1,5 @@
-//! Prints a file in the layout of Confluent's registry. The output must match byte for byte, because ids and GUIDs
-//! depend on it. Out of scope: sorting, which `normalize` does on the tree.
+//! Prints a file in the layout of Confluent's registry. The output must match Confluent's byte for byte, because schema
+//! ids and GUIDs depend on the text. Out of scope: sorting, which `normalize` does on the tree.
 
 use prost_types::field_descriptor_proto::Label;
 

@@ -9,7 +9,7 @@ use crate::{Parsed, Schema};
 
 const META_FILE: &str = "confluent/meta.proto";
 
-/// The path of a message or field without the package, whether it is a field, and its tags.
+/// A message or field with its tags, as `(path without the package, is_field, tags)`.
 type Tagged = (String, bool, Vec<String>);
 
 impl Schema {
@@ -116,7 +116,7 @@ fn replace_tags(options: &mut Vec<Setting>, is_field: bool, tags: &[String]) {
     }
     options.retain(|setting| !is_meta(setting, is_field));
     if !entries.is_empty() {
-        // `default` and `json_name` stay last.
+        // Insert the option before `default` and `json_name`, which must remain a field's last options.
         let end = options.partition_point(|s| !is_field || !(s.is("default") || s.is("json_name")));
         let setting = Setting {
             is_custom: true,

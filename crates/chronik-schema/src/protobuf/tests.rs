@@ -352,7 +352,8 @@ fn damaged_input_is_refused_or_gives_text_that_parses_again() {
     assert!(accepted > 100);
 }
 
-/// A test thread has a 2 MiB stack, the same as a node's threads.
+/// Checks that the nesting limits prevent a stack overflow. The result applies to a running node, because its threads
+/// have the same 2 MiB stack as a test thread.
 #[test]
 fn the_deepest_schema_that_is_accepted_fits_the_stack() {
     let option = format!("option (a) = {}1{};", "{a:".repeat(63), "}".repeat(63));

@@ -26,8 +26,8 @@ const NO_EDITIONS: &str = "Protobuf editions are not supported as text: send the
                            use proto2 or proto3";
 
 pub(super) fn parse(source: &str) -> Result<File, Invalid> {
-    // CR counts as a line end only if most lines end with it. Otherwise a stray CR stays part of its comment, as in
-    // `protoc`.
+    // Treat a carriage return (CR) as a line end only if most lines end with a bare CR. Otherwise a stray CR inside a
+    // `//` comment does not end the comment, as in `protoc`.
     if source.matches('\r').count() > 2 * source.matches('\n').count() {
         return parse(&source.replace("\r\n", "\n").replace('\r', "\n"));
     }
@@ -50,10 +50,13 @@ pub(super) fn parse(source: &str) -> Result<File, Invalid> {
 
 /// Returns a masked copy of the source for `protox-parse`, with every token at its original offset.
 ///
-/// Comments and the contents of strings are blanked, because the lexer of `protox-parse` recurses on non-ASCII text and
-/// rejects `/*` in a comment. Its parser copies the extendee for each field and the options of an `extensions`
-/// statement for each range, so names are limited in length and those options are dropped. Names after the numbers of a
-/// `reserved` statement, which Karapace writes, are blanked because the parser rejects them.
+/// The masking works around these problems of `protox-parse`:
+/// - Its lexer recurses on non-ASCII text and rejects `/*` in a comment, so comments and the contents of strings are
+///   blanked.
+/// - Its parser copies the name of an extended message for each extension field, so the length of names is limited.
+/// - Its parser copies the options of an `extensions` statement for each range, so those options are dropped.
+/// - Its parser rejects names after the numbers of a `reserved` statement. Karapace writes such names, so they are
+///   blanked.
 fn mask(source: &str) -> Result<String, Invalid> {
     let blank = |byte| if byte == b'\n' { b'\n' } else { b' ' };
     let mut masked: Vec<u8> = source.bytes().map(blank).collect();
@@ -97,8 +100,8 @@ fn mask(source: &str) -> Result<String, Invalid> {
                 is_in_reserved_numbers |= is_number && previous == Token::Word("reserved");
             }
         }
-        // The extra bytes allow for a label before a name that starts with a dot, because the two are counted as one
-        // name.
+        // Allow extra bytes for a label. In `repeated .a.B`, the type name starts with a dot, so the code above counts
+        // the label as part of the name.
         if name_bytes > NAME_BYTES_MAX + "repeated".len() {
             return Err(tokens.error(&format!("a name has more than {NAME_BYTES_MAX} bytes")));
         }
@@ -116,7 +119,8 @@ struct Reader<'a> {
     locations: Vec<&'a Location>,
 }
 
-/// The messages of one scope by name, with their indexes. Map and group fields remove their messages from it.
+/// The messages of one scope by name, with their indexes. When a map or group field is read, the message generated for
+/// it is removed, so that only explicitly declared messages remain.
 struct Nested<'a> {
     path: Vec<i32>,
     by_name: BTreeMap<&'a str, (i32, &'a DescriptorProto)>,
@@ -181,7 +185,8 @@ impl<'a> Reader<'a> {
         for (index, extension) in (0..).zip(extensions) {
             let path = &child(path, &[index]);
             let field = self.field(path, extension, &mut nested)?;
-            // The fields of one `extend` block share the position of its extendee.
+            // Detect where a new `extend` block starts. All fields of one block have the same source position for their
+            // extendee (the extended message).
             let previous = std::mem::replace(&mut block, self.at(&child(path, &[2])).next());
             match types.extends.last_mut() {
                 Some(extend) if previous == block => extend.fields.push(field),

@@ -63,7 +63,8 @@ impl<'a> Tokens<'a> {
         let mut bytes = Vec::new();
         while let Token::String(text) = self.peek()? {
             self.next()?;
-            // Karapace stores a value such as `Acme\Shop` without escaping it.
+            // Keep a string with an invalid escape as it is, because Karapace stores a value such as `Acme\Shop`
+            // without escaping the backslash.
             bytes.extend(unescape(text).unwrap_or_else(|| text.into()));
         }
         Ok(bytes)

@@ -98,7 +98,7 @@ impl Generator {
         }
     }
 
-    /// Small and large magnitudes are equally likely.
+    /// Returns a random `i64`. Small and large magnitudes are equally likely.
     fn long(&mut self) -> i64 {
         self.next() as i64 >> self.below(64)
     }

@@ -53,7 +53,8 @@ impl Comparison<'_> {
         self.unlisted(keyword, rules, reader_rest, writer_rest)
     }
 
-    /// Whether the reader's `contains` exempts from `unevaluatedItems` every item that the writer's `contains` exempts.
+    /// Whether every item that the writer exempts from `unevaluatedItems` is also exempt for the reader. An item is
+    /// exempt if it matches the `contains` keyword.
     fn exempts_as_much(&mut self, reader: &Arrays, writer: &Arrays) -> Result<bool, Invalid> {
         let length = |of: &Arrays| of.tuple.as_ref().map_or(0, Vec::len);
         let is_alike = rest(reader) == reader.unevaluated && length(reader) <= length(writer);

@@ -13,8 +13,8 @@ use crate::json_schema::model::{Combinator, Graph, Id, Shape};
 type Combined<'a> = (Combinator, &'a [Id]);
 
 impl Comparison<'_> {
-    /// Compares two nodes of different kinds, of which at most one is a combination. One branch of the combination can
-    /// be compared in its place.
+    /// Compares two nodes of different kinds. At most one of the nodes is a combination, such as `anyOf`. Where the
+    /// combinator permits, it is enough that one of its branches is compatible with the other node.
     pub(super) fn different_kinds(&mut self, reader: Id, writer: Id) -> Result<(), Invalid> {
         let candidates: Vec<_> = match (self.reader.shape(reader), self.writer.shape(writer)) {
             (Shape::Combined(kind, branches), _) if branches.len() == 1 || !kind.needs_all() => {
@@ -97,7 +97,8 @@ impl Comparison<'_> {
                 describe(self.writer, written)
             );
             self.broken("COMBINED_TYPE_SUBSCHEMAS_CHANGED", path.clone(), message);
-            // Report the findings against the most likely counterpart, because they show what has changed.
+            // Also compare the unmatched branch with its most likely counterpart in the reader, because those findings
+            // show the user what has changed.
             self.budget.spend_many(readers.len())?;
             let mut candidates = std::iter::once(guesses[left]).chain(0..readers.len());
             let is_free = |right: &usize| *right < readers.len() && !taken.contains(right);

@@ -5,7 +5,8 @@ use crate::Invalid;
 use crate::json_schema::model::Id;
 
 impl Comparison<'_> {
-    /// The `then` and `else` branches can be compared only if both schemas have the same condition.
+    /// Compares the `if`, `then` and `else` keywords. Comparing the `then` and `else` branches is meaningful only if
+    /// both schemas have the same condition, so a changed `if` is reported as well.
     pub(super) fn conditions(
         &mut self,
         reader: [Option<Id>; 3],

@@ -120,7 +120,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Whether the two patterns begin with different fixed texts, as `^x-` and `^y-` do.
+/// Whether no name can match both patterns, because they begin with different literal prefixes, as `^x-` and `^y-` do.
 fn are_disjoint(one: &str, other: &str) -> bool {
     fn prefix(pattern: &str) -> &str {
         let text = pattern

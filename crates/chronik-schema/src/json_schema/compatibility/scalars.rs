@@ -8,7 +8,8 @@ use super::Comparison;
 use crate::json_schema::model::{Bound, Numbers, Range, Strings, Values};
 use crate::json_schema::text::{excerpt, quote};
 
-/// A limit's keyword, the rule that adding the limit breaks, and the rule that tightening it breaks.
+/// A limit keyword and the names of two compatibility rules. The first rule is reported if the reader adds the limit,
+/// and the second if the reader tightens it.
 pub(super) type Limit = (&'static str, &'static str, &'static str);
 
 const LENGTH: [Limit; 2] = [
@@ -53,7 +54,7 @@ pub(super) const PROPERTIES: [Limit; 2] = [
     ),
 ];
 
-/// How many values of an `enum` a message lists.
+/// The maximum number of `enum` values that an error message lists.
 const LISTED_MAX: usize = 5;
 
 impl Comparison<'_> {

@@ -1,8 +1,9 @@
-//! The rules for `unevaluatedProperties` and `unevaluatedItems` beside `allOf`, `$ref` and the like.
+//! The rules for `unevaluatedProperties` and `unevaluatedItems` in a schema that also has subschemas for the same
+//! value, as with `allOf` or `$ref`.
 //!
-//! The other rules treat these keywords as `additionalProperties` and `additionalItems`. But these keywords also skip
-//! the properties and items that are listed by subschemas for the same value, so the reader's subschemas must keep
-//! listing them.
+//! The other compatibility rules treat these two keywords like `additionalProperties` and `additionalItems`. But there
+//! is a difference: a property or item that a subschema lists counts as evaluated, so the two keywords do not apply to
+//! it. If the writer's subschemas list a property or item, the reader must therefore still list it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,8 +65,9 @@ impl<'a> Comparison<'a> {
                 if !in_writer[kind] || writes.own.contains_key(&place) {
                     continue;
                 }
-                // The other rules treated the writer as closed, so they did not compare the properties or items that
-                // the reader adds.
+                // The writer allows this property or item only through a subschema. The other rules do not see that:
+                // they treat the writer as closed, and so accept any property or item that the reader adds. Compare the
+                // reader's additions with the writer's subschema here.
                 self.budget.spend_many(reads.own.len() / 16)?;
                 for (added, schemas) in &reads.own {
                     if !writes.own.contains_key(added) && self.may_overlap(*added, place)? {
@@ -213,8 +215,9 @@ impl<'a> Evaluated<'a> {
     }
 }
 
-/// Lists the properties and items that one node evaluates. The `unevaluated` keywords count only in nested subschemas,
-/// not in the subschema being compared.
+/// Lists the properties and items that one node evaluates. `is_own` means that the node belongs to the subschema being
+/// compared, rather than to a nested one. `unevaluatedProperties` and `unevaluatedItems` are included only for a nested
+/// subschema.
 fn places(shape: &Shape, is_own: bool) -> Vec<(Evaluator<'_>, Id)> {
     let mut places = Vec::new();
     match shape {

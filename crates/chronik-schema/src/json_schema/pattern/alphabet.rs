@@ -1,7 +1,8 @@
 //! Shrinks the alphabet of a pattern to one byte per character.
 //!
-//! Over UTF-8, `\p{L}` alone compiles to 40 KiB, and a counted repetition copies it. A pattern distinguishes only a few
-//! kinds of characters, so each non-ASCII kind is mapped to one byte from 128 up.
+//! When matched against UTF-8, `\p{L}` alone compiles to 40 KiB, and a counted repetition multiplies that size. But a
+//! pattern distinguishes only a few kinds of characters, where a kind is a set of characters that the pattern treats
+//! alike. Each non-ASCII kind is therefore mapped to one byte value from 128 up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,8 @@ pub(super) struct Alphabet {
 type Ranges = Vec<(u32, u32)>;
 
 impl Alphabet {
-    /// Returns `None` if the pattern distinguishes more than 128 kinds of characters.
+    /// Builds the reduced alphabet of a pattern. Returns `None` if the pattern distinguishes more than 128 kinds of
+    /// characters.
     pub(super) fn of(hir: &Hir) -> Option<Self> {
         let mut sets = BTreeSet::new();
         collect(hir, &mut sets);

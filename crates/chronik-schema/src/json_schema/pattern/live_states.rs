@@ -1,8 +1,8 @@
 //! A bound on the states of a pattern that are live at one position of the text.
 //!
-//! `^(.|
-//! ){1,5000}$` has thousands of states. But a match can start at only one position, and each repetition reads one
-//! character, so only one repetition is live at a time.
+//! This bound can be far below the total number of states. For example, `^(.| ){1,5000}$` has thousands of states. But
+//! a match can start at only one position, and each repetition reads one character, so only one repetition is live at a
+//! time.
 
 use regex_syntax::hir::{Hir, HirKind, Look};
 

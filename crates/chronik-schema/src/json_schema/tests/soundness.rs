@@ -1,8 +1,9 @@
 //! Checks on generated schemas of every draft that a change reported as compatible makes no value invalid.
 //!
-//! The generator avoids the unsound changes that Confluent's rules allow (`docs/schema-formats.md`): it writes no
-//! `default`, gives every keyword its `type`, and closes or constrains any object with patterns. The rules also allow
-//! overlapping branches in the reader's `oneOf`, so the test validates it as an `anyOf`.
+//! Confluent's rules allow some unsound changes (`docs/schema-formats.md`). To avoid them, the generator writes no
+//! `default`, always sets the `type` that a keyword applies to, and closes or constrains any object with patterns. The
+//! rules also allow overlapping branches in the reader's `oneOf`, so the test validates the reader's `oneOf` as an
+//! `anyOf`.
 
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -37,8 +38,8 @@ impl Generator {
         items[self.below(items.len())]
     }
 
-    /// Generates a schema. `is_positive` is false below a keyword such as `not`, `if` or `contains`, where rejecting a
-    /// value can make the whole payload valid.
+    /// Generates a schema. `is_positive` is false inside a keyword such as `not`, `if` or `contains`. In such a
+    /// position, a subschema that rejects a value can make the whole payload valid.
     fn schema(&mut self, depth: usize, is_positive: bool, kind: Option<&str>) -> Value {
         match self.below(10) {
             0 if kind.is_none() => return json!({}),

@@ -25,7 +25,7 @@ pub(super) fn of_message(layout: &Layout, position: usize, walk: &mut Walk) -> C
             ColumnType::record(&message.name, fields.collect())
         }),
         Form::Wrapper => match message.fields[0].shape {
-            // These wrappers are `Struct` and `ListValue`.
+            // A wrapper of a map or a list is a `Struct` or a `ListValue`, which can hold any JSON.
             Shape::List { .. } | Shape::Map(_) => ColumnType::Json,
             _ => of_field(layout, &message.fields[0], walk),
         },
@@ -56,7 +56,8 @@ fn of_kind(layout: &Layout, kind: Kind, walk: &mut Walk) -> ColumnType {
     use Scalar as S;
     let scalar = match kind {
         Kind::Scalar(scalar) => scalar,
-        // `Symbol` fits because a value without a name in the enum is decoded as a number.
+        // An enum uses `Symbol`, which accepts strings and numbers, because a value that has no name in the enum is
+        // decoded as a number.
         Kind::Enum(_) => return ColumnType::Symbol,
         Kind::Message(position) | Kind::Group(position) => {
             return of_message(layout, position, walk);

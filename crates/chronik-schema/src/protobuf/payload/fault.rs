@@ -43,7 +43,7 @@ impl Fault {
         self
     }
 
-    /// `key` is a position in a list or the key of a map.
+    /// Adds a list item or map entry to the error's path. `key` is the position in the list or the key in the map.
     pub(super) fn in_item(mut self, key: impl std::fmt::Debug) -> Self {
         self.0.steps.push(format!("[{:.60}]", format!("{key:?}")));
         self

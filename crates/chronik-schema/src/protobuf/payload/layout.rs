@@ -279,7 +279,7 @@ impl<'a> Builder<'a> {
             if !matches!(field.shape, Shape::List { .. } | Shape::Map(_)) {
                 field.shape = Shape::Optional;
             }
-            // An extension is not defaulted, so that it appears in the JSON only if the record contains it.
+            // Keep the extension out of `defaulted`, so that it appears in the JSON only if the record contains it.
             let defaulted = message.defaulted.len();
             message.add(Field { name, ..field });
             message.defaulted.truncate(defaulted);
@@ -370,8 +370,8 @@ fn json_name(field: &model::Field) -> String {
     }
 }
 
-/// The error for a missing type. Linking has found every type, but this can still happen because the map entries of a
-/// reference are not kept as messages.
+/// Returns the error for a type that is missing from the layout. This can happen even after linking has found every
+/// type, because the map entry messages of a referenced schema are then converted to map fields.
 fn undefined(name: &str) -> Invalid {
     let name = &name[1..];
     Invalid::new(format!("'{name}' cannot be the type of a record or field"))

@@ -13,7 +13,8 @@ use super::listed;
 use super::raw::{self, Raw};
 use crate::json::{self, Json};
 
-/// A 32-bit type keeps the low bits of a larger varint, as in every Protobuf library.
+/// Writes a scalar as JSON. If a varint is too large for a 32-bit type, only its low bits are used, as in every
+/// Protobuf library.
 pub(super) fn write(out: &mut String, scalar: Scalar, value: Raw) {
     let bits = value.number();
     // Writing to a `String` cannot fail.

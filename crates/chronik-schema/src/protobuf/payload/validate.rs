@@ -1,7 +1,7 @@
 //! Checks a message's bytes against its layout in one pass, without copying them.
 //!
-//! A field with an unknown number is accepted. A known number with the wrong wire type is rejected, although Google's
-//! libraries skip it, because it shows that the record was written with another schema.
+//! A field with an unknown number is accepted. A field with a known number but the wrong wire type is rejected, because
+//! the mismatch shows that the record was written with another schema. Google's libraries skip such a field instead.
 
 use prost_types::field_descriptor_proto::Type as Scalar;
 

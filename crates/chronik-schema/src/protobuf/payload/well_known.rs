@@ -1,6 +1,7 @@
 //! The built-in messages that JSON shows as something other than an object of their fields.
 //!
-//! A message whose field values cannot be written in that form, such as a date without a year, stays an object.
+//! If a message's field values do not fit its special JSON form, as with a date without a year, the message is shown as
+//! an ordinary object.
 
 use chronik_types::Decimal;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, SecondsFormat, Timelike};
@@ -14,9 +15,9 @@ use crate::json::Json;
 use crate::protobuf::model::{Message, Type};
 use crate::protobuf::{builtin, print};
 
-/// The years 1 to 9999, as `timestamp.proto` demands.
+/// The valid range of a timestamp's seconds. `timestamp.proto` allows the years 1 to 9999.
 const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
-/// 10,000 years, as `duration.proto` demands.
+/// The longest duration that `duration.proto` allows, which is 10,000 years.
 const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
@@ -33,7 +34,7 @@ pub(super) enum Form {
     Text(Text),
 }
 
-/// A message of at most four scalars, numbered from 1, that together make one value.
+/// A built-in message that JSON shows as a single string or number. It has at most four scalar fields, numbered from 1.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Text {
     Timestamp,
@@ -44,8 +45,8 @@ pub(super) enum Text {
 }
 
 impl Form {
-    /// Returns the JSON form of a message. A reference may redefine a built-in message, which keeps the built-in form
-    /// only if it has the same fields.
+    /// Returns the JSON form of a message. A referenced schema may redefine a built-in message. The redefined message
+    /// keeps the special JSON form only if it has the same fields as the built-in one.
     pub(super) fn of(message: &Message) -> Self {
         let form = match message.full_name.as_str() {
             ".google.protobuf.Any" => Self::Any,
@@ -200,7 +201,8 @@ fn decimal(json: &Json) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Returns `None` if chrono dropped fraction digits or read a leap second.
+/// Returns `nanos`, which chrono parsed from `text`, if it is exact. Returns `None` if chrono dropped non-zero fraction
+/// digits or read a leap second.
 fn exact_nanos(text: &str, nanos: u32) -> Option<i64> {
     let fraction = text.split_once('.').map_or("", |(_, rest)| rest);
     let digits = fraction.bytes().take_while(u8::is_ascii_digit);
