@@ -32,7 +32,8 @@ use crate::errors;
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout of an upload is extended by the time that the upload would take at this rate.
 const UPLOAD_BYTES_PER_SECOND_MIN: usize = 128 << 10;
-/// S3 closes a connection that is idle for 20 seconds.
+/// How long an idle connection stays in the pool. The limit is below the 20 seconds after which S3 closes an idle
+/// connection.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 256;
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
@@ -69,8 +70,8 @@ impl Connector {
     }
 }
 
-/// Converts an error of the connection pool. It reports the error's cause, because the pool's own message names only
-/// the step that failed.
+/// Converts an error of the connection pool. The result reports the underlying cause, because the pool's own message
+/// names only the step that failed.
 fn from_pool_error(error: &legacy::Error, address: &str) -> HttpError {
     let cause = error
         .source()
@@ -111,7 +112,8 @@ impl HttpService for Connector {
             .or_insert(const { HeaderValue::from_static("chronik") });
 
         let address = url.address();
-        // Every request is safe to retry, because a key is never written with two different contents.
+        // A failure while reading the response is reported as a retriable error. Every request is safe to retry,
+        // because an object key is never written with two different contents.
         let broken =
             |error: hyper::Error| failed(HttpErrorKind::Request, format!("{address}: {error}"));
         let timed_out = |_| {
@@ -151,7 +153,8 @@ impl HttpService for Connector {
         }
         if !head.status.is_success() {
             let summary = errors::summary(&body);
-            // Such a 404 can come from a proxy whose store is down. It must not be mistaken for a missing object.
+            // A 404 whose body is not in a store's error format can come from a proxy whose store is down. That
+            // response must not be mistaken for a missing object.
             if head.status == StatusCode::NOT_FOUND && summary.is_empty() && !body.is_empty() {
                 let text = format!(
                     "{address} responds with 404, but not as a store does; check the endpoint"

@@ -26,12 +26,13 @@ use crate::errors::SetupError;
 use crate::trust::tls_config;
 use crate::{Access, Client};
 
-/// Few retries are enough, because the callers retry failed requests themselves and report the failure meanwhile.
+/// A few retries are enough, because the callers also retry failed requests, and report the failure while they retry.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: usize = 4 << 20;
-/// The options that name a file. They are checked here because `object_store` would print the value in its error, and
-/// the value might be the file's content instead of its path.
+/// The options whose value is a file path. This module checks that the files exist, because the error from
+/// `object_store` would include the value, and a user may have set the value to the file's secret content instead of
+/// its path.
 const FILE_OPTIONS: [&str; 9] = [
     "aws_ca_bundle",
     "aws_config_file",
@@ -108,7 +109,7 @@ impl Options {
         }
     }
 
-    /// Whether at least one of the `sets` has all its options set.
+    /// Whether all options are set in at least one of the `sets` of option names.
     fn has_any(&self, sets: &[&[&str]]) -> bool {
         sets.iter()
             .any(|names| names.iter().all(|name| self.0.contains_key(*name)))
@@ -143,7 +144,7 @@ fn connector(options: &Options, access: &Access) -> Result<Connector, String> {
     Ok(Connector::new(dialer, access.allows_instance_credentials))
 }
 
-/// The client of a bucket in S3, and the region if one is set.
+/// Returns the client for an S3 bucket, and the region if a region is set.
 pub(crate) fn s3(name: &str, access: &Access) -> Result<(AmazonS3, Option<String>), SetupError> {
     let mut options = aws::options(access)?;
     let mut builder = AmazonS3Builder::new();

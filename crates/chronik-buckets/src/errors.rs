@@ -7,16 +7,16 @@ use std::io;
 
 use crate::Access;
 
-/// Why no client could be built from the variables and files.
+/// The reason why a bucket's client cannot be built from the environment variables and credential files.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// Nothing names credentials, and the machine's own identity is not allowed.
+    /// No credentials are configured, and the machine's own identity (instance credentials) may not be used.
     #[error(
         "no credentials: set {variables}; or allow the machine's own identity with \
          chronik.remote.instance.credentials=true, or --instance-credentials for a command"
     )]
     NoCredentials {
-        /// The variables that would name them.
+        /// The environment variables that can supply credentials.
         variables: &'static str,
     },
     /// A variable or a file cannot be used.

@@ -1,4 +1,4 @@
-//! Provides the credentials that are used for S3 to other AWS services.
+//! Makes the credentials that are configured for S3 available for requests to other AWS services.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -72,7 +72,7 @@ type Client = Arc<dyn object_store::ObjectStore>;
 
 struct BucketStore {
     shared: Arc<Shared>,
-    /// The store's thread, which ends when the sender is dropped.
+    /// A handle to the runtime on the store's thread. The thread exits when the `oneshot::Sender` is dropped.
     thread: OnceLock<Result<(Handle, oneshot::Sender<()>), String>>,
 }
 
@@ -149,8 +149,8 @@ impl BucketStore {
                 .as_ref()
                 .is_err_and(|error| !expected_errors.contains(&error.kind()))
             {
-                // Discards the client only if it is still the current one. Otherwise every failed request would cause
-                // another run of `credential_process`.
+                // Discards the client that failed, unless another request has already replaced it. Without this check,
+                // every failed request would cause another run of `credential_process`.
                 shared
                     .client
                     .lock()
@@ -206,7 +206,8 @@ impl ObjectStore for BucketStore {
         })
     }
 
-    /// In S3 and GCS, the ETag is the MD5 of the stored bytes, unless they are encrypted with the customer's key.
+    /// Compares the object's ETag with the MD5 that was recorded at upload. In S3 and GCS, the ETag is the MD5 of the
+    /// stored bytes, unless the object is encrypted with the customer's key.
     fn has_intact(&self, key: &str) -> IoFuture<bool> {
         self.run(key, async |client, path| {
             let found = client

@@ -253,7 +253,8 @@ async fn instance_metadata_is_queried_only_if_that_is_allowed() {
         let error = server.store(url, &account).list("").await.unwrap_err();
         assert!(error.to_string().starts_with("no credentials"), "{error}");
     }
-    // Google's metadata address cannot be set here, so no request is tried.
+    // The test cannot redirect Google's metadata address to the scripted server, so it checks the Google client without
+    // sending a request.
     let google = Bucket {
         cloud: chronik_io::store::Cloud::Google,
         name: "logs".to_owned(),

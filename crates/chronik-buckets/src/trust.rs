@@ -6,8 +6,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-/// Builds a TLS configuration that trusts the bundle's certificates, or else the system's. If the system has none, as
-/// in the container image, it trusts Mozilla's root certificates.
+/// Builds a TLS configuration that trusts the certificates in `bundle`. Without a bundle, it trusts the system's root
+/// certificates. If the system has none, as in the container image, it trusts Mozilla's root certificates.
 pub(crate) fn tls_config(bundle: Option<&String>) -> Result<ClientConfig, String> {
     #[expect(
         deprecated,
@@ -32,7 +32,8 @@ pub(crate) fn tls_config(bundle: Option<&String>) -> Result<ClientConfig, String
     if found.is_empty() {
         return Err(format!("AWS_CA_BUNDLE: {path} has no certificate in PEM"));
     }
-    // webpki alone refuses a self-signed certificate that is marked as a CA, as MinIO's and OpenSSL's are.
+    // A custom verifier is needed because webpki rejects a self-signed server certificate that is marked as a CA. MinIO
+    // and OpenSSL create such certificates.
     let verifier = chronik_tls::server_verifier(found, &provider);
     Ok(builder
         .dangerous()

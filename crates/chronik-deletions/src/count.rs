@@ -1,7 +1,7 @@
 //! Counts the records that a change of settings would delete.
 //!
-//! The counts are offset ranges, so they include transaction markers and records that compaction has removed. A
-//! partition that cannot be counted is reported, and never treated as empty.
+//! Records are counted as differences between offsets, so the counts include transaction markers and records that
+//! compaction has removed. A partition that cannot be counted is reported, and never treated as empty.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::retention::Cause;
 use crate::text;
 
-/// The records that one topic loses for one cause, or the rows that its table loses.
+/// The records that one [`Cause`] deletes from one topic, or the rows that it deletes from the topic's table.
 #[derive(Serialize, Debug)]
 pub struct Deletion {
     pub(crate) topic: String,
@@ -36,7 +36,7 @@ pub(crate) async fn count(
     causes: &BTreeMap<String, Vec<Cause>>,
     unavailable: &mut Unavailable,
 ) -> Vec<Deletion> {
-    // Topics are grouped by cause, because a change has few distinct causes however many topics it affects.
+    // Topics are grouped by cause, because even a change that affects many topics has only a few distinct causes.
     let mut by_cause = BTreeMap::<Cause, Topics>::new();
     for (name, topic) in topics {
         for cause in causes.get(name).into_iter().flatten() {
@@ -122,8 +122,8 @@ async fn count_records(
                 &client.replica_sizes(None, unavailable).await,
                 limit,
             );
-            // A partition above the limit counts as losing all its records. Records differ in size, so a few excess
-            // bytes can contain almost all of them.
+            // If a partition exceeds the size limit, all its records are counted as deleted. Records differ in size, so
+            // even a small excess in bytes can hold almost all of the partition's records.
             let kept = excess.iter().filter_map(|(key, bytes)| {
                 let offsets = if *bytes > 0 { &ends } else { &starts };
                 Some((key.clone(), *offsets.get(key)?))
@@ -133,7 +133,8 @@ async fn count_records(
         Cause::Compaction | Cause::TopicDeleted => ends.clone(),
         Cause::UncleanElection | Cause::RowAge(_) => starts.clone(),
     };
-    // Compaction may have removed the offsets before a partition's first record.
+    // Looks up the offset of each partition's first record, because compaction may have left a gap between the log
+    // start offset and that record.
     let firsts = match cause {
         Cause::Age(_) => {
             client
@@ -150,7 +151,8 @@ async fn count_records(
             match (starts.get(&key), kept.get(&key), ends.get(&key)) {
                 (Some(start), Some(kept), Some(end)) => {
                     let start = firsts.get(&key).map_or(start, |first| first.max(start));
-                    // A lookup by timestamp returns -1 if all records are older.
+                    // A lookup by timestamp returns -1 if all records are older than the cutoff. In that case, no
+                    // record is kept.
                     let kept = if *kept < 0 { end } else { kept.min(end) };
                     deletion.excess_bytes += excess.get(&key).unwrap_or(&0);
                     deletion.records += (kept - start).max(0);

@@ -1,7 +1,7 @@
-//! Finds the causes for which a change of settings makes topics delete records.
+//! Determines, for each topic, why a change of settings would delete records.
 //!
 //! Each node has its own defaults, and any replica can become the leader. So the change is evaluated against the
-//! settings of each node, and the cause that deletes most is reported.
+//! settings of each node, and the cause that deletes the most records is reported.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,12 @@ use chronik_types::words::some_of;
 use crate::Preview;
 use crate::retention::{Cause, Retention};
 
-/// Keeps a response far below a node's memory budget.
+/// The number of topics per DescribeConfigs request. This limit keeps each response far below a node's memory budget.
 const TOPICS_PER_REQUEST: usize = 500;
 const TOPIC_RESOURCE: i8 = 2;
 
-/// The name of the topic setting `name` at the level of `target`. For a broker or the cluster, this is the broker
-/// synonym.
+/// Returns the name under which `target` configures the topic setting `name`. For a broker or the cluster, this is the
+/// setting's broker synonym.
 fn name_at(target: &ConfigTarget, name: &'static str) -> Option<&'static str> {
     match target {
         ConfigTarget::Topic(_) => Some(name),
@@ -136,8 +136,8 @@ fn value(
         .configs
         .iter()
         .filter(|config| config.name.as_str() == name);
-    // An unchanged setting uses its effective value, because Kafka can derive that from `log.retention.hours`, which is
-    // not among the synonyms.
+    // If no change affects the setting, its effective value is returned. The synonyms are not enough, because Kafka can
+    // derive the effective value from `log.retention.hours` without listing that setting as a synonym.
     let in_force = listed.clone().find_map(|config| config.value.as_deref());
     if in_force.is_some()
         && all

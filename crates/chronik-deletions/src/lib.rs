@@ -4,7 +4,8 @@
 //! changed settings ─► each topic's causes ─► counts of records and rows ─► sentences
 //! ```
 //! Invariant: a preview changes nothing, and reports any data that it could not count.
-//! Out of scope: the restore window, whose preview needs the store (`ShorterWindow`).
+//! Out of scope: previewing a shorter restore window of the backup, which needs the object store (see `ShorterWindow`
+//! in `chronik-client`).
 
 mod count;
 mod effects;
@@ -40,7 +41,7 @@ pub struct Preview {
     /// For a change of settings, the result of [`topics_at_risk`].
     #[serde(skip)]
     pub at_risk: Vec<String>,
-    /// Warnings about data that the change can cause to be lost later, even if nothing is deleted now.
+    /// Warnings about data that may be lost later because of the change, even if nothing is deleted immediately.
     #[serde(skip)]
     pub later_losses: Vec<String>,
 }
@@ -186,8 +187,8 @@ fn needing_upload(mut causes: BTreeMap<String, Vec<Cause>>) -> Vec<String> {
     causes.into_keys().collect()
 }
 
-/// Returns a warning for each of these topics whose table lags. A deletion waits only seconds for a table, so the table
-/// may not catch up in time.
+/// Returns a warning for each of these topics whose table lags behind the topic. A deletion waits only a few seconds
+/// for the table, so the table may not catch up before the records are deleted.
 pub async fn lagging_tables(client: &Client, topics: &[String]) -> Vec<String> {
     tables_of(client, topics)
         .await
@@ -203,8 +204,8 @@ async fn tables_of(client: &Client, topics: &[String]) -> Vec<TableStatus> {
     }
 }
 
-/// Describes the data that is lost if an internal topic is deleted, which requires force. Returns `None` for other
-/// topics.
+/// Describes the data that is lost if an internal topic is deleted. Such a deletion must be forced. Returns `None` for
+/// other topics.
 pub fn internal_topic_contents(topic: &str) -> Option<&'static str> {
     match topic {
         "__consumer_offsets" => Some("all consumer groups and their committed offsets"),

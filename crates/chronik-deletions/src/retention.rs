@@ -20,14 +20,15 @@ pub(crate) struct Retention {
     row_ms: Option<u64>,
 }
 
-/// The reason why a change deletes records. Of two causes of the same kind, the one that sorts lower deletes more.
+/// The reason why a change deletes records. If two causes are of the same variant, the cause that sorts first deletes
+/// more records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Cause {
-    /// Tiered storage is turned off, which deletes the evicted records.
+    /// Tiered storage is turned off, which deletes the records that were evicted from local disk.
     Untiered,
     /// Retention deletes the records that are older than this.
     Age(Duration),
-    /// Retention deletes the records that exceed this partition size.
+    /// Retention deletes the oldest records of each partition that is larger than this many bytes.
     Size(u64),
     /// Compaction begins, or removes records sooner.
     Compaction,

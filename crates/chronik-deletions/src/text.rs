@@ -12,8 +12,8 @@ use chronik_types::words::{counted, some_of, span};
 use crate::Deletion;
 use crate::retention::Cause;
 
-/// A shorter retention was probably given in days, hours or seconds instead of milliseconds. This threshold catches
-/// values in seconds up to 41 days.
+/// A retention below this threshold was probably meant in days, hours or seconds instead of milliseconds. The threshold
+/// is 3,600,000 ms, so it catches a retention of up to 41 days that was mistakenly given in seconds.
 const PLAUSIBLE_AGE_MIN: Duration = Duration::from_secs(3_600);
 
 /// Formats a duration in the largest unit that needs no rounding.
@@ -114,7 +114,7 @@ pub(crate) fn describe(deletion: &Deletion, cause: Cause, cutoff_ms: i64) -> Str
     }
 }
 
-/// Returns warnings for the causes whose losses an upload to the backup cannot prevent.
+/// Returns a warning for each kind of data loss that an upload to the backup cannot prevent.
 pub(crate) fn later_losses(causes: &BTreeMap<String, Vec<Cause>>) -> Vec<String> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for (name, cause) in causes

@@ -83,8 +83,8 @@ impl Client {
         }))
     }
 
-    /// Sends a POST request with an encoded form. It follows no redirect, so the value of its
-    /// `Authorization` header reaches no other server.
+    /// Sends a POST request with an encoded form. Redirects are not followed, so the `Authorization` header is never
+    /// sent to another server.
     pub fn post_form<'a>(
         &'a self,
         url: &'a Url,
@@ -174,7 +174,8 @@ impl Client {
                 read(response.map_err(|error| from_hyper(&error))?, mib_max).await
             };
             let drive = async {
-                // The connection passes its error on to the response or its body.
+                // The result can be ignored, because hyper also reports a connection error through the response or its
+                // body.
                 let _ = connection.await;
                 pending().await
             };
@@ -217,7 +218,8 @@ async fn read(response: hyper::Response<Incoming>, mib_max: usize) -> Result<Res
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut incoming).poll_frame(cx)).await {
         let data = match frame.map_err(|error| from_hyper(&error)) {
             Ok(frame) => frame.into_data().unwrap_or_default(),
-            // Many servers close without TLS's close_notify.
+            // Many servers close the connection without sending TLS's `close_notify`. If no header delimits the body,
+            // an unexpected EOF is therefore treated as the end of the body.
             Err(HttpError::Io(error))
                 if !is_delimited && error.kind() == io::ErrorKind::UnexpectedEof =>
             {

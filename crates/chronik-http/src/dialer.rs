@@ -118,8 +118,8 @@ pub struct Dialer {
     pub proxies: Proxies,
 }
 
-/// Replaces a proxy URL that cannot be parsed with one that makes connecting fail. Otherwise the library would ignore
-/// the proxy and connect directly.
+/// Returns `proxy` if it can be parsed. An invalid proxy URL is replaced with a URL that makes every connection fail,
+/// because hyper-util would ignore the invalid URL and connect directly.
 fn usable(proxy: &str) -> &str {
     let probe = Matcher::builder().all(proxy).build_lossy();
     if proxy.is_empty() || probe.intercept(&Uri::from_static("http://store")).is_some() {

@@ -39,7 +39,8 @@ impl From<io::Error> for HttpError {
     }
 }
 
-/// Converts a hyper error. The socket's error replaces hyper's message, which names only the stage that failed.
+/// Converts a hyper error. If a socket error caused it, the socket error is reported, because hyper's own message names
+/// only the stage that failed.
 pub(crate) fn from_hyper(error: &hyper::Error) -> HttpError {
     match error.source().and_then(|e| e.downcast_ref::<io::Error>()) {
         Some(cause) => HttpError::Io(io::Error::new(cause.kind(), cause.to_string())),

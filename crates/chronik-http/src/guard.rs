@@ -1,8 +1,8 @@
 //! The check that stops pages of other web sites from using a node's HTTP listeners.
 //!
-//! A web page can send requests to any address that its browser can reach. The Origin header identifies such a request,
-//! unless the page's own host name was made to resolve to the listener (DNS rebinding). In that case the Host header
-//! identifies it.
+//! A web page can send requests to any address that its browser can reach. Normally, the Origin header shows that a
+//! request comes from another site. With DNS rebinding, the page's own host name resolves to the listener, so the
+//! origin appears to match. In that case, the request is detected by the unknown name in its Host header.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -33,8 +33,8 @@ const PRIVATE_DOMAINS: [&str; 11] = [
 pub enum Hosts {
     /// Any value, or no Host header.
     Any,
-    /// The values of [`Hosts::Known`], plus those that cannot come from a web page: a missing header, a name that is
-    /// not in the public DNS, or a name that a reverse proxy forwards.
+    /// The values of [`Hosts::Known`], plus the cases that a web page cannot cause: the Host header is missing, the
+    /// name is not in the public DNS, or a reverse proxy forwarded the request.
     KnownOrPrivate,
     /// IP addresses, `localhost` and the names that the [`Guard`] was created with.
     Known,
@@ -45,7 +45,7 @@ pub enum Hosts {
 pub enum Refusal {
     /// The Host header is missing or malformed.
     NoHost,
-    /// The listener is not served under this name.
+    /// The Host header has this name, which is not one of the listener's accepted host names.
     Host(String),
     /// The request comes from a page of another origin.
     Origin,
@@ -83,7 +83,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// `names` are the host names that the node is served under; `*` matches any name.
+    /// Creates a guard that accepts the node's host names in `names`. The name `*` matches any host name.
     pub const fn new(names: Vec<String>) -> Self {
         Self { names }
     }
@@ -128,8 +128,8 @@ fn has_proxy_header(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Whether the request really comes from a proxy. A web page can add a proxy header, but it cannot remove the
-/// `Connection: keep-alive` header that its browser sends.
+/// Whether the request really comes from a proxy: it has a proxy header, and no `Connection: keep-alive` header. A web
+/// page can add a proxy header, but it cannot remove the `Connection: keep-alive` header that its browser sends.
 fn comes_from_proxy(headers: &HeaderMap) -> bool {
     let lists = headers
         .get_all(CONNECTION)

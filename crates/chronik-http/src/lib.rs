@@ -1,7 +1,7 @@
 //! Sends single HTTP/1.1 requests with hyper, on the sockets of `chronik-io`. The crate also has a client for [`oidc`]
 //! providers, the [`guard`] of the HTTP listeners, and a server for a single [`Page`].
 //!
-//! A request has a time limit, and a response a size limit (I14). No error contains a URL's path or
+//! Each request has a time limit, and each response has a size limit (invariant I14). No error contains a URL's path or
 //! query, which may hold a secret.
 //! Out of scope: connection reuse, compression and credentials in the URL.
 

@@ -31,7 +31,8 @@ pub struct Provider {
     document: Value,
 }
 
-/// A client that is registered at the provider. It has no `Debug`, because of the secret.
+/// An OAuth client that is registered with the provider. This type does not implement `Debug`, because it holds a
+/// secret.
 #[derive(Clone, Copy)]
 pub struct Registration<'a> {
     /// The client id.
@@ -49,8 +50,8 @@ pub struct ProviderError {
 }
 
 impl ProviderError {
-    /// Whether the provider will never accept the code or the refresh token. A rejection of the client itself is not
-    /// final, because the client's secret may be in the middle of a rotation.
+    /// Whether the provider has permanently rejected the authorization code or the refresh token. A rejection of the
+    /// client's credentials is not final, because the client secret may be in the middle of a rotation.
     pub fn is_final(&self) -> bool {
         self.code.as_deref().is_some_and(|code| {
             !matches!(
@@ -206,8 +207,8 @@ impl Provider {
         scope: &str,
     ) -> Result<Value, ProviderError> {
         let mut fields = vec![("grant_type", "refresh_token"), ("refresh_token", token)];
-        // Entra ID needs the scope if the client is also the API. Other providers reject a scope that they have not
-        // granted.
+        // The scope is sent only to Entra ID, which needs it if one application is both the client and the API. Other
+        // providers reject a scope that they have not granted.
         fields.extend(self.is_entra(scope).then_some(("scope", scope)));
         self.post("token_endpoint", client, &fields).await
     }
@@ -221,7 +222,7 @@ impl Provider {
         }
     }
 
-    /// Whether the discovery document has the list `list` and that list does not contain `item`.
+    /// Whether the discovery document has an array named `list`, and `item` is missing from that array.
     pub fn lacks(&self, list: &str, item: &str) -> bool {
         self.document[list].is_array() && !self.lists(list, item)
     }

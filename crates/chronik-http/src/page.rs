@@ -1,4 +1,4 @@
-//! Serves one page of text without a login, for a command that has metrics.
+//! Serves one page of text without authentication. Commands use this server to expose their metrics.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -2,7 +2,8 @@
 
 use hyper::Uri;
 
-/// An `http` or `https` URL without a user. It has no `Display`, because its query may hold a secret.
+/// An `http` or `https` URL without a user name. This type does not implement `Display`, because the query may hold a
+/// secret.
 #[derive(Clone)]
 pub struct Url(pub(crate) Uri);
 

@@ -33,7 +33,7 @@ pub enum Value {
     Float(f64),
     Histogram {
         sum: f64,
-        /// Upper bound and count of each bucket, not cumulative. The last bound is infinite.
+        /// The upper bound and the count of each bucket. The counts are not cumulative, and the last bound is infinite.
         buckets: Vec<(f64, u64)>,
     },
 }

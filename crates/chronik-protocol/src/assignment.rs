@@ -14,8 +14,8 @@ use crate::generated::describe_groups_response::{DescribedGroup, DescribedGroupM
 use crate::generated::{ConsumerProtocolAssignment, consumer_group_describe_response};
 use crate::{DecodeError, Decoder, EncodeError, Encoder, Limits, Message};
 
-/// Decodes the assignment of a member of a consumer group. Empty bytes mean an empty assignment, which a member has
-/// until the group leader assigns partitions, or if the leader left the member out.
+/// Decodes the assignment of a member of a consumer group. Empty bytes mean an empty assignment. A member's assignment
+/// is empty until the group leader assigns partitions, and stays empty if the leader omits the member.
 pub fn decode_assignment(
     bytes: &Bytes,
     limits: Limits,
@@ -25,7 +25,8 @@ pub fn decode_assignment(
     }
     let mut d = Decoder::new(bytes.clone(), limits);
     let version: i16 = d.read()?;
-    // A newer version only appends fields, and the decoder ignores bytes after the message.
+    // An unknown newer version is decoded as the latest known version. This works because newer versions only append
+    // fields, and the decoder ignores bytes after the message.
     let version = version.min(*ConsumerProtocolAssignment::VERSIONS.end());
     ConsumerProtocolAssignment::decode(&mut d, version)
 }
@@ -42,7 +43,7 @@ pub fn encode_assignment(topics: Vec<TopicPartition>, version: i16) -> Result<By
     Ok(e.finish().into_bytes())
 }
 
-/// Converts a group whose coordinator computes the assignments to the format of DescribeGroups. Includes only the
+/// Converts the description of a group with server-side assignment to the format of DescribeGroups. Includes only the
 /// topics for which `is_shown` returns true.
 pub fn as_classic_description(
     protocol: GroupProtocol,
@@ -88,7 +89,7 @@ mod tests {
     }
 
     fn read(bytes: &Bytes) -> Result<ConsumerProtocolAssignment, DecodeError> {
-        // This limit is too small for any of the arrays with a false count.
+        // With this memory limit, none of the arrays whose counts the tests falsify could be allocated.
         let limits = Limits {
             memory_max: 1 << 10,
             ..Limits::default()

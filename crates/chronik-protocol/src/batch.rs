@@ -9,9 +9,11 @@
 //! 21 attributes          i16    57 count of records i32
 //! 23 last offset delta   i32    61 records
 //! ```
-//! Attributes: bits 0-2 codec, 3 log append time, 4 transactional, 5 control, 6 base timestamp
-//! is the delete horizon. A broker changes only bytes 0 to 15, and with log append time the
-//! attributes and the max timestamp.
+//! In the attributes, bits 0-2 are the codec, bit 3 selects log append time, bit 4 marks a transactional batch, and bit
+//! 5 marks a control batch. Bit 6 means that the base timestamp is the delete horizon.
+//!
+//! To assign the base offset and the leader epoch, a broker changes only bytes 0 to 15. To set the log append time, it
+//! also changes the attributes, the max timestamp and the CRC.
 //!
 //! Upholds invariant I14. Out of scope: magic 0 and 1, and checks that depend on a topic's configuration.
 

@@ -24,7 +24,7 @@ pub enum Codec {
     None,
     /// Deflate with a gzip header.
     Gzip,
-    /// Blocks in the framing of xerial's Java library; a single bare block is read too.
+    /// Snappy blocks in the framing of xerial's Java library. The reader also accepts a single block without framing.
     Snappy,
     /// The LZ4 frame format with independent blocks.
     Lz4,
@@ -63,8 +63,8 @@ impl Codec {
 pub struct Compression {
     /// The codec.
     pub codec: Codec,
-    /// The level, within the bounds of Kafka's `compression.*.level`. `None` selects the codec's default level, and so
-    /// does -1 for gzip.
+    /// The level, within the bounds of Kafka's `compression.*.level`. `None` selects the codec's default level. For
+    /// gzip, -1 also selects the default level.
     pub level: Option<i32>,
 }
 
@@ -158,7 +158,8 @@ mod tests {
             let packed = compress(codec.into(), &sample(2000)).expect("compresses");
             for cut in 0..packed.len() {
                 let truncated = decompress(codec, &packed[..cut], 4000);
-                // Snappy's framing has no end mark.
+                // Snappy's framing has no end mark, so a stream that is cut right after its 16-byte header is still
+                // valid.
                 assert!(truncated.is_err() || (codec, cut) == (Codec::Snappy, 16));
                 let mut changed = packed.clone();
                 changed[cut] ^= 0x41;

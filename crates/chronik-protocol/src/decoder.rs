@@ -1,10 +1,12 @@
 //! `Decoder` reads from a frame, and tracks its position and its remaining resource limits.
 //!
-//! Upholds invariant I14. An array is allocated only after its count has passed three checks: the remaining bytes can
-//! hold that many elements of the minimum size, the request's total stays within [`Limits::elements_max`], and the
-//! count times the element's size in memory has been charged to [`Limits::memory_max`]. Strings and bytes are slices of
-//! the frame and are not charged. Out of scope: recursion deeper than the schema, and unknown tagged fields, which are
-//! skipped.
+//! Upholds invariant I14. An array is allocated only after its count has passed three checks:
+//! 1. The remaining bytes can hold that many elements of the minimum size.
+//! 2. The request's total number of elements stays within [`Limits::elements_max`].
+//! 3. The array's size in memory is charged to the request, and the total stays within [`Limits::memory_max`].
+//!
+//! Strings and bytes are slices of the frame and are not charged. Out of scope: recursion deeper than the schema, and
+//! unknown tagged fields, which are skipped.
 
 use std::ops::RangeInclusive;
 
@@ -265,8 +267,8 @@ impl Decoder {
         Ok(Some(array))
     }
 
-    /// Reads the count of an array whose elements take at least `min_wire` bytes of the frame and `size` bytes in
-    /// memory, and charges the elements to the limits. This is the main check for I14. The function is not generic, so
+    /// Reads an array's count, and charges its elements to the limits. Each element takes at least `min_wire` bytes in
+    /// the frame and `size` bytes in memory. This is the main check for invariant I14. The function is not generic, so
     /// that it is compiled once and not for every struct.
     fn array_count(&mut self, min_wire: usize, size: usize) -> Result<Option<usize>, DecodeError> {
         let offset = self.position;

@@ -1,8 +1,8 @@
 //! `Encoder`: appends messages to a rope of chunks.
 //!
-//! Small values are collected in a buffer. Bytes and records of [`SHARE_MIN`] or more become separate chunks, which are
-//! shared instead of copied. A tagged field's data is written first and then shifted to insert its size prefix, so the
-//! size need not be computed in advance.
+//! Small values are collected in a buffer. A bytes or records field of at least [`SHARE_MIN`] bytes becomes a separate
+//! chunk, which is shared instead of copied. A tagged field's data is written first and then shifted to insert its size
+//! prefix, so the size need not be computed in advance.
 
 use std::ops::RangeInclusive;
 
@@ -40,7 +40,7 @@ enum Chunk {
     /// Bytes that the encoder wrote and can still change.
     Own(BytesMut),
     Shared(Bytes),
-    /// A gap of this many bytes, which the sender supplies from elsewhere.
+    /// A gap of this many bytes. The code that sends the message fills the gap from another source, such as a file.
     Gap(usize),
 }
 

@@ -15,8 +15,8 @@ use crate::{
 };
 
 impl ApiKey {
-    /// The header version for a request of `version`. That version need not exist, because an ApiVersions request of an
-    /// unknown newer version must still get a response.
+    /// The header version for a request of API version `version`. The function also accepts versions that the schema
+    /// does not have, because an ApiVersions request of an unknown newer version must still get a response.
     pub const fn request_header_version(self, version: i16) -> i16 {
         match self.first_flexible_version() {
             Some(first) if version >= first => 2,
@@ -168,8 +168,8 @@ pub fn encode_response_around<R: Response>(
     Ok(e.finish_around_gaps())
 }
 
-/// Reads the header of a response: its correlation id, and everything after the header.
-/// `frame` starts after the size; `version` is the request's.
+/// Reads the header of a response. Returns the correlation id and the bytes after the header. `frame` starts after the
+/// size prefix, and `version` is the API version of the request.
 pub fn decode_response_header(
     api_key: ApiKey,
     version: i16,

@@ -1,8 +1,8 @@
 //! Kafka's wire protocol: encodes and decodes messages and the record batches inside them.
 //!
-//! Upholds invariant I14: no input can crash this crate or make it allocate more than its caller allows.
-//! Counts are checked against the bytes left and charged to a budget before anything is
-//! allocated; strings, bytes and records are slices of the frame they came in.
+//! Upholds invariant I14: no input can crash this crate or make it allocate more than its caller allows. Before an
+//! array is allocated, its count is checked against the remaining bytes and charged to a budget. Strings, bytes and
+//! records are slices of the received frame.
 //!
 //! `cargo xtask codegen` generates the messages in [`generated`] from `schema/messages.txt`. Out of scope: sockets,
 //! clocks, and the choice of which versions the broker serves.

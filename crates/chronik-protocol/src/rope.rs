@@ -5,8 +5,8 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// A sequence of shared, non-empty chunks. It implements [`Buf`], so it is consumed while it is sent, with vectored
-/// writes if the sink supports them.
+/// A sequence of shared, non-empty chunks. A rope implements [`Buf`], so sending it consumes the chunks, and uses
+/// vectored writes if the sink supports them.
 #[derive(Clone, Debug, Default)]
 pub struct Rope {
     chunks: VecDeque<Bytes>,

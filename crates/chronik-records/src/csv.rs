@@ -66,8 +66,8 @@ fn cell(text: &str) -> String {
     if text.starts_with(['\t', '\r', '\n']) || text.trim_start().starts_with(FORMULA_STARTS) {
         cell.push('\'');
     }
-    // A spreadsheet that splits at semicolons or tabs ignores the quotes around this cell, so a formula after such a
-    // separator is escaped too.
+    // A spreadsheet that splits cells at semicolons or tabs ignores the quotes around this cell, and starts a new cell
+    // after each such separator. A formula that follows a semicolon, a tab or a line break is therefore escaped too.
     let mut is_after_separator = false;
     for c in text.chars() {
         if is_after_separator && FORMULA_STARTS.contains(&c) {

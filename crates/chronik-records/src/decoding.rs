@@ -5,7 +5,7 @@ use crate::Decoded;
 /// The result for a key or value that has a schema id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decoding {
-    /// A number or a GUID.
+    /// The schema id, which is a number or a GUID.
     pub schema_id: String,
     /// `AVRO`, `PROTOBUF` or `JSON`, if the schema was found.
     pub format: Option<&'static str>,

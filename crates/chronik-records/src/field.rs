@@ -4,8 +4,9 @@
 //! status   customer.id   items[0].sku   items.sku   tags[*]   "first name"      in a JSON value
 //! $key   $key.id   $value   $headers.trace-id   $partition   $offset   $timestamp
 //! ```
-//! All fields are found in one walk, without building a tree. The walk reads each byte once per level of
-//! the deepest field. In malformed JSON, it finds the fields that precede the syntax error.
+//! All fields are found in one walk over the JSON text, without building a tree. Each byte is read at most once for
+//! each nesting level of the most deeply nested field. In malformed JSON, the walk finds the fields that precede the
+//! syntax error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -62,7 +63,8 @@ impl Field {
             steps.push(Step::Name(name));
         } else {
             match cursor.name() {
-                // Expressions in jq and JSONPath begin like this.
+                // Accepts a leading `.` or `[`, optionally after `$`, because jq and JSONPath expressions begin that
+                // way.
                 "" | "$" if cursor.rest().starts_with(['.', '[']) => {}
                 "" => return Err(start.expected("a field, such as status or customer.id")),
                 "$value" => {}
@@ -264,8 +266,8 @@ impl<'de> Visitor<'de> for Level<'_, '_> {
             inner.extend(self.paths.iter().filter_map(|(index, steps)| match steps {
                 [Step::Index(wanted), rest @ ..] if *wanted == position => Some((*index, rest)),
                 [Step::Each, rest @ ..] => Some((*index, rest)),
-                // A name step descends only into objects, not nested arrays, so that the record cannot control the
-                // depth of the recursion.
+                // Within an array, a `Step::Name` is applied only to elements that are objects. Nested arrays are
+                // skipped, so that the record's content cannot control the depth of the recursion.
                 [Step::Name(_), ..] if json.starts_with('{') => Some((*index, *steps)),
                 _ => None,
             }));

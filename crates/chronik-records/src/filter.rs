@@ -1,7 +1,8 @@
 //! Filters on the fields of records, such as `status = "PAID" and total > 100`.
 //!
-//! A condition holds if any value of its field passes its test, so it never holds for a missing field. The parser
-//! limits the number of conditions, and one walk finds all their fields, so the cost is linear in the record's size.
+//! A condition consists of a field and a test. It is true if any value of the field passes the test, so it is never
+//! true for a missing field. The parser limits the number of conditions, and one walk over the record finds all their
+//! fields, so the cost is linear in the record's size.
 
 mod parser;
 
@@ -19,7 +20,7 @@ pub struct Filter {
     fields: Vec<Field>,
     tests: Vec<Test>,
     expression: Option<Expression>,
-    /// One bit per field, which is set once any record has had that field.
+    /// A bit mask with one bit per field. A bit is set once its field has been found in any record.
     seen: u64,
 }
 
@@ -36,7 +37,7 @@ enum Test {
     Exists,
     OneOf(Vec<Literal>),
     Differs(Literal),
-    /// Holds if the function accepts the ordering of the value relative to the literal.
+    /// Compares the value with the literal. The test passes if the function returns true for the resulting `Ordering`.
     Ordered(fn(Ordering) -> bool, Literal),
     Contains(Box<Search>),
 }
@@ -71,7 +72,7 @@ impl Filter {
         expression.holds(holding)
     }
 
-    /// The fields that no record has had so far, which may be misspelt.
+    /// Returns the fields that have not been found in any record so far. Their names may be misspelt.
     pub fn missing_fields(&self) -> Vec<&str> {
         let fields = self.fields.iter().enumerate();
         let missing = fields.filter(|(index, _)| self.seen & (1 << index) == 0);

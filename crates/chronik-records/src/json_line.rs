@@ -1,12 +1,17 @@
 //! The JSON Lines format of records. `consume --json` and the console's export write it, and `produce --json` reads it.
 //!
-//! Invariant: a printed record is read back to the same bytes. A key or value is printed as text if it is UTF-8, and
-//! otherwise as base64 in `key_base64` or `value_base64`. Headers are an object, or a list of objects if a header key
-//! repeats or a header is not text. The timestamp is in milliseconds; RFC 3339 is accepted as input too. If a key or
-//! value is JSON other than a string or null, its JSON text is used byte for byte. `topic`, `offset` and `transaction`
-//! are printed, but not produced. A value with a schema also has `value_schema_id`, and `value_decoded` or
-//! `value_error` (likewise for the key). Its bytes are still printed, and the reader uses those bytes unless it
-//! re-encodes the value. The reader also accepts the record format of the console's API, which release 0.1.0 exported.
+//! Invariant: reading a printed record yields the original bytes.
+//!
+//! - A key or value is printed as text if it is UTF-8, and otherwise as base64 in `key_base64` or `value_base64`.
+//! - On input, a key or value may be any JSON. Unless it is a string or null, its JSON text is used byte for byte.
+//! - Headers are printed as an object. If a header key repeats or a header is not text, they are printed as a list of
+//!   objects instead.
+//! - The timestamp is in milliseconds. RFC 3339 is accepted as input too.
+//! - `topic`, `offset` and `transaction` are printed, but are not part of the record that is produced.
+//! - A value with a schema also has `value_schema_id`, and either `value_decoded` or `value_error`. The original bytes
+//!   are still printed, and the reader uses those bytes unless it re-encodes the value. The same applies to a key.
+//!
+//! The reader also accepts the record format of the console's API, which release 0.1.0 exported.
 
 mod listed;
 mod with_schema;
@@ -33,8 +38,8 @@ use with_schema::{decoding_entries, present};
 pub struct InputRecord {
     /// The partition to produce to.
     pub partition: Option<i32>,
-    /// Whether the line has an offset, which means that `partition` refers to the topic that the record was consumed
-    /// from.
+    /// Whether the line has an offset. Such a line was consumed from a topic, so `partition` is a partition of that
+    /// source topic.
     pub is_consumed: bool,
     /// Whether the line marks the record's transaction as not committed.
     pub is_uncommitted: bool,
@@ -119,7 +124,8 @@ pub fn read(line: &[u8], now: i64) -> Result<InputRecord, String> {
     read_with(line, now, Encoders::default())
 }
 
-/// Like [`read`], but encodes the JSON of the key and of the value if `encoders` has an encoder for it.
+/// Like [`read`], but if `encoders` has a schema encoder for the key or the value, that part's JSON is encoded with the
+/// schema.
 pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<InputRecord, String> {
     let line: Line<'_> = match serde_json::from_slice(line) {
         Ok(line) => line,

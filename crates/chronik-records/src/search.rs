@@ -1,9 +1,9 @@
 //! Text search in records. It matches every form in which the console displays a record.
 //!
-//! The search text and the record are compared both literally and in a normal form. The normal form is lower case, has
-//! JSON escapes decoded, drops white space next to JSON punctuation, and collapses other white space to one space.
-//! Decoded integers and UUIDs are searched as text, and pairs of hex digits as bytes. Out of scope: Unicode
-//! normalisation, and regular expressions.
+//! The search text and the record are compared both literally and in a normal form. Normalising converts the text to
+//! lower case, decodes JSON escapes, removes white space next to JSON punctuation, and collapses other white space to
+//! one space. Decoded integers and UUIDs are searched as text. A search text that consists of pairs of hex digits is
+//! also compared with the raw bytes. Out of scope: Unicode normalisation, and regular expressions.
 
 use std::cmp::Reverse;
 
@@ -43,7 +43,8 @@ pub struct Search {
     /// literal.
     normal_forms: Vec<Finder<'static>>,
     hex: Option<Finder<'static>>,
-    /// Whether `hex` was written with spaces, so that it is unlikely to be a number or a word.
+    /// Whether the hex digits in the search text are separated by spaces. Such a text is unlikely to be a number or a
+    /// word, so it is also compared with the raw bytes of parts that are not displayed as hex.
     is_hex_spaced: bool,
     /// The separators to try between a header's name and its value.
     separators: Vec<&'static str>,
@@ -60,7 +61,8 @@ impl Search {
         let mut anchors: Vec<_> = words.filter(|_| !text.contains('\\')).collect();
         anchors.sort_by_key(|word| Reverse(word.len()));
         anchors.truncate(ANCHORS_MAX);
-        // Lines that are copied from indented JSON begin and end with white space.
+        // A search text with JSON punctuation is trimmed, because a line that is copied from indented JSON begins and
+        // ends with white space.
         let trimmed = if text.contains(is_punctuation) {
             text.trim()
         } else {

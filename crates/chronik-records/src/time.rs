@@ -69,7 +69,8 @@ fn split_zone(text: &str) -> Option<(&str, String)> {
     Some((local.trim_end(), zone))
 }
 
-/// Digits below a millisecond are truncated, and a leap second counts as the second after it.
+/// Parses an RFC 3339 time into milliseconds since 1970. Fractions of a millisecond are truncated, and a leap second is
+/// treated as the following second.
 fn parse_rfc3339(text: &str) -> Option<i64> {
     // chrono would also accept U+2212 as the sign of the zone, which RFC 3339 does not.
     let time = DateTime::parse_from_rfc3339(text).ok();
@@ -79,8 +80,8 @@ fn parse_rfc3339(text: &str) -> Option<i64> {
 
 /// Formats milliseconds since 1970 as `2026-11-21T16:04:05.678Z`.
 pub fn rfc3339(millis: i64) -> String {
-    // A record can carry any timestamp, and chrono ends at the year 262,142. The calendar repeats
-    // every 400 years, so whole cycles only change the year.
+    // A record can carry any timestamp, but chrono supports only years up to 262,142. The calendar repeats every 400
+    // years, so the date is computed within one 400-year cycle, and the whole cycles are then added to the year.
     const CYCLE: i64 = TimeDelta::days(146_097).num_milliseconds();
     let time = DateTime::from_timestamp_millis(millis.rem_euclid(CYCLE))
         .expect("the 400 years after 1970 are within chrono's range");

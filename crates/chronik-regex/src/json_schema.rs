@@ -1,4 +1,4 @@
-//! The constructs that only the patterns of JSON Schema have.
+//! Translates the regular expression constructs that occur only in JSON Schema patterns.
 
 use crate::{Last, Translator};
 
@@ -8,8 +8,8 @@ const LOOK_AHEAD_BYTES: usize = 512;
 const HORIZONTAL_SPACE: &str = r"[\t\p{Zs}]";
 
 impl Translator<'_> {
-    /// After a `[`, translates JavaScript's `[]`, `[^]`, or the two classes that match a surrogate pair. Java's `[^]]`
-    /// is left to the caller.
+    /// Called after a `[`. Translates JavaScript's `[]` and `[^]`, and the two consecutive classes that match a
+    /// surrogate pair. Returns `false` for any other class, including Java's `[^]]`, which the caller then translates.
     pub(crate) fn special_class(&mut self) -> bool {
         let start = self.rest.get(..SURROGATE_PAIR.len()).unwrap_or_default();
         let (length, class) = match self.rest.as_bytes() {
@@ -28,8 +28,8 @@ impl Translator<'_> {
         true
     }
 
-    /// Whether a `[` or `&` within a class has its Java meaning. JavaScript would read both as literals and leave an
-    /// unmatched `]`, which is unlikely to be intended.
+    /// Whether a `[` or `&` within a class starts Java's nested class or class intersection. JavaScript would read both
+    /// characters as literals and leave a later `]` unmatched, which the pattern's author is unlikely to intend.
     pub(crate) fn is_meant_for_java(&self, c: char) -> bool {
         match c {
             '[' => excess_brackets(self.rest) > self.depth,
@@ -37,7 +37,8 @@ impl Translator<'_> {
         }
     }
 
-    /// After a backslash, reads an escape that the `regex` crate lacks or reads differently.
+    /// Called after a backslash. Translates an escape that the `regex` crate does not support or interprets
+    /// differently, and returns `false` for any other escape.
     pub(crate) fn json_escape(&mut self) -> bool {
         if let Some((c, length)) = self.escaped_character() {
             self.take(length);
@@ -70,8 +71,8 @@ impl Translator<'_> {
             [b'b', ..] if self.depth > 0 => Some(('\x08', 1)),
             [b'e', ..] => Some(('\x1b', 1)),
             [b'c', letter, ..] if letter.is_ascii_alphabetic() => Some(((letter % 32).into(), 2)),
-            // A range that ends at `\uffff` is extended to all characters, because JavaScript reads a higher character
-            // as two surrogates, which are both within the range.
+            // A range that ends at `\uffff` is extended up to `char::MAX`. JavaScript reads a character above `\uffff`
+            // as two surrogates, and both surrogates are within the range.
             [b'u', ..]
                 if unit(self.rest) == Some(0xffff)
                     && self.last == Last::Hyphen

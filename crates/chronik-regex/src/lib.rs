@@ -1,4 +1,5 @@
-//! Rewrites a regular expression that was written for Kafka or for a JSON Schema in the syntax of the `regex` crate.
+//! Translates a regular expression to the syntax of the `regex` crate. The input is written for Kafka or for a JSON
+//! Schema.
 //!
 //! Only constructs whose meaning differs between the syntaxes are changed. Everything else is passed through, even if
 //! it is invalid, so that the `regex` crate reports the error. Out of scope: look-around and backreferences, which need

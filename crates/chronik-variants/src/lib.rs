@@ -1,8 +1,8 @@
 //! Deliberately broken variants of the node, which prove that the simulation can detect bugs.
 //!
-//! A variant is one `is_active` condition in the real code path. Without the `sim` feature that condition is the
-//! constant `false`, and no code can activate it. With the feature, a variant is activated per thread, because a
-//! simulation runs in one thread. Out of scope: the seeds that must detect each variant (`variants.rs` of
+//! A variant is one `is_active` condition in the real code path. Without the `sim` feature, that condition is the
+//! constant `false`, and no code can activate the variant. With the feature, a variant is activated per thread, because
+//! a simulation runs in one thread. Out of scope: the seeds that must detect each variant (`variants.rs` of
 //! `chronik-sim`).
 
 /// One deliberate bug.
@@ -20,7 +20,8 @@ pub enum BrokenVariant {
     NoDuplicateCheck,
     /// Recovery forgets the state of producers.
     ProducerStateLost,
-    /// The controller hands out the same block of producer ids again, and nodes do not skip the ids in their logs.
+    /// The controller allocates the same block of producer ids again, and nodes do not skip the ids that already occur
+    /// in their logs.
     ProducerIdsReused,
     /// Consumers read up to the log end offset.
     ReadPastHighWatermark,
@@ -46,11 +47,11 @@ pub enum BrokenVariant {
     CommitBeforeReplication,
     /// Compaction drops the last record of a key too.
     CompactionDropsLastValue,
-    /// Compaction removes tombstones by time alone.
+    /// Compaction removes tombstones once their retention has expired, without waiting for the other replicas.
     TombstonesRemovedEarly,
-    /// Compaction removes transaction markers by time alone.
+    /// Compaction removes transaction markers once their retention has expired, without waiting for the other replicas.
     MarkersRemovedEarly,
-    /// A replica that was absent for too long continues its old log.
+    /// A replica of a compacted topic keeps its old log after a long absence, although the log must be rebuilt.
     StaleReplicaNotRebuilt,
     /// The leader appends a verified batch although a marker has removed its verification guard.
     NoVerificationGuard,
@@ -78,15 +79,16 @@ pub enum BrokenVariant {
     OpenTransactionsLost,
     /// A member of a consumer group gets a partition that another member still holds.
     AssignedBeforeRevoked,
-    /// A member that waits for a partition does not get it once it is free.
+    /// A consumer group member does not receive a partition assigned to it after the previous owner releases the
+    /// partition.
     WaitingMemberForgotten,
-    /// An acknowledgement is confirmed before its snapshot is committed.
+    /// A share consumer's acknowledgement is confirmed before the state snapshot that contains it is committed.
     AcknowledgedBeforeStored,
-    /// The coordinator confirms the snapshots of a replaced leader.
+    /// The share coordinator accepts state snapshots from a partition leader that has been replaced.
     ShareLeaderNotFenced,
     /// A new leader gets only the start offset of a share group's state.
     ShareRangesLost,
-    /// A snapshot stores acquired records as accepted.
+    /// A share group's state snapshot stores acquired records as accepted.
     AcquiredStoredAsAccepted,
     /// Acquisition locks never time out.
     ShareLocksNeverExpire,
@@ -96,19 +98,19 @@ pub enum BrokenVariant {
     UploadPastLastStableOffset,
     /// A leader whose log has lost records does not start a new generation in the backup.
     LostRecordsOverwritten,
-    /// A merged chunk lists no aborted transactions.
+    /// When backup chunks are merged, the new chunk lists no aborted transactions.
     MergeDropsAborts,
-    /// The sweep deletes the chunks that are not in a manifest yet.
+    /// The sweep (the backup's garbage collection) deletes uploaded chunks that are not in a manifest yet.
     SweepIgnoresUploads,
-    /// The sweep deletes the version that was current at the horizon, where the restore window starts.
+    /// The sweep deletes the manifest version that was current at the start of the restore window.
     SweepInsideWindow,
-    /// The sweep deletes earlier generations.
+    /// The sweep deletes the earlier generations of a partition's backup.
     SweepIgnoresGenerations,
     /// The sweep deletes an index that later indexes refer to.
     SweepIgnoresIndexBase,
     /// The sweep deletes the objects of a deleted topic at once.
     DeletedTopicSweptEarly,
-    /// A leader evicts records that are not in its manifest.
+    /// A leader evicts records from local disk although its backup manifest does not list them.
     EvictsBeyondManifest,
     /// The manifest of a tiered partition drops the records that the log has evicted.
     TieredManifestFollowsLog,
@@ -116,17 +118,17 @@ pub enum BrokenVariant {
     UnreadManifestMeansDeleted,
     /// A read of evicted records lists no aborted transactions.
     ArchiveOmitsAborts,
-    /// A leader that has lost records also drops the evicted ones.
+    /// A leader whose log has lost records also drops the evicted records from its backup manifest.
     NewGenerationDropsEvicted,
     /// A read of evicted records lists each aborted transaction twice.
     AbortListedTwice,
     /// Tiered storage reuses the backup chunks of a formerly compacted topic without rewriting them.
     CompactedChunksTiered,
-    /// A node deletes a partition's objects without checking that it still leads.
+    /// A node deletes a partition's objects from the store without checking that it is still the leader.
     SweepsWithoutLeadership,
-    /// A node evicts without checking that it still leads.
+    /// A node evicts records from local disk without checking that it is still the leader.
     EvictsWithoutLeadership,
-    /// A promotion writes the groups' offsets after it has opened the topics.
+    /// A promotion (the last step of a migration) opens the topics for writes before it writes the groups' offsets.
     PromotedBeforeOffsets,
     /// A second run of a promotion writes the groups' offsets again.
     PromotionRewindsGroups,
@@ -134,7 +136,7 @@ pub enum BrokenVariant {
     PromotedWithoutLastRecords,
     /// A forced promotion aborts no open transaction.
     ForcedPromotionKeepsTransactions,
-    /// Recovery treats a journal that has lost its end as if it ended in a torn write.
+    /// Recovery mistakes data loss at the end of the journal for a torn write.
     LostJournalEndIgnored,
     /// A missing segment is mistaken for a gap that compaction has left.
     MissingSegmentIgnored,
@@ -157,12 +159,12 @@ pub enum BrokenVariant {
     CommitWaitsIgnored,
     /// Intermittent stalls never make a node step aside (hand over its leaderships).
     IntermittentStallsIgnored,
-    /// A faulty controller keeps its role instead of handing it over.
+    /// A faulty controller keeps the controller role instead of handing it over to another voter.
     SickControllerStays,
     /// A node that has stepped aside gets its leaderships back as soon as its fault is no longer visible, without a
     /// probation period.
     NoProbation,
-    /// A node that is cut off from the cluster keeps its clients.
+    /// A node that is cut off from the cluster does not redirect its clients to other brokers.
     CutOffNodeKeepsClients,
     /// The cluster status omits failed links and stalled partitions.
     StatusIgnoresProgress,
@@ -176,12 +178,12 @@ pub enum BrokenVariant {
     VotesTimeOutEarly,
     /// A Raft leader without a majority keeps sending heartbeats.
     MinorityKeepsItsLeader,
-    /// If a stall moves along with the leaderships, the move is not undone, and the next node steps aside too.
+    /// If a stall follows the moved leaderships to another node, the move is not undone, and that node steps aside too.
     MovesNeverUndone,
     /// The node that serves the most consumers steps aside when their traffic saturates its network link.
     ConsumerLoadIgnored,
-    /// A node with a slow disk stays aside even if a node with a worse fault needs its slot. Only a minority of the
-    /// nodes may step aside.
+    /// A node that has stepped aside for a slow disk stays aside, and so prevents a node with a worse fault from
+    /// stepping aside. Only a minority of the nodes may step aside at a time.
     SlowDiskKeepsItsPlace,
     /// A node that steps aside because of one faulty link leaves all ISRs.
     LeavesEveryIsr,

@@ -43,7 +43,8 @@ pub(super) fn options(access: &Access) -> Result<Options, SetupError> {
     if options.has_any(WEB_IDENTITY) && !options.has_any(KEYS) {
         choose_token_service(&mut options, endpoint.as_deref())?;
     }
-    // TLS already protects the body, and the body's SHA-256 costs more CPU than the rest of an upload.
+    // Over HTTPS, the body is not signed. TLS already protects the body, and computing its SHA-256 costs more CPU than
+    // the rest of an upload.
     let is_encrypted = endpoint.is_none_or(|url| url.starts_with("https"));
     options.or("aws_unsigned_payload", Some(is_encrypted.to_string()));
     // Not every S3-compatible store supports bulk deletes.

@@ -1,5 +1,5 @@
-//! Rejects server-side encryption variables that `object_store` would ignore, because objects would then be uploaded
-//! without the encryption key.
+//! Rejects server-side encryption variables that `object_store` would ignore. If they were ignored, objects would be
+//! uploaded without the configured encryption key.
 
 use chronik_io::store::Cloud;
 

@@ -18,7 +18,7 @@ use crate::errors::PROCESS;
 
 const RUN_MAX: Duration = Duration::from_secs(30);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
-/// How long before their expiry the credentials are renewed, capped at half of their remaining lifetime.
+/// Credentials are renewed this long before they expire, but not before half of their remaining lifetime has passed.
 const RENEWAL_MS: i64 = 300_000;
 /// The minimum time between two runs of the command.
 const PAUSE_MS: i64 = 1_000;
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Process {
     }
 }
 
-/// Kills the child process on drop, so that it ends with the request that waits for it.
+/// Kills the child process on drop, so that the process does not outlive the request that waits for its output.
 struct Running(Child);
 
 impl Drop for Running {
@@ -159,7 +159,7 @@ impl CredentialProvider for Process {
                         "prints credentials that have expired".to_owned(),
                     )
                 }
-                // The current credentials stay in use until they expire.
+                // If the command fails, the current credentials stay in use until they expire.
                 Err(error) => state.error = error,
             }
             let left = state

@@ -8,14 +8,15 @@ const STANDARD_SCOPES: [&str; 4] = ["openid", "profile", "email", "offline_acces
 /// A provider that needs special handling.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
-    /// Keycloak lists scopes that a client may not be allowed to use. An offline token would need a role, and would
-    /// survive a logout at Keycloak.
+    /// Keycloak advertises scopes that a client may not be allowed to use. The `offline_access` scope is not requested
+    /// by default, because an offline token requires a role and stays valid after a logout at Keycloak.
     Keycloak,
     /// Entra ID accepts only one `prompt` value, and its UserInfo response has no groups.
     Entra,
     /// Google has its own parameters for requesting a refresh token, and issues only opaque access tokens.
     Google,
-    /// Cognito denies the `profile` scope to a new client, and sends every attribute for `openid` alone.
+    /// Cognito does not allow a newly registered client to use the `profile` scope. It sends every user attribute if
+    /// only the `openid` scope is requested.
     Cognito,
     /// Okta's access tokens have a different `sub` than its ID tokens.
     Okta,
@@ -50,8 +51,9 @@ impl Provider {
         found.map_or(Dialect::Standard, |(_, _, dialect)| dialect)
     }
 
-    /// Returns the scopes to request: the default scopes that yield a name, groups and a refresh token, plus the
-    /// `chosen` scopes. If `chosen` contains a standard scope, no default except `openid` is added.
+    /// Returns the scopes to request: the `chosen` scopes, plus the default scopes that provide the user's name, the
+    /// user's groups and a refresh token. If `chosen` contains a standard scope, `openid` is the only default scope
+    /// that is added.
     pub fn scope(&self, chosen: Option<&str>) -> String {
         let chosen = chosen.unwrap_or_default().split([' ', ',']);
         let usual = match self.dialect() {

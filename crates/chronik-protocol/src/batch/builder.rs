@@ -44,8 +44,7 @@ pub struct BatchBuilder {
     max_timestamp: i64,
 }
 
-/// Returns a batch without records or timestamps that occupies one offset, like the empty batches that compaction
-/// leaves.
+/// Returns a batch that occupies one offset but has no records or timestamps. Compaction leaves such empty batches.
 pub fn empty_batch(offset: i64) -> Bytes {
     let built = BatchBuilder::new(Codec::None).base_offset(offset).write(0);
     built.expect("a header alone is not too large")
@@ -137,8 +136,8 @@ impl BatchBuilder {
         RECORDS_AT + self.records.len()
     }
 
-    /// Returns how many bytes a record adds to [`Self::size`] if it follows `count` records, has the same timestamp as
-    /// those records, and has no headers.
+    /// Returns how many bytes a record adds to [`Self::size`] when the batch already has `count` records. Assumes that
+    /// the record has no headers, and has the same timestamp as the earlier records.
     pub fn record_size(count: usize, key: Option<&[u8]>, value: Option<&[u8]>) -> usize {
         let length = record_len(0, saturate(count), key, value, &[]);
         varint::len_i32(saturate(length)) + length

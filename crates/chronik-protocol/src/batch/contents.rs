@@ -1,6 +1,7 @@
 //! Exposes the keys, values and selected headers of a batch's records to the caller while the batch is validated.
 //!
-//! Upholds invariant I14: only a record that spans two decompressed chunks is copied, within the memory limit.
+//! Upholds invariant I14: a record is copied only if it spans two decompressed chunks, and the copy counts against the
+//! memory limit.
 
 use std::ops::Range;
 
@@ -69,7 +70,7 @@ pub fn inspect_contents(
     })
 }
 
-/// A range of [`RecordStream::kept`], or null.
+/// The byte range of a field within [`RecordStream::kept`], or `None` if the field is null.
 type Field = Option<Range<usize>>;
 
 /// Reads the fields of one record, starting at its key.

@@ -227,7 +227,8 @@ pub fn set_max_timestamp(batch: &mut [u8], kind: TimestampType, timestamp: i64) 
 }
 
 /// Iterates over the headers of consecutive batches in a buffer, such as a part of a log. The iterator does not check
-/// CRCs. It ends without an error at a truncated batch, and ends immediately after it returns an error.
+/// CRCs. A truncated batch ends the iteration without an error. Any other error is returned once, and then the
+/// iteration ends.
 #[derive(Clone, Debug)]
 pub struct BatchIter<'a> {
     buffer: &'a [u8],

@@ -1,7 +1,7 @@
 //! Rebuilds a produced batch with the codec that its topic requires and with sequential offsets.
 //!
-//! The timestamps and the producer fields are unchanged. As in Kafka, the max timestamp is recomputed from the records,
-//! and a timestamp type or delete horizon that the producer set is cleared.
+//! The records' timestamps and the producer fields are unchanged. As in Kafka, the max timestamp is recomputed from the
+//! records. If the producer set a timestamp type or a delete horizon, that attribute is cleared.
 
 use bytes::{Bytes, BytesMut};
 

@@ -26,8 +26,8 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// The payload. In a compacted topic, null is a tombstone.
     pub value: Option<Bytes>,
-    /// The headers in the producer's order; keys may repeat. A header can take only two bytes in the batch but about 70
-    /// bytes in memory, so read untrusted records one at a time.
+    /// The headers in the producer's order; keys may repeat. A header can take as little as two bytes in the batch, but
+    /// takes about 70 bytes in memory. Callers should therefore read untrusted records one at a time.
     pub headers: Vec<RecordHeader>,
 }
 
@@ -78,7 +78,8 @@ fn parse_record(
     if count < 0 {
         return Err(RecordProblem::Length(count));
     }
-    // A header takes at least two bytes, so a false count fails at the end of the record.
+    // Each header takes at least two bytes, so if `count` is too high, the loop fails when it reaches the end of the
+    // record.
     for _ in 0..count {
         let key = c.nullable()?.ok_or(RecordProblem::Length(-1))?;
         let value = c.nullable()?;
@@ -245,8 +246,8 @@ pub(super) fn codec_error(codec: Codec, failure: Failure) -> BatchError {
     }
 }
 
-/// A record's timestamp, according to the batch's timestamp type. The sum wraps as in Kafka, because
-/// every writer computes the delta by a wrapping subtraction.
+/// Returns a record's timestamp, according to the batch's timestamp type. As in Kafka, adding `delta` to the base
+/// timestamp wraps on overflow, because every writer computes the delta with a wrapping subtraction.
 #[inline]
 pub(super) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     match header.timestamp_type() {

@@ -52,8 +52,8 @@ pub fn for_each_record(
 }
 
 /// Rewrites a batch that [`for_each_record`] has accepted, with only the records for which `keep` returns true.
-/// `delete_horizon` (ms) sets the time at which the batch's tombstones and markers may be removed; without that
-/// argument, the batch keeps any existing horizon. Returns `None` if no record is retained.
+/// `delete_horizon` (ms) sets the time at which the batch's tombstones and markers may be removed. If it is `None`, the
+/// batch keeps any existing horizon. Returns `None` if no record is retained.
 pub fn retain(
     batch: &[u8],
     delete_horizon: Option<i64>,

@@ -25,7 +25,8 @@ pub fn rewrite_demand(
     decompressed_bytes: usize,
     size_max: usize,
 ) -> CodecDemand {
-    // Incompressible records grow a little, and so do their deltas when the base timestamp moves.
+    // The output can be larger than the input: incompressible records grow a little when compressed, and their
+    // timestamp deltas can grow when the base timestamp changes.
     let output = decompressed_bytes.saturating_mul(2).min(size_max) + (256 << 10);
     let input = read_demand(batch).memory(decompressed_bytes);
     CodecDemand {
@@ -45,9 +46,10 @@ pub(super) struct Target {
     pub(super) size_max: usize,
 }
 
-/// A function that decides whether to copy the record at an index, and reads as much of the record as it needs. To copy
-/// the record, the function returns the record's head and writes any later fields that it has consumed into the buffer.
-/// Otherwise it skips the record and returns `None`.
+/// A function that decides whether to copy the record at a given index. It may read as much of the record as it needs.
+/// - To copy the record, the function returns the [`RecordHead`]. If it has read any fields after the head, it must
+///   write them into the buffer argument.
+/// - To drop the record, the function skips the rest of the record and returns `None`.
 pub(super) trait Select:
     Fn(&mut RecordStream<'_>, i32, &mut BytesMut) -> Result<Option<RecordHead>, RecordProblem>
 {
@@ -118,8 +120,8 @@ pub(super) fn rewrite(
     seal(out).map(Some)
 }
 
-/// Passes the selected records to `write` in pieces, together with the memory that the reader currently uses. Returns
-/// the number of selected records and their max timestamp.
+/// Passes the selected records to `write` in pieces. The second argument of `write` is the memory that the reader
+/// currently uses. Returns the number of selected records and their max timestamp.
 fn copy(
     batch: &[u8],
     target: &Target,

@@ -47,7 +47,7 @@ pub(super) struct RecordStream<'a> {
     at: usize,
     /// The total size of all earlier chunks in bytes.
     before: usize,
-    /// The end of the current record, counted like [`Self::position`].
+    /// The position where the current record ends, in decompressed bytes like [`Self::position`].
     record_end: usize,
     /// The current record's key if the caller requested it, or the bytes that [`Self::keep`] has copied.
     pub(super) key: Vec<u8>,
@@ -143,8 +143,8 @@ impl<'a> RecordStream<'a> {
         self.record_end <= self.before + self.chunk.len()
     }
 
-    /// Consumes a field whose `length` has been checked. Returns the range of [`Self::kept`] that holds the field's
-    /// first `bytes_max` bytes.
+    /// Consumes a field of `length` bytes; the caller must have checked that length. Returns the range within
+    /// [`Self::kept`] that holds the field's first `bytes_max` bytes.
     #[inline]
     pub(super) fn keep(
         &mut self,
@@ -207,8 +207,8 @@ impl<'a> RecordStream<'a> {
         if count < 0 {
             return Err(RecordProblem::Length(count));
         }
-        // A false count fails at the end of the record, because the length of each header key is checked against the
-        // remaining bytes.
+        // If `count` is too high, the loop fails when it reaches the end of the record, because the length of each
+        // header key is checked against the remaining bytes.
         for _ in 0..count {
             let key = self.length()?.ok_or(RecordProblem::Length(-1))?;
             self.skip(key)?;

@@ -1,4 +1,5 @@
-//! Tests with valid batches, batches with one defect each, and random batches. They check I14 for untrusted producers.
+//! Tests with valid batches, batches with one defect each, and random batches. They check invariant I14: input from an
+//! untrusted producer cannot cause a crash or exceed the memory limit.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,8 +1,8 @@
 //! The checks that every produced batch must pass before it is stored.
 //!
-//! Upholds invariant I14: nothing is allocated for an uncompressed batch, and a compressed one is read as a stream. Out
-//! of scope: checks that depend on the topic (keys, limits on timestamps and sizes, codecs), and rejecting control
-//! batches, because replicas accept them.
+//! Upholds invariant I14: nothing is allocated for an uncompressed batch, and a compressed batch is read as a stream.
+//! Out of scope: checks that depend on the topic (keys, limits on timestamps and sizes, codecs). Control batches are
+//! not rejected here either, because replicas must accept them.
 
 use super::header::{ATTRIBUTES_AT, LENGTH_AT, OVERHEAD};
 use super::stream::RecordStream;
@@ -35,8 +35,9 @@ pub struct RecordSummary {
     pub decompressed_bytes: usize,
 }
 
-/// Validates a produced batch without parsing its records. Checks that `buffer` holds exactly one batch, and checks its
-/// magic (2), CRC, codec, count and sequence. As in Kafka, an incomplete batch may follow, which the caller drops.
+/// Validates a produced batch without parsing its records. Checks that `buffer` holds exactly one complete batch, and
+/// checks the batch's magic (2), CRC, codec, count and sequence. As in Kafka, an incomplete batch may follow the
+/// complete batch; the caller drops those extra bytes.
 pub fn validate(buffer: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(buffer)?;
     let size = header.size();

@@ -1,7 +1,7 @@
 //! The estimated resource needs of decompression and compression, and the limits that the caller sets for them.
 //!
-//! Upholds invariant I14. A demand is estimated from headers that a client wrote, so nothing relies on it: the
-//! codecs enforce the limits themselves.
+//! Upholds invariant I14. A [`CodecDemand`] is estimated from headers that a client wrote, so the estimate is not
+//! trusted. The codecs enforce the limits themselves.
 
 /// The resource limits for one operation on a batch. An operation that exceeds them fails with
 /// [`crate::BatchError::OverBudget`].
@@ -26,7 +26,7 @@ impl CodecLimits {
 pub struct CodecDemand {
     /// Bytes of memory that the operation needs regardless of the size of the records.
     pub fixed_memory: usize,
-    /// Bytes of memory that become resident only as the records fill them.
+    /// The size in bytes of the codec's window. This memory becomes resident only as decompressed records fill it.
     pub window_memory: usize,
     /// A lower bound on the operation's CPU time, expressed as the number of bytes that could be decompressed in that
     /// time.

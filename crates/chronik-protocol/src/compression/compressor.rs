@@ -13,8 +13,8 @@ use super::{Codec, Compression, Failure, XERIAL_MAGIC};
 
 /// Input is buffered up to this size, which is also the block size of xerial's snappy framing.
 const BLOCK_BYTES: usize = 32 << 10;
-/// From this level on, zstd's default window and tables exceed `ZSTD_WINDOW_LOG` and `ZSTD_TABLE_LOG`, so they are
-/// capped. At level 22 the defaults take 768 MiB for a large input.
+/// At this level and above, zstd's window and tables are capped at `ZSTD_WINDOW_LOG` and `ZSTD_TABLE_LOG`, because
+/// their default sizes are larger. At level 22, the default sizes take 768 MiB for a large input.
 const ZSTD_CAPPED_LEVEL: i32 = 9;
 const ZSTD_WINDOW_LOG: u32 = 21;
 const ZSTD_TABLE_LOG: u32 = 20;
@@ -114,7 +114,7 @@ impl Compressor {
         Ok(())
     }
 
-    /// Bytes of output so far. The codec may hold back about a block.
+    /// The number of output bytes so far. The codec may have buffered about one more block, which is not counted.
     pub(crate) fn output_bytes(&self) -> usize {
         match &self.encoder {
             Encoder::None(output) | Encoder::Snappy(_, output) => output.len(),

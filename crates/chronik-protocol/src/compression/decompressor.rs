@@ -17,10 +17,10 @@ const CHUNK_BYTES: usize = 32 << 10;
 const GZIP_STATE_BYTES: usize = 256 << 10;
 /// The memory for a zstd context, its input block and the two blocks that it needs in addition to its window.
 const ZSTD_STATE_BYTES: usize = 576 << 10;
-/// The largest window that zstd accepts by default, here as in Kafka.
+/// The largest window that zstd accepts by default. Both this crate and Kafka use the default.
 const ZSTD_WINDOW_MAX: usize = 128 << 20;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Three bytes of a snappy block yield at most 64, so a higher declared ratio is malformed.
+/// Three bytes of a snappy block decompress to at most 64 bytes, so a block that declares a higher ratio is malformed.
 const SNAPPY_RATIO_MAX: usize = 22;
 
 /// Decompresses one batch's records in chunks.

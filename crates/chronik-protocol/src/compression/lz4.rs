@@ -5,8 +5,9 @@
 //! blocks: length u32 (top bit: not compressed), data, [checksum u32]
 //! end mark u32 = 0, [content checksum u32]
 //! ```
-//! `lz4_flex` has a frame decoder, but it accepts truncated frames, which fail in consumers, and it
-//! zeroes the declared block size for every frame: 4 MiB for each batch of a Go client.
+//! The frame decoder of `lz4_flex` is not used, for two reasons. It accepts truncated frames, which consumers then fail
+//! to read. It also zeroes a buffer of the declared block size for every frame, which is 4 MiB for each batch from a Go
+//! client.
 
 use std::hash::Hasher;
 

@@ -16,7 +16,7 @@ pub enum DecodeError {
         /// Bytes left.
         left: usize,
     },
-    /// A length below -1, or one that only fits an unsigned integer.
+    /// A length is below -1, or above the maximum: 32767 for a string, and 2^31 - 1 for bytes or an array.
     InvalidLength {
         /// The kind of value that was being read.
         what: &'static str,

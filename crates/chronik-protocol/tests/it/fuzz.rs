@@ -15,7 +15,7 @@ const LIMITS: Limits = Limits {
     memory_max: 64 << 10,
 };
 
-/// Bytes that often look like small lengths and counts.
+/// Generates random bytes, biased towards values that decode as small lengths and counts.
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![3 => 0u8..4, 1 => Just(0xff), 2 => any::<u8>()];
     prop::collection::vec(byte, 0..200)

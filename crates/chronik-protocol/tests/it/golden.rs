@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::debug_form;
 use crate::vectors::{codec, load, parts, unhex};
 
-/// The encoded size in bytes of a vector's unknown tagged fields. The tag count before them is a one-byte varint with
-/// or without these fields.
+/// The encoded size in bytes of a test vector's unknown tagged fields. The preceding tag count is not included, because
+/// it takes one byte whether or not these fields are present.
 fn unknown_bytes(vector: &Value) -> usize {
     let varint = |value: usize| (usize::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize;
     let unknown = vector["unknown"].as_array().map_or(&[][..], Vec::as_slice);

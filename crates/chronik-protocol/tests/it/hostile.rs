@@ -1,5 +1,5 @@
-//! Tests with malformed requests. The decoder must reject every request that Kafka rejects, and a table records its
-//! behaviour where Kafka is lenient. No request may cause a large allocation.
+//! Tests with malformed requests. The decoder must reject every request that Kafka rejects. For the malformed requests
+//! that Kafka accepts, a table records the decoder's behaviour. No request may cause a large allocation.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -71,8 +71,8 @@ fn requests_that_kafka_rejects_are_rejected_and_the_rest_match_the_table() {
     .assert_eq(&table);
 }
 
-/// A rejected vector must not cause a large allocation either, so decoding with a tight memory limit must give the same
-/// result as with the default limit.
+/// Even a test vector that the decoder rejects must not cause a large allocation. Decoding with a tight memory limit
+/// must therefore give the same result as decoding with the default limit.
 #[test]
 fn a_false_count_is_detected_before_memory_is_charged() {
     for vector in load("hostile") {

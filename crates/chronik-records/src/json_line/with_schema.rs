@@ -23,7 +23,7 @@ pub struct Encoders<'a> {
 
 impl Encoders<'_> {
     /// Whether the header holds the old schema id of a key or value that is re-encoded. Such a header must be dropped,
-    /// because a consumer would prefer it to the new schema id.
+    /// because a consumer would use the id in the header instead of the new schema id.
     pub(super) fn replaces(&self, header: &RecordHeader) -> bool {
         (self.key.is_some() && header.key == "__key_schema_id")
             || (self.value.is_some() && header.key == "__value_schema_id")
@@ -55,8 +55,8 @@ impl Part<'_> {
         let encoded = match (self.decoded, self.error, self.json.zip(text)) {
             (Some(decoded), ..) => encode(decoded.get()),
             (None, Some(error), _) => Err(format!("it was not decoded: {error}")),
-            // A record consumed from a JSON topic has its document inside a JSON string, so the string's content is
-            // tried as well.
+            // If a record's key or value is a JSON document, the printed line has that document inside a JSON string.
+            // So if the string itself cannot be encoded, its content is tried next.
             (None, None, Some((json, Text(text)))) => encode(json.get()).or_else(|error| {
                 let has_document = text != json.get() && text.trim_start().starts_with(['{', '[']);
                 if has_document {
@@ -77,7 +77,8 @@ impl Part<'_> {
     }
 }
 
-/// Deserializes `null` as `Some`, so that it differs from a missing member. A schema can encode `null`.
+/// Deserializes `null` as `Some`, to distinguish it from a missing member. The difference matters because a schema can
+/// encode `null` as a value.
 pub(super) fn present<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<&'de RawValue>, D::Error> {
