@@ -98,7 +98,7 @@ impl Cluster {
         self.addresses.ids().try_for_each(|id| self.spawn(id))
     }
 
-    /// Starts a node and waits until it is ready, for which it needs a quorum.
+    /// Starts a node and waits until it is ready. A node becomes ready only if the cluster has a quorum.
     pub fn start(&mut self, id: usize) -> Result<(), Error> {
         self.spawn(id)?;
         self.node_mut(id)?.wait_ready()
@@ -135,7 +135,7 @@ impl Cluster {
         self.addresses.kafka.join(",")
     }
 
-    /// Runs `chronik cluster status --wait-healthy` of this binary; returns its JSON output.
+    /// Runs `chronik cluster status --wait-healthy` with the given binary, and returns its JSON output.
     pub fn wait_healthy(&self, binary: &Path, timeout: Duration) -> Result<String, Error> {
         let output = Command::new(binary)
             .args(["cluster", "status", "--json", "--wait-healthy"])

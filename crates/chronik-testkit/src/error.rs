@@ -12,7 +12,7 @@ impl Error {
         Self(message.into())
     }
 
-    /// For `map_err`: prefixes a cause with what was being done.
+    /// Returns a closure for `map_err` that prefixes the cause with `what`, a description of the failed operation.
     pub fn context<E: fmt::Display>(what: impl fmt::Display) -> impl FnOnce(E) -> Self {
         move |cause| Self(format!("{what}: {cause}"))
     }
@@ -24,7 +24,7 @@ impl fmt::Display for Error {
     }
 }
 
-/// Prints the message unescaped, so that `unwrap` in a test shows a quoted log line by line.
+/// Prints the message unescaped, so that a log excerpt in the message keeps its line breaks when `unwrap` panics.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)

@@ -57,7 +57,8 @@ impl Connection {
             request += &format!("Host: {}\r\n", self.address);
         }
         request += &format!("Content-Length: {}\r\n\r\n{body}", body.len());
-        // A server may respond and close before it has read the whole request.
+        // Read the response even if the write fails, because a server may respond and close the connection before it
+        // has read the whole request.
         let sent = self.stream.get_mut().write_all(request.as_bytes());
         read_response(&mut self.stream).map_err(|error| sent.err().unwrap_or(error))
     }
@@ -81,7 +82,7 @@ fn read_response(stream: &mut impl BufRead) -> io::Result<Response> {
     Ok(Response { text })
 }
 
-/// Calls [`Connection::send`] on a new connection. No status code is treated as an error.
+/// Calls [`Connection::send`] on a new connection. Returns the response regardless of its status code.
 pub fn send(address: &str, line: &str, headers: &str, body: &str) -> io::Result<Response> {
     Connection::open(address)?.send(line, &format!("{headers}Connection: close\r\n"), body)
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use crate::{Error, Node, process};
 
-/// The kernel chooses the port, and the node logs it.
+/// A listen address for which the kernel chooses the port. The node logs the chosen port.
 const ANY_PORT: &str = "127.0.0.1:0";
 
-/// Long enough for a start or a shutdown on a busy machine.
+/// The default timeout, which is long enough for a start or a shutdown on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts a node any number of times. The launcher may be changed between starts, for example to use another binary.
@@ -108,7 +108,8 @@ impl Launcher {
         self
     }
 
-    /// Kills the node when the spawning thread ends, even if SIGKILL ends it: see [`process::supervised`].
+    /// Makes the kernel kill the node when the thread that spawned it ends, even if that thread is killed by SIGKILL.
+    /// See [`process::supervised`].
     pub fn supervised(&mut self) -> &mut Self {
         self.is_supervised = true;
         self

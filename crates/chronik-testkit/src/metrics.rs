@@ -112,7 +112,7 @@ impl Metrics {
     pub fn sum(&self, selector: &str) -> Result<u64, Error> {
         match &self.select(selector)[..] {
             [] => Err(Error::new(format!("/metrics has no {selector}"))),
-            // Counts stay far below 2^53.
+            // The conversion from `f64` is exact, because counts stay far below 2^53.
             samples => Ok(samples.iter().map(|sample| sample.value).sum::<f64>() as u64),
         }
     }

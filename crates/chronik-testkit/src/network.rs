@@ -17,7 +17,7 @@ use std::process::{Command, Stdio};
 
 use crate::Error;
 
-/// A MAC address that no interface has.
+/// A MAC address that belongs to no interface, so packets that are sent to it are dropped.
 const BLACK_HOLE: &str = "02:00:00:00:00:00";
 
 /// The namespaces of the nodes, whose ids begin at 1.
@@ -33,8 +33,9 @@ impl Network {
         enter(&new_namespace(|_| Ok(()))?)
     }
 
-    /// Creates a network of three nodes, with the bridge in the calling thread's namespace. That namespace must be
-    /// private, from [`Self::isolate_thread`] or `unshare --net`, and the network must be used and dropped in it.
+    /// Creates a network of three nodes, with the bridge in the calling thread's namespace. That namespace must be a
+    /// private one, created by [`Self::isolate_thread`] or `unshare --net`. The network must be used and dropped in the
+    /// same namespace.
     pub fn new(subnet: u8) -> Result<Self, Error> {
         Self::with_nodes(subnet, 3)
     }
@@ -79,7 +80,7 @@ impl Network {
         format!("10.77.{}.{id}", self.subnet)
     }
 
-    /// Runs `action` in a node's namespace. Processes that it starts stay there.
+    /// Runs `action` in a node's namespace. Processes that `action` starts stay in that namespace.
     pub fn within<T>(
         &self,
         id: usize,
@@ -201,7 +202,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Delete the links, because leftover links have only IPv6 addresses, which makes resolvers reject 127.0.0.1.
+        // Delete the links. Leftover links would have only IPv6 addresses, and resolvers would then reject 127.0.0.1.
         for id in self.ids() {
             let _ = ip(&format!("link delete {}", self.link(id)));
         }
@@ -213,8 +214,8 @@ fn bridge(subnet: u8) -> String {
     format!("chronik{subnet}")
 }
 
-/// Creates a namespace, which exists while the file is open or a process is in it. `connect` gets
-/// the id of a process in the namespace.
+/// Creates a network namespace and returns its file. The namespace exists while that file is open or a process runs in
+/// the namespace. `connect` is called with the id of a process in the namespace.
 fn new_namespace(connect: impl FnOnce(u32) -> Result<(), Error>) -> Result<File, Error> {
     let mut process = Command::new("unshare")
         .args(["--net", "cat"])

@@ -1,4 +1,4 @@
-//! One node as a child process: its log, its addresses and signals. It is killed when dropped.
+//! One node as a child process: its log, its addresses and signals. The process is killed when its [`Node`] is dropped.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -32,7 +32,7 @@ pub struct Node {
     pub log: Log,
     /// How long each wait may take.
     pub timeout: Duration,
-    /// The lines that no wait has consumed yet.
+    /// The log lines that [`Self::wait_for_line`] and the other waiting methods have not consumed yet.
     unread: mpsc::Receiver<String>,
 }
 

@@ -7,7 +7,8 @@ use rustix::net::{self, AddressFamily, SocketType};
 
 use crate::Error;
 
-/// The number of attempts is high, because many fail while a busy test suite has thousands of connections in TIME_WAIT.
+/// The maximum number of attempts to reserve consecutive ports. It is high because many attempts fail while a busy test
+/// suite has thousands of connections in TIME_WAIT.
 const ATTEMPTS: usize = 10_000;
 
 /// A port that is bound but not listening. While this value exists the kernel assigns the port to
@@ -46,7 +47,7 @@ impl Reserved {
         let flags = net::SocketFlags::empty();
         let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
         net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
-        // Set after the bind: a listener can then share the port, but another reservation cannot.
+        // Set `SO_REUSEADDR` only after the bind, so that a listener can share the port but another reservation cannot.
         net::sockopt::set_socket_reuseaddr(&socket, true)?;
         Ok(Self {
             address: net::getsockname(&socket)?.try_into()?,

@@ -9,8 +9,8 @@ use crate::Error;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A command whose process the kernel kills when the thread that spawned it ends, provided that
-/// `setpriv` is installed. Its standard input is closed.
+/// Creates a command whose standard input is closed. If `setpriv` is installed, the kernel kills the command's process
+/// when the spawning thread ends.
 pub fn supervised(program: impl AsRef<OsStr>) -> Command {
     static HAS_SETPRIV: OnceLock<bool> = OnceLock::new();
     let setpriv = |program: &OsStr| {

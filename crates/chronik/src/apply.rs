@@ -16,8 +16,8 @@ use tokio::sync::Notify;
 
 use crate::registry::BuiltIn;
 
-/// How long readiness waits for the files to be applied. The wait is limited because the files may need other nodes,
-/// which are started only once this node is ready.
+/// The longest time that the node delays its readiness while the files are being applied. The delay is limited because
+/// applying the files may need other nodes, which are started only once this node is ready.
 const READINESS_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Applies the files to a running node, and notifies `ready` once the node may report that it is ready.

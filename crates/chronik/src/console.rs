@@ -23,7 +23,8 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         "read-write" => Mode::ReadWrite,
         _ => Mode::Auto,
     };
-    // Any non-loopback listener counts as open, because a console user is anonymous only if no listener authenticates.
+    // There is no need to check whether the listener authenticates. This flag affects only anonymous console users, and
+    // they exist only if no listener authenticates.
     let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
     let options = Options {
         mode,

@@ -37,7 +37,7 @@ pub(crate) fn init(level: &str, format: &str) -> Result<Levels, String> {
     let filter = EnvFilter::new(with_logger_aliases(&directives));
     let lines = tracing_subscriber::fmt::layer()
         .with_timer(UtcMillis)
-        // Reporting a failed write to standard error would itself panic, and stop the node.
+        // Ignore failed writes to standard error, because reporting such a failure would panic and stop the node.
         .log_internal_errors(false)
         .with_writer(io::stderr);
     let lines = if format == "json" {

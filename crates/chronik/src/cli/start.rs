@@ -13,8 +13,8 @@ use tokio::signal::unix::SignalKind;
 
 use crate::{logging, os};
 
-/// The longest time that the service manager is kept waiting while the node waits for its cluster. The wait also delays
-/// the machine's boot.
+/// The longest time that a node waits for its cluster before it tells the service manager that it has started. The time
+/// is limited because the wait also delays the machine's boot.
 const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn run(start: Start) -> Outcome {
@@ -157,8 +157,9 @@ async fn serve(
     outcome.and(stop(node, &levels, terminate, interrupt).await)
 }
 
-/// Returns after a signal, but only if the start is waiting for the object store to complete salvaged logs. Any other
-/// start runs to its end, and the node then stops cleanly.
+/// Aborts the startup after SIGTERM or SIGINT, but only if the startup is waiting to restore the missing records of
+/// salvaged logs from the object store. In any other case this function never returns: the startup finishes, and the
+/// node then stops cleanly.
 async fn abandoned_start(salvaged_logs: std::path::PathBuf) -> Outcome {
     let mut terminate = signals(SignalKind::terminate())?;
     let mut interrupt = signals(SignalKind::interrupt())?;
@@ -207,12 +208,14 @@ async fn stop(
     }
 }
 
-/// Returns advice with one command that fixes the ownership of all files, because each start would fail on only one
-/// file. Returns `None` unless a node has run on the directory, so that a mistyped path does not get a new owner.
+/// Returns advice with one command that fixes the ownership of all files at once. A failed start reports only one file,
+/// so fixing them one by one would take many starts. Returns `None` unless a node has already run on the directory, so
+/// that a mistyped path does not get a new owner.
 fn ownership_advice(config: &NodeConfig) -> Option<String> {
     let dir = config.data_dir.canonicalize().ok()?;
-    // Check for `journal`, because a Kafka directory also has `meta.properties`. If the directory is unreadable, only
-    // root can check it, so the command includes the check.
+    // `meta.properties` alone does not identify a Chronik directory, because Kafka has that file too, so check for
+    // `journal` as well. If this process cannot read the directory, only root can check for these files, so the advised
+    // command does the check itself.
     let guard = match dir.join("journal").symlink_metadata() {
         Ok(_) if dir.join("meta.properties").exists() => String::new(),
         Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {

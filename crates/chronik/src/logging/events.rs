@@ -1,4 +1,5 @@
-//! Passes the log lines that have an event name to the node, which keeps some for `chronik cluster events`.
+//! Passes each log line that has an event name to the node. The node keeps some of these events for `chronik cluster
+//! events`.
 
 use std::fmt;
 use std::sync::Arc;

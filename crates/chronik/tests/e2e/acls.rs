@@ -29,7 +29,7 @@ const PREFIX: &str = "app-";
 const TOPIC: &str = "app-topic";
 const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 
-/// An operation on the cluster, or on the resources of a type that have [`PREFIX`].
+/// An operation on the cluster, or on all resources of one type whose names start with [`PREFIX`].
 type Right = (ResourceType, AclOperation);
 
 /// Turns the authorizer on. `allow.everyone.if.no.acl.found` lets the administrator create the first ACLs.
@@ -206,7 +206,8 @@ async fn a_revoked_right_ends_a_parked_fetch_its_session_and_a_producer_on_an_op
         ..Default::default()
     };
     client.send(&incremental(1), 12).await;
-    // An ACL change that keeps the right leaves the fetch parked. It also gives the fetch time to reach the node.
+    // This ACL change does not revoke the client's right to read, so the fetch must stay parked. The change also gives
+    // the fetch time to reach the node.
     let creations = vec![acl(CLIENT, "other", READ, Permission::Allow)];
     admin.succeed(&m::CreateAclsRequest { creations }, 3).await;
     admin.grant(&[], &[]).await;
@@ -324,7 +325,8 @@ async fn the_controller_logs_a_forwarded_client_and_a_restarted_node_waits_for_t
     };
     every_api::until(async || peers.iter().all(is_logged)).await;
 
-    // Node 3 has the client's right on disk, and cannot learn of its revocation.
+    // Node 3 is stopped before the client's ACL is revoked, so its disk still has that ACL. It restarts while the other
+    // nodes are down, so it cannot learn of the revocation.
     cluster.take(3).unwrap().terminate().unwrap();
     admin.grant(&[], &[]).await;
     for id in [1, 2] {

@@ -60,7 +60,7 @@ fn start_with_interval(data: &Path, store: &Path, window_ms: i64, interval_ms: i
 /// The files below a directory whose paths contain `part`, sorted.
 pub(crate) fn files(dir: &Path, part: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    // A sweep may remove the directory meanwhile.
+    // Ignore a missing directory, because the backup's sweep (garbage collection) may remove it at any time.
     for entry in std::fs::read_dir(dir).into_iter().flatten() {
         let path = entry.unwrap().path();
         if path.is_dir() {
@@ -244,7 +244,8 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
     let objects = files(&site.store, "/topics/");
     assert_eq!(objects.len(), 2);
     assert_eq!(site.source.terminate(), Some(0));
-    // Use an unlimited window, because a sweep would list each partition once per window.
+    // Use an unlimited restore window. With a limited one, the backup's sweep would list each partition once per
+    // window, which would add to the requests that this test counts.
     site.source = start_with_window(&site.dir.path().join("source"), &site.store, -1);
     site.backed_up();
     let requests = || {

@@ -12,8 +12,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::node::Node;
 
-/// The memory budget of these tests' nodes, in bytes. It is small, so that memory that is not charged to it is
-/// noticeable.
+/// The memory budget of these tests' nodes, in bytes. The budget is small, so that any memory use outside the budget is
+/// easy to detect.
 const BUDGET: usize = 64 << 20;
 /// The memory that a node uses in addition to its budget and its executable, in MiB.
 const OVERHEAD_MIB: usize = 16;

@@ -131,7 +131,8 @@ async fn read(connection: &Connection) -> Records {
     }
 }
 
-/// Checks I11. Records with an unknown outcome may be present too, at offsets that were never acknowledged.
+/// Checks invariant I11: compaction keeps the last value of every key, at its original offset. Records whose produce
+/// outcome is unknown may be present too, at offsets that were never acknowledged.
 fn assert_is_compaction(found: &Records, written: &Written) {
     let mut last: BTreeMap<&str, i64> = BTreeMap::new();
     for (offset, (key, _)) in &written.records {

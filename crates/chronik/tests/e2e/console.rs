@@ -94,7 +94,8 @@ fn without_a_login_the_console_is_guarded_and_writable_only_on_loopback() {
     let mut launcher = Launcher::new(BINARY, dir.path().join("data"));
     launcher.setting("chronik.console.hosts", "kafka.example");
     launcher.setting("offsets.topic.num.partitions", "1");
-    // The console must not depend on the advertised address, at which nothing listens.
+    // Advertise an address at which nothing listens, to check that the console does not depend on the advertised
+    // address.
     launcher.args(["--advertise", "127.0.0.1:1"]);
     let node = launcher.start().unwrap();
     let local = Browser::new(&node, &[]);
@@ -254,7 +255,8 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         "PUT /users?name=alice",
         json!({ "password": "alice-secret" }),
     );
-    // Each node leads one partition. A node has the new ACLs once it has handled an administrative request.
+    // Each node leads one partition, so every node must have the new ACLs. Send each node an administrative request,
+    // because a node has applied the ACLs once it has handled such a request.
     for (id, other) in cluster.running() {
         let browser = Browser::with_password(other, "alice", "alice-secret");
         assert_eq!(
@@ -306,7 +308,8 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         alice.error("POST /topics/mine/trim", trim),
         "403 TOPIC_AUTHORIZATION_FAILED"
     );
-    // Polling for open transactions causes no denial for a topic that the user may only describe.
+    // If the user may only describe a topic, polling for open transactions must not record an authorization denial for
+    // that topic.
     let mut describe = acl("DESCRIBE", "*");
     describe["resource"] = json!("theirs");
     admin.ok("POST /acls", json!({ "items": [describe] }));
@@ -345,7 +348,8 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
     admin.ok("DELETE /session", Value::Null);
     assert_eq!(list(&admin), "401 LOGIN_REQUIRED");
 
-    // The other nodes refuse the anonymous users of a node without a login.
+    // Node 3 restarts without authentication. The other nodes must refuse the requests that it makes for its anonymous
+    // users.
     drop(cluster.take(3).unwrap());
     cluster
         .launcher_mut(3)

@@ -67,7 +67,7 @@ fn the_newest_records_of_several_topics_are_printed_and_old_ones_trimmed() {
         assert_eq!(code, Some(1), "{command}");
         assert!(text.contains("did you mean orders?"), "{text}");
     }
-    // Partition 1 ends at 2, so partition 0 must not be trimmed either.
+    // Offset 3 is beyond the end of partition 1, which ends at 2. The command must fail without trimming partition 0.
     let (code, text) = node.command(&["topic", "trim", "orders", "-o", "3"]);
     assert_eq!(code, Some(1), "{text}");
     run("topic trim orders --all --dry-run");

@@ -13,8 +13,9 @@ use crate::node::{Node, data_dir};
 use crate::wire::{batch, connect, frame, header, produce_request, recent};
 
 const SCHEMA: &str = include_str!("../../../chronik-protocol/schema/messages.txt");
-/// The length of the long array. It is large enough that the fixed part of the decoder's allowance cannot hide a wrong
-/// ratio.
+/// The length of the long array in each request. The decoder's memory limit is a fixed amount plus an amount per
+/// request byte. The array is long enough that the fixed amount cannot compensate for a per-byte amount that is too
+/// low.
 const ELEMENTS: usize = 1_000;
 
 /// A line of the schema, with the lines that are indented below it.
@@ -131,7 +132,7 @@ impl<'a> Writer<'a> {
             "uuid" => self.bytes.extend([0; 16]),
             "string" => self.length(0, 2),
             "bytes" => self.length(0, 4),
-            // The records are as long as a batch header.
+            // The smallest `records` value is one batch header, which has 61 bytes.
             "records" => {
                 self.length(61, 4);
                 self.bytes.extend([0; 61]);

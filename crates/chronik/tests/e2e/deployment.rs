@@ -132,7 +132,7 @@ async fn every_node_advertises_an_address_that_was_corrected_at_run_time() {
     );
     let client = advertises(&own).await;
     client.topic("t", IfMissing::Fail).await.unwrap();
-    // Node 1 refuses the request, and the command then uses the advertised address.
+    // Node 1 refuses to change a setting of node 2, so the command sends the request to node 2's advertised address.
     first.run("config unset --broker 2 advertised.listeners", "");
     advertises(&wrong).await;
 }

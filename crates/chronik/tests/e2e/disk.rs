@@ -120,7 +120,7 @@ async fn a_deletion_times_out_while_the_disk_hangs_and_succeeds_once_it_is_durab
     assert_eq!(written, Some((0, 0)));
     let request = delete_request(&[("t", 0)], 0);
     let frozen = disk.freeze();
-    // A retry must not report success either, because the deletion is not durable yet.
+    // Neither the first request nor its retry may report success, because the deletion is not durable yet.
     for _ in 0..2 {
         let response = connection.call(&request, 2).await.unwrap();
         let timed_out = (ErrorCode::RequestTimedOut.code(), -1);

@@ -25,7 +25,7 @@ async fn call_every_version<R: Request + 'static>(
         .iter()
         .find(|(api, ..)| *api == key)
         .unwrap_or_else(|| panic!("{} is not advertised", R::KEY.name()));
-    // Produce is advertised from 0 for the sake of old clients; 3 is the first that is served.
+    // Produce is advertised from version 0 for the sake of old clients, but the node serves only version 3 and later.
     let first = if R::KEY == ApiKey::Produce { 3 } else { min };
     for version in first..=max {
         connection

@@ -268,8 +268,9 @@ fn two_topics_never_share_a_directory_where_the_filesystem_ignores_case() {
     let Some(disk) = Filesystem::exfat(test).filter(|_| kcat::is_installed(test)) else {
         return;
     };
-    // Both topics are created before the data directory is copied to this filesystem. That simulates a node whose
-    // controller runs on a different filesystem.
+    // Both topics are created on an ordinary filesystem, and the data directory is then copied to the case-insensitive
+    // one. This simulates a cluster whose controller runs on a case-sensitive filesystem, and therefore accepts both
+    // names.
     let dir = data_dir();
     let node = with_records(dir.path(), 100);
     node.run("topic create T --partitions 1", "");

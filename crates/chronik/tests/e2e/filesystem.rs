@@ -16,8 +16,8 @@ pub(crate) const MIB: u64 = 1 << 20;
 pub(crate) const SMALL_FILES: &str =
     "\"chronik.journal.file.bytes\" = 2097152\n\"chronik.journal.files.max\" = 4\n";
 
-/// Returns mount options with which the kernel commits on its own only every ten minutes, so that only synced data is
-/// on the disk. XFS has no such option, and waits 30 seconds.
+/// Returns mount options that make the kernel commit unsynced data only every ten minutes, so that during a test only
+/// synced data reaches the disk. XFS has no such option, and commits every 30 seconds.
 fn slow_commit_options() -> &'static str {
     if Kind::under_test() == Kind::Xfs {
         "loop"
@@ -35,7 +35,8 @@ pub(crate) fn is_root(test: &str, action: &str) -> bool {
     is_root
 }
 
-/// Whether this user can mount, which root in an ordinary container cannot; if not, the test is skipped.
+/// Whether this user can mount filesystems. If not, the test is skipped. In an ordinary container, even root cannot
+/// mount.
 pub(crate) fn can_mount(test: &str) -> bool {
     static CAN_MOUNT: LazyLock<bool> = LazyLock::new(|| {
         let dir = data_dir();
@@ -54,7 +55,8 @@ pub(crate) fn can_mount(test: &str) -> bool {
     *CAN_MOUNT
 }
 
-/// Reports a test that cannot run on this machine, for `cargo xtask verify` to count. In CI that is a failure.
+/// Reports that a test cannot run on this machine, so that `cargo xtask verify` can count the skipped tests. In CI, the
+/// test fails instead.
 pub(crate) fn skip(test: &str, why: &str) {
     assert!(std::env::var_os("CI").is_none(), "{test}: {why}");
     let thread = std::thread::current();
@@ -62,13 +64,13 @@ pub(crate) fn skip(test: &str, why: &str) {
         .name()
         .filter(|name| name.contains("::"))
         .unwrap_or(test);
-    // The test harness captures `eprintln!`, but not a direct write.
+    // Write to standard error directly, because the test harness would capture `eprintln!`.
     std::io::stderr()
         .write_all(format!("\nskipped test {name}: {why}\n").as_bytes())
         .unwrap();
 }
 
-/// Whether a program is installed; if not, the test is skipped by name.
+/// Whether a program is installed. If not, the test is reported as skipped.
 pub(crate) fn has_program(test: &str, program: &str) -> bool {
     let is_installed = Command::new(program).arg("-V").output().is_ok();
     if !is_installed {
@@ -87,7 +89,8 @@ enum Kind {
 }
 
 impl Kind {
-    /// `cargo xtask verify --full` also runs the tests with `TEST_FILESYSTEM=xfs`.
+    /// Returns the filesystem that `TEST_FILESYSTEM` selects, ext4 by default. `cargo xtask verify --full` also runs
+    /// the tests with `TEST_FILESYSTEM=xfs`.
     fn under_test() -> Self {
         if std::env::var_os("TEST_FILESYSTEM").is_some_and(|kind| kind == "xfs") {
             Self::Xfs

@@ -460,7 +460,7 @@ async fn ten_thousand_members_that_come_and_go_leave_nothing_behind() {
     let node = start(&dir);
     let connection = connect(&node).await;
     create_topic(&connection, "t", &[]).await;
-    // Each concurrent member needs its own connection, because a waiting JoinGroup blocks it.
+    // Each concurrent member needs its own connection, because a waiting JoinGroup blocks its connection.
     let mut clients = Vec::new();
     for _ in 0..100 {
         clients.push(Connection::connect(&node.kafka).await.unwrap());

@@ -1,7 +1,7 @@
-//! The interface promise: everything that an earlier release offered is still accepted.
+//! Tests backward compatibility: every interface that an earlier release offered is still accepted.
 //!
-//! `tests/data/list_interfaces.py` writes the list of a release, on nodes that it prepares as
-//! these tests do.
+//! `tests/data/list_interfaces.py` writes the list of a release's interfaces. The script prepares its nodes in the same
+//! way as these tests.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -120,7 +120,7 @@ fn every_setting_is_accepted_in_a_file_and_as_a_variable() {
     }
 }
 
-/// The paths of all keys in these JSON documents; an array adds nothing to a path.
+/// Returns the paths of all keys in these JSON documents. Array indexes are not part of a path.
 fn json_keys(text: &str) -> BTreeSet<String> {
     fn walk(value: &Value, prefix: &str, keys: &mut BTreeSet<String>) {
         match value {
@@ -148,7 +148,8 @@ fn check_json(name: &str, dir: &Path, variables: &[(&str, &str)]) {
         "topics: {applied: {partitions: 1}}",
     )
     .unwrap();
-    // Commands depend on earlier ones, so each runs once, with the keys of all releases.
+    // Commands depend on earlier commands, so each runs only once. Its output is checked for the keys of all releases
+    // together.
     let mut rows: Vec<Row> = Vec::new();
     for (line, keys) in section(name) {
         match rows.iter_mut().find(|(known, _)| *known == line) {
@@ -207,7 +208,8 @@ fn check_console_methods(node: &Node) {
     }
 }
 
-/// Opens the transaction `x` on topic `t`, in the protocol whose writes the leader verifies.
+/// Opens the transaction `x` on topic `t`. Uses transaction protocol V1, in which the partition leader verifies each
+/// transactional write.
 async fn open_transaction(node: &Node) -> TransactionalProducer {
     let client = Client::connect(from_ref(&node.kafka)).await.unwrap();
     let options = TransactionOptions {
@@ -366,7 +368,7 @@ fn every_json_key_and_metric_of_tables_is_served() {
     check_metrics("table metrics", &node);
 }
 
-/// These metrics are checked in the docs, because the nodes of the other tests have no series for them.
+/// These metrics are only looked up in `docs/metrics.md`, because the nodes of the other tests have no series for them.
 #[test]
 fn every_other_metric_is_still_documented_with_its_labels() {
     let page = chronik_testkit::repository_file("docs/metrics.md");
@@ -382,7 +384,7 @@ fn every_other_metric_is_still_documented_with_its_labels() {
     }
 }
 
-/// Checking the page is enough, because `cargo xtask tidy` checks that it matches the code.
+/// Checking `docs/log-events.md` is enough, because `cargo xtask tidy` checks that the page matches the code.
 #[test]
 fn every_log_event_keeps_its_name_and_fields() {
     let page = chronik_testkit::repository_file("docs/log-events.md");

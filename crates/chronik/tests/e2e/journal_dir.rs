@@ -38,7 +38,8 @@ async fn the_journal_moves_with_its_setting_and_keeps_what_only_it_holds() {
         if offset == 0 {
             create_topic(&connection, "t", &[]).await;
         }
-        // Recovery cuts the segment at the last checkpoint, so the earlier records came from the journal.
+        // Recovery truncates the segment at the last checkpoint. So if this record gets the expected offset, the
+        // earlier records were recovered from the journal.
         let written = produce(&connection, "t", batch(Codec::None, b"value")).await;
         assert_eq!(written, Some((0, offset)));
         node.kill();

@@ -29,7 +29,7 @@ fn values(node: &Node, topic: &str) -> String {
     .replace('\n', " ")
 }
 
-/// Returns the command in a message that begins with `start`.
+/// Returns the command in `text` that is enclosed in backticks and begins with `start`.
 fn advised<'a>(text: &'a str, start: &str) -> &'a str {
     text.split('`')
         .find(|part| part.starts_with(start))

@@ -70,7 +70,7 @@ impl<P: Borrow<Process>> Node<P> {
         self.deref().wait_for_line(text).unwrap()
     }
 
-    /// Like [`Self::wait_for_line`], but also finds a line that was logged before the last line that was waited for.
+    /// Like [`Self::wait_for_line`], but also searches the lines that earlier waits have already consumed.
     #[track_caller]
     pub(crate) fn find_line(&self, text: &str) -> String {
         let logged = self

@@ -249,7 +249,8 @@ async fn mutations_may_overdraw_their_quota_once_and_old_versions_are_never_refu
         let response = connect(&node, "slow").await.call(&request, version).await;
         let response = response.unwrap();
         let codes: Vec<_> = response.topics.iter().map(|t| t.error_code).collect();
-        // Rounds the throttle time to partitions; at this rate each costs 1,000 s.
+        // Convert the throttle time to a number of partitions, rounded. At this quota, each partition adds 1,000 s of
+        // throttle time.
         (codes, (response.throttle_time_ms + 500_000) / 1_000_000)
     };
     let exceeded = ErrorCode::ThrottlingQuotaExceeded.code();
@@ -319,7 +320,8 @@ async fn connections_beyond_an_address_limit_are_closed_and_beyond_a_shared_one_
 #[tokio::test]
 async fn a_connection_beyond_its_address_rate_is_closed_and_beyond_the_nodes_rate_delayed() {
     let dir = data_dir();
-    // With a single sample there is no burst: at a rate of 1, a connection costs a second.
+    // A quota window of a single sample allows no burst, so at a rate of 1 per second, each connection is delayed by a
+    // second.
     let node = start(&dir, &[("quota.window.num", "1")]);
     let admin = connect(&node, "admin").await;
     let address = ("ip", Some("127.0.0.1"));

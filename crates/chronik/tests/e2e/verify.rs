@@ -75,7 +75,8 @@ async fn verify_finds_the_acknowledged_tail_that_a_broker_lost() {
         &["--bootstrap", &node.kafka, "--groups", "0"],
     );
     wait_for_offset(&client, 10).await;
-    // The copied directory is what a power cut would leave behind if the node synced nothing from here on.
+    // Copy the data directory. Restarting from this copy later simulates a power cut on a node that synced nothing
+    // after this point.
     node.kill();
     let copied = Command::new("cp")
         .arg("-a")

@@ -1,7 +1,7 @@
 //! Calls every API without rights, with each single right, and with all rights except one that is denied.
 //!
-//! `CHRONIK_TEST_KAFKA=127.0.0.1:PORT` checks the table against a fresh Apache Kafka instead. Start it
-//! with the settings of `with_authorizer`.
+//! With `CHRONIK_TEST_KAFKA=127.0.0.1:PORT`, the table of required rights in `rows.rs` is checked against a fresh
+//! Apache Kafka broker instead of Chronik. Start that broker with the settings of `with_authorizer`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -114,7 +114,8 @@ async fn every_api_needs_exactly_the_rights_that_it_needs_in_kafka() {
             .await;
         admin.grant(&grants.allowed, grants.denied.as_slice()).await;
         if node.is_none() {
-            // Wait for a marker topic, because Kafka's broker applies a change only after its controller has responded.
+            // A Kafka broker applies an ACL change only after the controller has responded. So create a marker topic
+            // and wait until the broker knows it, which shows that the broker has applied the ACL change too.
             let marker = format!("marker-{}", fixture.round);
             admin.create_topic(&marker).await;
             let describe = rows::describe_topic(&marker);

@@ -84,7 +84,8 @@ impl Table {
     }
 }
 
-/// A check that any of the rights passes. A denial has the error code for the last right's resource type.
+/// Builds a check that passes if the client has any of these rights. A denial uses the error code for the last right's
+/// resource type.
 fn any(rights: &[Right]) -> Check {
     let (kind, _) = rights.last().unwrap();
     (rights.to_vec(), Outcome::Denied(kind.denial_code()))
@@ -466,7 +467,7 @@ fn configs(t: &mut Table) {
         );
         let may_alter = [any(&[(kind, AlterConfigs)])];
         t.add(1, &may_alter, alter_config(code, name, config, true));
-        // AlterConfigs does not change loggers.
+        // Skip resource type 8 (broker loggers), which AlterConfigs cannot change.
         if code != 8 {
             let requested = with!(alter_configs_request::AlterConfigsResource {
                 resource_type: code,
@@ -565,7 +566,8 @@ fn cluster_apis(t: &mut Table) {
     t.add(0, alter, with!(RemoveRaftVoterRequest { voter_id: 99 }));
     t.add(0, describe, m::DescribeOperationsRequest::default());
     t.add(0, describe, m::FlushBackupRequest::default());
-    // DescribeTables only hides tables, and this node has none. `tables.rs` tests its rights.
+    // DescribeTables returns no authorization error; it only omits tables, and this node has none. `tables.rs` tests
+    // the rights for this API.
     t.add(0, &[], m::DescribeTablesRequest::default());
     t.add(
         0,
@@ -673,7 +675,7 @@ fn security(t: &mut Table) {
             deletions: vec![Default::default()]
         }),
     );
-    // Without a login, these are refused before any ACL is read.
+    // The client has not logged in, so the delegation token requests are refused before any ACL is read.
     t.add(2, &[], m::CreateDelegationTokenRequest::default());
     t.add(2, &[], m::RenewDelegationTokenRequest::default());
     t.add(2, &[], m::ExpireDelegationTokenRequest::default());

@@ -20,7 +20,8 @@ impl Site {
         site
     }
 
-    /// Corrupts the objects in these folders, each with `suffix` appended. Leaves the source node paused.
+    /// Corrupts the objects in these folders, after appending `suffix` to each folder name. Leaves the source node
+    /// paused.
     fn damage(&self, folders: &[&str], suffix: &str) {
         self.source.pause().unwrap();
         for path in folders

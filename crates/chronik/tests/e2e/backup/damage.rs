@@ -260,7 +260,8 @@ async fn a_lost_marker_neither_shows_aborted_records_nor_hides_committed_ones() 
     let mut own = producer(&client, "own", TransactionVersion::V2).await;
     let mut other = producer(&client, "other", TransactionVersion::V2).await;
     let mut lost = Vec::new();
-    // The second producer's open transaction makes a chunk end between the first producer's record and its marker.
+    // The transaction of `other` is still open when `own` finishes its transaction. A chunk therefore ends between the
+    // record of `own` and its transaction marker.
     for (value, commits) in [("aborted", false), ("committed", true), ("aborted", false)] {
         topic.write(&mut own, value).await;
         topic.write(&mut other, "lost").await;

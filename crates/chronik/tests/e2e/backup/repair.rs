@@ -48,7 +48,7 @@ impl Stopped {
         start_backed_up(&self.data, &self.store)
     }
 
-    /// Runs a step while the store's path is a file, so that every request to it fails.
+    /// Runs `step` while the store's directory is replaced by a file, so that every request to the store fails.
     fn without_store<T>(&self, step: impl FnOnce() -> T) -> T {
         let aside = self.store.with_extension("aside");
         std::fs::rename(&self.store, &aside).unwrap();
@@ -251,7 +251,7 @@ fn a_repair_of_a_compacted_log_brings_back_no_deleted_key() {
     crate::mistakes::spoil(&data.join("t-0"), "needle");
 
     let node = start_backed_up(&data, &store);
-    // The dry run finds the damage sooner than the scrub would.
+    // Run a dry-run salvage, because it finds the damage sooner than the background scrub would.
     node.command(&["topic", "salvage", "t", "--dry-run"]);
     node.find_line("segment_repaired");
     let records = read(&node);

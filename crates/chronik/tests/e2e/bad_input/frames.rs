@@ -15,9 +15,11 @@ fn metadata(body: &[u8]) -> Vec<u8> {
     frame(&[&header(3, 1), body].concat())
 }
 
-/// The malformed frames, each with a name. Kafka 4.3.1 closes the connection without a response for all but two of
-/// them: it responds to the Metadata request of 100 MiB, which is too large for this test's budget, and it reads an
-/// array with a negative count as null (`docs/compatibility.md`).
+/// The malformed frames, each with a name. Kafka 4.3.1 closes the connection without a response for all of them, with
+/// two exceptions (`docs/compatibility.md`):
+///
+/// - Kafka responds to the Metadata request of 100 MiB, which is too large for this test's memory budget.
+/// - Kafka reads an array with a negative count as null.
 fn hostile() -> Vec<(&'static str, Vec<u8>)> {
     let named = |name: &[u8]| [&1_i32.to_be_bytes()[..], name].concat();
     // Two empty strings, then a tagged-field section that claims 26 million fields.
@@ -148,8 +150,8 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_zero() {
     assert_eq!(received[10..14], 1_i32.to_be_bytes());
 }
 
-/// A parked fetch does not read from its socket. Without this limit, the connection and the memory charged for it would
-/// outlive a client that has gone away.
+/// The node does not read from a socket while its fetch is parked, so it cannot notice that the client has gone. If the
+/// idle timeout did not end the fetch, the connection and its memory would outlive the client.
 #[tokio::test]
 async fn a_fetch_that_would_wait_for_weeks_returns_at_the_idle_timeout() {
     let dir = data_dir();

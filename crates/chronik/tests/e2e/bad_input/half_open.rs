@@ -9,8 +9,8 @@ use crate::wire::{READ_MAX, assert_serves, connect};
 
 /// More connections than fit into the default memory budget alone.
 const CONNECTIONS: usize = 7_000;
-/// The number of connections opened at once, which fits into the listen backlog. Each overflow of the backlog would
-/// cost a second, and the node closes the first connection after 30 s.
+/// The number of connections opened at once. They must fit into the listen backlog: each overflow would delay the test
+/// by a second, and all connections must be open before the node closes the first one after 30 s.
 const BURST: usize = 500;
 
 #[tokio::test]
@@ -47,8 +47,8 @@ async fn seven_thousand_half_open_connections_use_little_memory_time_out_and_blo
     assert!(line.contains(reason), "{line}");
 }
 
-/// Such a burst occurs after a restart, when all clients reconnect at once. The test is Linux-only, because macOS
-/// limits every backlog to 128.
+/// A burst of connections occurs after a restart, when all clients reconnect at once. The test is Linux-only, because
+/// macOS limits every backlog to 128.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_burst_of_connections_fits_into_the_listen_backlog() {

@@ -212,7 +212,8 @@ async fn a_replica_that_becomes_the_only_one_during_its_rebuild_leads_with_its_o
         ("leader.replication.throttled.replicas", "*"),
     ];
     let mut test = Absence::begin(2, &configs).await;
-    // For a second after its election, a leader waits for returning followers and does not throttle them.
+    // Let more than a second pass after the election. During that second, a new leader waits for returning followers
+    // and does not throttle them.
     let election_is_old = tokio::time::sleep(std::time::Duration::from_millis(1100));
     let absent = test.absent;
     let leader = test.present[0];

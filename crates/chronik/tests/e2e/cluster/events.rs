@@ -7,8 +7,8 @@ use super::{Cluster, pause};
 /// The nodes that logged each event.
 type NodesByEvent = BTreeMap<String, BTreeSet<usize>>;
 
-/// Events that any fault can cause on a busy machine, where an operation runs late and is retried. A node that has not
-/// joined the cluster yet also refuses clients.
+/// Events that can accompany any fault on a busy machine, because an operation may run late and be retried. The list
+/// also covers a node that refuses clients because it has not joined the cluster yet.
 const TIMING_EVENTS: [&str; 11] = [
     "broker_stepped_aside",
     "controller_stepping_aside",
@@ -37,8 +37,8 @@ impl Cluster {
         events
     }
 
-    /// Waits until each `expected` event has been logged by its nodes. Then checks that no other node logged it, and
-    /// that no other warning or error was logged, except the events in `allowed`.
+    /// Waits until each `expected` event has been logged by the nodes listed with it. Then checks that no other node
+    /// logged that event, and that no other warning or error was logged, except the events in `allowed`.
     pub(super) async fn assert_events(&self, expected: &[(&str, &[usize])], allowed: &[&str]) {
         let wanted = expected.iter().map(|(event, nodes)| {
             let nodes = nodes.iter().copied().collect::<BTreeSet<_>>();
@@ -112,7 +112,7 @@ impl Cluster {
 #[test]
 fn stopping_all_nodes_at_once_logs_no_raw_openraft_errors() {
     let mut cluster = Cluster::new();
-    // Repeats, because openraft's errors depend on what its tasks are doing at the moment of the stop.
+    // Repeat the shutdown, because openraft's errors depend on what its tasks are doing at that moment.
     for _ in 0..3 {
         cluster.start_all();
         let nodes = [1, 2, 3].map(|id| cluster.take(id));

@@ -12,7 +12,7 @@ use crate::wire;
 async fn a_lone_write_costs_two_messages_for_each_follower() {
     const TOPIC: &str = "lone";
     const WRITES: u32 = 200;
-    /// A leader that has no records to send for this long sends its high watermark alone.
+    /// If a leader has no records to send for this long, it sends its high watermark in a separate message.
     const PAUSE: Duration = Duration::from_millis(50);
     let cluster = Cluster::start();
     let leader = cluster.connect(1).await;
@@ -26,7 +26,7 @@ async fn a_lone_write_costs_two_messages_for_each_follower() {
         let written = wire::produce(&leader, TOPIC, wire::batch(Codec::None, b"lone")).await;
         assert_eq!(written.map(|(code, _)| code), Some(0));
     };
-    // The follower first parks its requests.
+    // Warm up before counting, so that the follower's replication requests are already waiting at the leader.
     for _ in 0..5 {
         write().await;
     }

@@ -51,7 +51,8 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
     assert_eq!(epochs.len(), 3 + 2 * 2);
 }
 
-/// Returns the steps that a node's current process has traced, each with the index of its entry if it has one.
+/// Returns the steps that a node's current process has traced. A step that concerns a metadata log entry comes with
+/// that entry's index.
 fn traced(cluster: &Cluster, id: usize) -> Vec<(Option<u64>, String)> {
     let log = cluster.nodes.logs.iter().rfind(|(of, _)| *of == id);
     let log = log.unwrap().1.lock().unwrap();
@@ -125,7 +126,7 @@ async fn s04_each_step_of_an_entry_is_traced_on_three_nodes_and_a_restart_applie
         .until_metadata_agrees(&[1, 2, 3], &["traced"], is_same)
         .await;
 
-    // After 20 MiB of log a snapshot is made, and a restart loads the topic from it.
+    // The node takes a snapshot after 20 MiB of metadata log, and a restart then loads the topic from that snapshot.
     let client = cluster.client(requested).await;
     for round in 'a'..='v' {
         let value = round.to_string().repeat(32_000);

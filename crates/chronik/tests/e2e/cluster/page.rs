@@ -1,5 +1,5 @@
-//! Runs the commands and checks the configuration file of the documentation pages about clusters, as written. Only the
-//! ports are replaced.
+//! Runs the commands and checks the configuration file exactly as the documentation pages about clusters show them.
+//! Only the ports are replaced.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -59,7 +59,8 @@ fn the_commands_about_scaling_work_as_written() {
     }
 }
 
-/// Sets the default ports explicitly for a page that names none, so that they can be replaced.
+/// A script prefix for pages that rely on the default ports. It names those ports explicitly, so that the test can
+/// replace them.
 const DEFAULT_PORTS: &str = "export CHRONIK_LISTENERS=127.0.0.1:9092 CHRONIK_BOOTSTRAP=127.0.0.1:9092 \
     CHRONIK_HTTP_LISTENER=127.0.0.1:9080\n";
 

@@ -15,7 +15,7 @@ use crate::registry::{Registry, schema};
 const WRITERS: usize = 6;
 const SCHEMAS_EACH: usize = 20;
 
-/// Registers through one node after the other, until one responds with an id.
+/// Registers a schema. Tries the nodes in turn, starting at index `first`, until a node responds with a schema id.
 fn register(nodes: &[Registry], first: usize, name: &str) -> i64 {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut attempts = nodes.iter().cycle().skip(first);
@@ -38,8 +38,8 @@ async fn first_leader(cluster: &Cluster, nodes: &[Registry], replicas: usize) ->
     usize::try_from(partition.leader).unwrap()
 }
 
-/// Registers schemas through all nodes at once, and injects a fault after a third of them. Returns the schema name of
-/// each id.
+/// Registers schemas through all nodes at once, and injects a fault after a third of the registrations. Returns the
+/// schema name of each id.
 fn register_during(nodes: &[Registry], fault: impl FnOnce()) -> BTreeMap<i64, String> {
     let ids = Mutex::new(BTreeMap::from([(1, "First".to_owned())]));
     let (progress, registered) = std::sync::mpsc::sync_channel(0);

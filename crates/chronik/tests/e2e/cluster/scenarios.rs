@@ -90,7 +90,8 @@ async fn s01_clients_write_after_the_last_node_and_later_after_the_second() {
     first_record(&cluster, "again").await;
 }
 
-/// Without a controller id, librdkafka's admin client waits for its next periodic refresh, five minutes later.
+/// If a Metadata response has no controller id, librdkafka's admin client waits for its next periodic refresh, five
+/// minutes later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_metadata_response_of_a_starting_node_names_a_controller() {
     let mut cluster = Cluster::new();

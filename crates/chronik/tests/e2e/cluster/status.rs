@@ -293,13 +293,15 @@ async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
     cluster.assert_events(events, allowed).await;
 }
 
-/// Without a quorum, the node stays in a startup stage that otherwise lasts long only with many partitions.
+/// The test removes the quorum to hold the restarted node in one startup stage. With a quorum, that stage would last
+/// long enough to observe only on a node with many partitions.
 #[test]
 fn a_restarted_node_is_not_ready_although_the_metadata_lists_it_as_active() {
     let mut cluster = Cluster::start();
     let all = cluster.kafka.join(",");
     assert!(status(&all, &["--wait-healthy", "60s"]).status.success());
-    // Adds further metadata entries, because a restarted node may not know that the last ones were committed.
+    // Append further metadata entries, because a restarted node may not know that the last entries of its log were
+    // committed.
     for name in ["a", "b", "c"] {
         cluster.node(1).run(&format!("topic create {name}"), "");
     }

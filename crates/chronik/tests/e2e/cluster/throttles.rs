@@ -19,8 +19,8 @@ fn set(cluster: &Cluster, scope: &str, setting: &str) {
     assert_eq!(code, Some(0), "{output}");
 }
 
-/// Adds node 3 to a partition on nodes 1 and 2 while it is written to, with a throttle on the leader or the follower
-/// side.
+/// Adds node 3 as a replica of a partition that is on nodes 1 and 2, while a client writes to the partition. `side`
+/// selects whether the leader or the follower is throttled.
 async fn add_a_replica(side: &str, throttled_node: usize) {
     let cluster = Cluster::start();
     let leader = cluster.connect(1).await;
@@ -62,7 +62,7 @@ async fn add_a_replica(side: &str, throttled_node: usize) {
         }
     };
     in_time("the end of the reassignment", moved).await;
-    // This is a lower bound, so a slow machine cannot fail it.
+    // The duration is checked only against a lower bound, so the check cannot fail on a slow machine.
     assert!(started.elapsed() > Duration::from_millis(1700));
     assert!(throttled() >= f64::from(BATCHES * BATCH_BYTES));
     assert!(of_leader("chronik_isr_expands_total") > expands);

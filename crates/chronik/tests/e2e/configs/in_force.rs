@@ -1,4 +1,4 @@
-//! A described value is the one that the node uses, and its source is the true one.
+//! DescribeConfigs reports the value that the node really uses, and the correct source of that value.
 
 use chronik_client::Connection;
 

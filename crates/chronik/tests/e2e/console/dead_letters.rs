@@ -1,4 +1,4 @@
-//! A share group that loses its dead letters, as the commands, the status and the console show it.
+//! How the commands, the status and the console report a share group that loses its dead letters.
 
 use chronik_client::{Acquire, Client, ShareConsumer};
 

@@ -58,7 +58,7 @@ fn operations_have_dry_runs_and_a_node_that_dies_is_named_as_the_cause() {
     });
 
     cluster.take(3).unwrap().kill().unwrap();
-    // Metadata lists a node only for a short time after it was fenced, so this comes first.
+    // This check comes first, because the metadata lists a fenced node only for a short time.
     let fenced = json!({ "node": 3, "reason": "the node is fenced" });
     let incomplete = json!({ "items": [], "unavailable": [fenced] });
     wait_for("a group's history to name node 3", || {
@@ -136,7 +136,8 @@ fn the_rights_follow_the_acls_and_cause_no_denials() {
         acl("CREATE", "TOPIC", "PREFIXED", "other."),
         acl("WRITE", "TOPIC", "PREFIXED", "team."),
         acl("READ", "GROUP", "LITERAL", "team.g"),
-        // This right does not include Describe, without which Kafka's API reports no rights on the cluster.
+        // ALTER_CONFIGS does not imply DESCRIBE. Without DESCRIBE, Kafka's API reports no authorized operations on the
+        // cluster.
         acl("ALTER_CONFIGS", "CLUSTER", "LITERAL", "kafka-cluster"),
     ];
     admin.ok("POST /acls", json!({ "items": acls }));

@@ -44,7 +44,7 @@ fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_
 
     let admin = shared();
     admin.ok("PUT /users?name=alice", json!({ "password": "old" }));
-    // A node that knows the new user also knows all nodes.
+    // Logging in as alice shows that nodes 2 and 3 have the metadata with the new user, so they also know all nodes.
     let [_, alice] = [2, 3].map(|id| log_in(id, "alice", "old"));
     assert_eq!(statuses(&admin), [200; 3]);
     let remote = at(&cluster, 2, &admin);
@@ -69,8 +69,8 @@ fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_
     first.resume().unwrap();
     assert_eq!(statuses(&ended), [401; 3]);
 
-    // The session survives the loss of the node that created it. A single remaining holder rejects it, because that
-    // node might have missed a logout.
+    // The session survives the loss of the node that created it. If only one running node still stores the session,
+    // that node rejects the session, because it might have missed a logout.
     cluster.take(1).unwrap().kill().unwrap();
     assert_eq!([2, 3].map(|id| status(&cluster, id, &kept)), [200; 2]);
     cluster.start(1).unwrap();

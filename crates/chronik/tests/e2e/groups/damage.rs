@@ -43,7 +43,8 @@ async fn a_damaged_commit_is_skipped_and_the_previous_one_applies() {
     let mut bytes = std::fs::read(log_of_a(&dir)).unwrap();
     let batches = BatchIter::new(&bytes).map(|batch| batch.unwrap().0);
     let batches: Vec<usize> = batches.collect();
-    // Damages the header of one batch, so that the start of the next is unknown, and the last commit for "t".
+    // Corrupt two places: the header of one batch, which hides where the next batch starts, and the last commit for
+    // topic "t".
     bytes[batches[50] + 16] = 99;
     let last = bytes.len() - 10;
     bytes[last] ^= 1;

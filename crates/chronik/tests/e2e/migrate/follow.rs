@@ -224,7 +224,8 @@ fn a_copy_keeps_to_its_rate() {
     let copied = pair.run("copy orders --once --rate 100kB --json").json(0);
     let bytes = &copied["bytes"];
     let millis = &copied["elapsed_ms"];
-    // The time is below 2 s, because the rate limit does not delay the initial credit or the last response.
+    // Copying 200 kB at 100 kB/s can take less than 2 s, because the rate limit delays neither the initial burst nor
+    // the last response.
     assert!(
         bytes.as_u64() > Some(200_000) && millis.as_u64() > Some(1_400),
         "{copied}"

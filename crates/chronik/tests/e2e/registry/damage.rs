@@ -126,7 +126,8 @@ async fn a_copied_topic_counts_only_committed_transactions_and_gets_its_highest_
     assert_eq!(registry.call("GET /subjects"), (200, json!(["Committed"])));
     assert_read_only(&node, "a transaction is still open");
 
-    // The marker arrives after the commit's response, and the next change loads the topic again.
+    // Retry the registration, because the commit marker is written after the commit's response. Each attempted change
+    // makes the registry load the topic again.
     copier.commit().await.unwrap();
     let deadline = std::time::Instant::now() + wire::READ_MAX;
     while registry.register("new", "New").unwrap().0 != 200 {

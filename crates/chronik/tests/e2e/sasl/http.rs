@@ -70,7 +70,7 @@ fn commit(admin: &mut Client, group: &str) {
     }
 }
 
-/// Adds a member to the group that is assigned a partition of `orders`. The member's join reason also names that
+/// Adds a member to the group, and assigns it a partition of `orders`. The member's join reason also names that
 /// partition.
 fn join_with_orders(admin: &mut Client, group: &str) {
     let mut join = m::JoinGroupRequest {

@@ -104,7 +104,7 @@ fn an_interrupted_import_resets_import_mode_and_a_second_run_completes_it() {
     );
     assert_eq!(target.ok("schema mode"), "READWRITE\n");
 
-    // An import that is killed leaves the registry in IMPORT mode, which this simulates.
+    // Simulate a killed import, which leaves the registry in IMPORT mode.
     target.ok("schema mode --set IMPORT");
     assert!(target.run("schema list", "").error.contains("mode IMPORT"));
     target.ok(&import);

@@ -177,8 +177,8 @@ fn a_terminal_gets_decoded_records_and_a_pipe_gets_the_bytes() {
     assert!(site.ok("consume t --last 1").starts_with('\0'));
 
     let without_registry = Node::start(&site.dir.path().join("other"));
-    // The key looks like schema-framed data but may be a 64-bit integer, so the command prints no note about it. That
-    // must not suppress the note for the next record.
+    // The key looks like schema-framed data but may be a 64-bit integer, so the command prints no note about it. The
+    // command must still print the note for the next record, whose value is schema-framed.
     without_registry.run(
         "produce t -p 0 --json",
         r#"{"key": "\u0000\u0000\u0000\u0000\u0001\u0000\u0000\u0001", "value": "text"}"#,

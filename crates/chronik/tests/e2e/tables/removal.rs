@@ -176,7 +176,8 @@ fn large_logs_stop_waiting_for_the_table_on_a_nearly_full_disk_and_all_logs_on_a
     let usable = status["nodes"][0]["disk_usable_bytes"].as_u64().unwrap();
     volume.fill_but(volume.space().0 - usable + (9 << 20));
     node.wait_for_line("the disk is nearly full");
-    // Only some records may be deleted, because once the log has become small, retention waits for the table again.
+    // Expect only some of the records to be deleted. Once the log has become small, retention waits for the table
+    // again.
     until("the large log loses records", || {
         let read = attempt(&node, "consume large --from-beginning --exit-at-end");
         read.code == Some(0) && read.stdout.lines().count() < 7

@@ -1,4 +1,4 @@
-//! After two of three nodes are lost, an operator runs whatever the commands print.
+//! After two of three nodes are lost, an operator follows the advice that the `chronik` commands print.
 
 use chronik_protocol::Codec;
 
@@ -35,7 +35,8 @@ fn follow_advice(cluster: &Cluster, command: &str, transcript: &mut Vec<String>)
     }
 }
 
-/// Follows the status's next step until the cluster is healthy; returns the commands.
+/// Runs the next step that `cluster status` advises, repeatedly, until the cluster is healthy. Returns the commands
+/// that were run.
 async fn follow_the_status(cluster: &Cluster) -> Vec<String> {
     let mut transcript = Vec::new();
     let healthy = async {
@@ -126,7 +127,7 @@ async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() 
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["stale"], whole)
         .await;
-    // Node 1 leaves the ISR, and its leader then loses its disk.
+    // Node 1 leaves the ISR. Then node 2, the partition's leader, loses its disk.
     cluster.kill(1);
     let alone = |reported: &MetadataView| reported.in_sync(1);
     cluster
@@ -137,7 +138,7 @@ async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() 
     cluster.restart(1);
     cluster.restart(2);
 
-    // Node 2, which gets the request, has the empty log, so it needs node 1's report on its log.
+    // The request goes to node 2, whose log is empty, so the election needs a report from node 1 on node 1's log.
     cluster.node(2).run("cluster elect-leaders --unclean", "");
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["stale"], whole)

@@ -26,7 +26,7 @@ async fn clocks_are_a_minute_apart_while_a_controller_is_killed() {
         let apart = ahead(next) - ahead(one);
         assert!((50_000..70_000).contains(&apart), "{reported:#}");
     }
-    // The clocks are compared with the controller's, so two nodes are reported.
+    // Each node's clock is compared with the controller's clock, so the status reports the two other nodes.
     let notes = reported["notes"].to_string();
     assert_eq!(
         notes.matches("the clock of node").count(),
@@ -79,8 +79,8 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
         partitions.push(*led);
     }
-    // Retention by size deletes the newer record no sooner than retention by time would delete the older one, so this
-    // wait is long enough.
+    // Wait until retention has deleted the record in `by-size`. The record in `by-time` was written earlier, so if
+    // time-based retention were going to delete it, that would have happened by then.
     cluster
         .until_logged(1, "event=\"retention\" topic=by-size")
         .await;

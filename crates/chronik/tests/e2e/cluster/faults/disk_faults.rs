@@ -108,7 +108,8 @@ async fn a_follower_whose_syncs_take_two_seconds_leaves_the_isr_and_returns() {
     let [faulty, _] = cluster.others(leader);
     let slow = Injection::begin(&cluster, faulty, "fdatasync", "delay_enter=2s", &[]);
     until_out_of_isr(&cluster, faulty, "slow_syncs").await;
-    // Five batches are in flight at a time, so with that follower this would take minutes.
+    // Only five batches are in flight at a time, so these 500 batches would take minutes if the slow follower were
+    // still in the ISR.
     kcat::produce(&cluster.address(leader), "t", 100..600, 1);
     drop(slow);
     until_back(&cluster, faulty, 600).await;

@@ -48,7 +48,8 @@ async fn the_end_of_a_journal_is_damaged() {
     cluster.kill(damaged);
     let (file, frames) = journal(&cluster.data_dir(damaged));
     corrupt_at(file, *frames.last().unwrap());
-    // The sync mark never covers a torn write, so it is removed to make the damage look like one.
+    // Remove the sync mark, which records how far the journal was synced, so that the damage looks like a torn write. A
+    // real torn write always lies beyond the mark.
     std::fs::remove_file(cluster.data_dir(damaged).join("journal-synced")).unwrap();
     until_failed_over(&cluster, &load, damaged).await;
     cluster.restart(damaged);
@@ -73,8 +74,8 @@ fn on_small_disk(disk: &Filesystem, more: &str) -> Cluster {
     cluster
 }
 
-/// The other nodes take over the full node's partitions. Their new records are not replicated to it, because its
-/// metadata needs the remaining space. Deletions of records still reach it.
+/// The other nodes take over the full node's partitions. New records are not replicated to the full node, because it
+/// needs the remaining space for metadata. The full node still applies record deletions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_disk_of_one_node_is_full() {
     let Some(disk) = Filesystem::new("a full disk in a cluster") else {
@@ -165,7 +166,8 @@ async fn a_disk_hangs(id: usize) {
     cluster.assert_events(events, allowed).await;
 }
 
-/// Everything but the journal keeps working on that node, so the other nodes would not notice the fault by themselves.
+/// Everything but the journal keeps working on the affected node, so the other nodes would not notice the fault by
+/// themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_journal_of_one_node_hangs() {
     let Some(disk) = Filesystem::new("a hung journal in a cluster") else {
@@ -181,7 +183,7 @@ async fn the_journal_of_one_node_hangs() {
     let load = Load::start(&cluster).await;
     let frozen = disk.freeze();
     until_failed_over(&cluster, &load, 3).await;
-    // Node 3 still runs, and like the other nodes it leaves itself out of its Metadata responses.
+    // Node 3 still runs, but all nodes, including node 3 itself, omit it from their Metadata responses.
     let without = |reported: &MetadataView| !reported.brokers.contains_key(&3);
     cluster
         .until_metadata_agrees(&[1, 2, 3], &[TOPIC], without)
@@ -192,7 +194,8 @@ async fn the_journal_of_one_node_hangs() {
     cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
-/// No write reaches the journal, and without further clients no second thread blocks on the disk.
+/// The node must detect the hang with little evidence: no write reaches the journal, and there are no further clients
+/// that would block a second thread on the disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_disk_hangs_while_the_journal_is_on_another_device() {
     let Some(disk) = Filesystem::new("a hung data disk beside a journal") else {

@@ -10,8 +10,9 @@ use super::{SMALL, short_sessions};
 use crate::node::{Log, Node, Reserved, data_dir};
 
 impl Cluster {
-    /// Starts a second process with a node's id, on another directory. On a separate machine it would have identical
-    /// settings; here it needs its own internal listen address, which is reserved and returned.
+    /// Starts a second process with a node's id, on another directory. On a separate machine the process would have
+    /// identical settings, but here it needs its own internal listen address. Returns the process and the reservation
+    /// of that address.
     pub(super) fn start_duplicate(&self, id: usize, data: &Path) -> (Node, Reserved) {
         let elsewhere = Reserved::new().unwrap();
         let listen = elsewhere.address.to_string();
@@ -62,7 +63,8 @@ async fn a_second_process_exits_after_the_registration_timeout_and_does_not_repl
     cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
-/// The id under which the log of the [`Replacement`] is kept, because its node id has two processes.
+/// The id under which the test stores the log output of the [`Replacement`]. Its real node id cannot be used, because
+/// the original process has that id too.
 const REPLACEMENT: usize = 4;
 
 /// A node that was started on another machine, with an empty directory, because its original machine hung.
@@ -125,7 +127,7 @@ async fn assert_exits_when_resumed(cluster: &mut Cluster, old: usize) {
     cluster.assert_events(events, allowed).await;
 }
 
-/// The replaced process no longer receives metadata, so it finds out from the response to its own heartbeat.
+/// The replaced process receives no metadata, so it learns of its replacement from the response to its own heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_was_replaced_while_paused_exits_when_it_resumes() {
     let mut cluster = Cluster::start_with(&short_sessions());
@@ -134,8 +136,8 @@ async fn a_process_that_was_replaced_while_paused_exits_when_it_resumes() {
     assert_exits_when_resumed(&mut cluster, paused).await;
 }
 
-/// When the replaced process resumes, the only controller that it knows is down too, and the new controller does not
-/// know the process.
+/// Checks that a replaced process exits even if the controller changed while the process was paused. When the process
+/// resumes, the only controller that it knows is down, and the new controller does not know the process.
 async fn assert_exits_after_controller_change(cluster: &mut Cluster, controller: usize) {
     let [paused, other] = cluster.others(controller);
     let _replacement = Replacement::of(cluster, paused).await;

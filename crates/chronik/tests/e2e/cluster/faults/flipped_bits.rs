@@ -1,4 +1,4 @@
-//! A middlebox changes bits between the nodes, under valid TCP checksums.
+//! A middlebox flips bits in the traffic between the nodes, while the TCP checksums remain valid.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

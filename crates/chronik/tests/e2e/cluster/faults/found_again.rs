@@ -1,6 +1,7 @@
-//! A disk that was lost and replaced by an empty one is found again.
+//! A lost disk is replaced by an empty one, and the lost disk is later found again.
 //!
-//! The old directory is treated as empty, whatever it holds, and can join only after its replacement has stopped.
+//! The old directory is treated as empty, regardless of its contents. A node can join with the old directory only after
+//! the node with the replacement directory has stopped.
 
 use std::path::Path;
 
@@ -84,7 +85,8 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     until_failed_over(&cluster, &load, gone).await;
     cluster.restart(gone);
     load.finish(&cluster).await;
-    // The old directory knows no quorum leader until it has asked to join, and it may have asked too early.
+    // The node with the old directory knows no quorum leader until it has asked to join (`no_leader`). It may also ask
+    // too early, while its replacement is still registered (`duplicate_node`).
     let allowed = &["broker_fenced", "no_leader", "duplicate_node"];
     cluster.assert_events(&[], allowed).await;
 }
@@ -133,7 +135,8 @@ async fn a_disk_that_is_found_again_does_not_lead_with_its_stale_log() {
         .await;
     cluster.move_aside(id, "successor");
     cluster.put_back(id, "lost");
-    // A complete replica would lead as soon as its node rejoins, so there is no need to wait.
+    // The check needs no wait: if the controller wrongly considered this replica complete, it would elect the replica
+    // as soon as the node rejoins.
     cluster.restart(id);
     let reported = cluster.metadata_view(id, &[KEPT]).await;
     assert!(is_offline(&reported), "{reported:?}");

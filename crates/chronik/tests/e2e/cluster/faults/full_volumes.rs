@@ -25,7 +25,8 @@ fn start(test: &str) -> Option<(Vec<Filesystem>, Cluster)> {
     Some((disks, cluster))
 }
 
-/// Leaves a node 12 MiB, just below its reserve, and waits until it has noticed.
+/// Fills a node's volume until 12 MiB are free, which is just below the node's disk reserve. Then waits until the node
+/// has noticed.
 async fn fill(cluster: &Cluster, disks: &[Filesystem], id: usize) {
     disks[id - 1].fill_but(12 * MIB);
     // Every DeleteRecords request makes the node check its free disk space.
@@ -55,7 +56,8 @@ async fn transactions_end_on_three_full_volumes_also_after_a_node_is_lost() {
     topic.assert_committed(&["value"]).await;
     producer(&client, "first", TransactionVersion::V2).await;
 
-    // The replica that left the ISR when its disk filled has to replace the killed follower.
+    // One follower has left the ISR because its disk is full. When the other follower is killed, the first one must
+    // rejoin the ISR in its place.
     let is_minimal = |reported: &MetadataView| reported.in_sync(2);
     let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["second"], is_minimal)
@@ -105,7 +107,7 @@ async fn full_followers_commit_accepted_records_and_the_leader_then_refuses_more
     assert_eq!(status["unhealthy_partitions"][0]["state"], "read-only");
 }
 
-/// Only one of the two followers is needed in the ISR; the other has to free its space too.
+/// The ISR needs only one of the two followers, but the tombstones must free space on the other follower too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tombstones_free_the_volumes_of_both_full_followers() {
     let Some((disks, cluster)) = start("tombstones for full followers") else {

@@ -49,7 +49,8 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
         let requested = Client::connect(&[cluster.address(id)]).await;
         assert!(requested.is_err(), "node {id} claims to know what there is");
     }
-    // franz-go gives up after an orderly close, and retries after a reset.
+    // The emptied node must reset the connection, because franz-go retries after a reset but gives up after an orderly
+    // close.
     let mut socket = wire::connect(&cluster.address(2));
     let metadata = wire::frame(&[&wire::header(3, 1)[..], &[0; 4]].concat());
     socket.write_all(&metadata).unwrap();

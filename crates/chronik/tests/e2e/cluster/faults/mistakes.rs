@@ -1,5 +1,5 @@
-//! An operator makes mistakes on three nodes and follows the resulting advice. These cases are a sample of the
-//! simulation's matrix, and librdkafka reads the records.
+//! An operator makes mistakes on three nodes and follows the resulting advice. These cases are a subset of the operator
+//! mistakes that `chronik-sim` simulates. The records are read with librdkafka.
 
 use std::process::Command;
 

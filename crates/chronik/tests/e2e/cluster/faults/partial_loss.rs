@@ -9,8 +9,8 @@ use super::disks::{corrupt_at, journal};
 use super::{SMALL, until_failed_over};
 use crate::filesystem::run;
 
-/// Checks that a directory that lacks acknowledged entries is rejected: its node exits with advice, the other nodes
-/// continue, and following the advice repairs the node.
+/// Checks that a node whose directory lacks acknowledged entries is rejected. The node must exit with advice, the other
+/// nodes must continue, and following the advice must repair the node.
 async fn assert_exits_until_its_directory_is_moved(mut cluster: Cluster, load: Load, id: usize) {
     let controller = cluster.controller(cluster.others(id)[0]).await;
     cluster.launch(id);
@@ -64,7 +64,8 @@ async fn half_of_a_metadata_log_is_cut_off() {
     let bytes = std::fs::read(&log).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     std::fs::write(log, &bytes[..end / 2]).unwrap();
-    // Without its sync mark the node starts, and only the controller knows which entries it had.
+    // Remove the sync mark, which records how far the log was synced, so that the node starts without noticing the
+    // loss. Only the controller then knows which entries the node had.
     std::fs::remove_file(cluster.data_dir(cut).join("metadata/synced")).unwrap();
     assert_exits_until_its_directory_is_moved(cluster, load, cut).await;
 }

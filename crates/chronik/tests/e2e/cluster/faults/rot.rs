@@ -1,5 +1,5 @@
-//! Damages files on the leader of a three-node cluster with default settings. These cases are a sample of the
-//! simulation's matrix, and librdkafka reads the records.
+//! Damages files on the leader of a three-node cluster with default settings. These cases are a subset of the file
+//! damage that `chronik-sim` simulates. The records are read with librdkafka.
 
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -61,8 +61,9 @@ pub(super) fn evict(path: &Path) {
     rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).unwrap();
 }
 
-/// Stops a cluster whose last records were written after a rolling restart, damages the leader's files, and starts the
-/// leader first. The leader must log `words`. If they advise moving its directory aside, the directory is removed.
+/// Writes records before and after a rolling restart, stops the cluster, damages the leader's files, and starts the
+/// leader first. The leader must log the text `words`. If that text advises moving the data directory aside, the test
+/// removes the directory. No record may be lost.
 async fn survives(damage: fn(&Path), words: &str) {
     if !kcat::is_installed("a damaged leader") {
         return;
@@ -163,7 +164,8 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
             cluster.preferred_leader(topic).await;
         }
         let segment = files(&cluster.data_dir(leader).join(format!("{topic}-0")), "log").remove(0);
-        // The damage starts in the range of the second fetch, whose bytes are read ahead.
+        // The damage starts in the range that the second fetch requests, because the node reads that range ahead of the
+        // request.
         for near in (0..8).map(|at| 1_200_000 + at * 110_000) {
             let mut bytes = [0; 500];
             open(&segment).read_exact_at(&mut bytes, near).unwrap();

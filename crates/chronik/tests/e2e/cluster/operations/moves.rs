@@ -128,7 +128,7 @@ async fn a_move_outlives_its_command_and_the_controller_and_can_be_cancelled() {
 async fn mistakes_are_refused_and_change_nothing() {
     let mut fleet = Fleet::start(1);
     fleet.ok("topic create orders --partitions 2");
-    // No disk is larger than this reserve.
+    // The disk reserve is larger than any disk, so node 2 always counts as full.
     let reserve = (1_u64 << 60).to_string();
     let full = fleet.launcher(2);
     full.setting("chronik.disk.reserve.bytes", reserve);

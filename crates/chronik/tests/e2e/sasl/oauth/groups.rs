@@ -34,7 +34,7 @@ fn start(dir: &Path) -> Node {
     with_groups(&mut launcher(dir, &[]), dir).start().unwrap()
 }
 
-/// Returns the admin's connection.
+/// Adds ACLs that allow the staff group and deny the guests group. Returns the admin's connection.
 fn allow_staff_and_deny_guests(node: &Node) -> Client {
     let mut admin = log_in(node, "admin", ADMIN_PASSWORD);
     add_acl(&mut admin, "Group:guests", DENY, ALL, ORDERS);
