@@ -46,8 +46,9 @@ pub(crate) fn unthrottled(records: u64) -> Options {
     }
 }
 
-/// An open-loop load of equal requests, each with `batches` batches of `records` records for successive partitions. A
-/// request's records are all due at the same time, so its latency includes no time for batching.
+/// Returns the options for an open-loop load of equal requests. Each request has `batches` batches for successive
+/// partitions, and each batch has `records` records. All records of a request are due at the same time, so the measured
+/// latency includes no wait for a batch to fill.
 pub(crate) fn fixed_rate(
     bytes_per_second: u64,
     batches: usize,
@@ -55,10 +56,11 @@ pub(crate) fn fixed_rate(
     limit: Limit,
 ) -> Options {
     Options {
-        // Without idempotence a request need not wait for earlier ones.
+        // Idempotence is off, so that a request does not have to wait for earlier requests.
         idempotent: false,
         max_in_flight: 1024,
-        // The size of one extra value covers the framing of the records, and leaves no space for another record.
+        // The batch size includes room for one extra value. The framing of the records uses part of that room, so no
+        // further record fits.
         batch_size: (records + 1) * VALUE_BYTES,
         request_size: batches * records * VALUE_BYTES,
         linger: Duration::ZERO,

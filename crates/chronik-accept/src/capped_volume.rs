@@ -1,7 +1,9 @@
-//! An ext4 volume that is throttled to the throughput and IOPS caps of a baseline gp3 volume. It adds no latency.
+//! An ext4 volume that is throttled to the throughput and IOPS caps of a baseline AWS gp3 volume. The volume adds no
+//! latency.
 //!
-//! The caps apply to a second loop device below the mounted one, so writes are counted after the kernel has merged
-//! them, as in a cloud. Dirty pages are limited to a small amount, so that a short run behaves like a long one.
+//! The volume consists of two stacked loop devices. The upper device is mounted and the lower device is throttled, so
+//! writes are counted after the kernel has merged them, as on a cloud volume. Dirty pages are limited to a small
+//! amount, so that a short run behaves like a long run.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -70,7 +72,7 @@ impl CappedVolume {
         &self.path
     }
 
-    /// Writes everything back, and returns the bytes that the device has written since it was attached.
+    /// Syncs the file system, and returns the number of bytes that the device has written since it was attached.
     pub(crate) fn sync(&self) -> Result<u64, Failure> {
         tools::run(Command::new("sync").arg("--file-system").arg(&self.path))?;
         Ok(512 * self.counter(6)?)

@@ -39,14 +39,14 @@ use self::transactions::Application;
 use crate::Failure;
 use crate::setup::{block_on, existing};
 
-/// What to run, and with which programs.
+/// The options of a chaos run, and the paths of the programs that it uses.
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "cargo xtask chaos",
     about = "Runs three nodes and third-party clients under faults"
 )]
 pub struct Options {
-    /// Begin no further fault after this time, once every kind of fault has been injected
+    /// Stop injecting faults after this many seconds, but not before every kind of fault has been injected once
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
     /// The seed that determines the faults; random by default
@@ -159,8 +159,8 @@ async fn exercise(
         faults.push(injected);
         fault.inject(system).await?;
         system.wait_healthy().await?;
-        // Elects the preferred leaders. Otherwise the first node would soon lead no partition, and the node that was
-        // spared longest would lead all of them.
+        // Elects the preferred leaders, so that the nodes get back the leaderships that they lost in a fault. Without
+        // this election, the node that has gone longest without a fault would soon lead all partitions.
         system.admin.elect_leaders(false, None).await?;
     }
     table.verify(system).await?;

@@ -2,11 +2,12 @@
 
 use crate::Outcome;
 
-/// The factor by which medians differ between runs on one machine.
+/// The allowed regression, as a factor. Medians differ by this factor between runs on the same machine.
 const TOLERANCE: f64 = 1.15;
 
-/// A bound that fails on a regression. `baseline` is the last measured figure. Ratios differ between kinds of machine,
-/// so on a different machine, first measure the previous release.
+/// A bound on a measured figure. The check fails if the figure has regressed from `baseline`, the last measured value.
+/// The measured ratios depend on the kind of machine, so on a different machine, first measure the previous release to
+/// get a baseline.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
     baseline: f64,

@@ -155,7 +155,8 @@ impl Cluster {
         }
     }
 
-    /// Makes a node unresponsive: its link is cut or, on the loopback interface, it is paused.
+    /// Makes a node unresponsive. If the nodes have their own network namespaces, the node's link is cut. If they share
+    /// the loopback interface, the node's process is paused.
     pub(crate) fn silence(&mut self, id: i32) -> Result<(), Failure> {
         Ok(match &self.nodes.addresses.network {
             Some(network) => network.disconnect(index(id)),

@@ -116,8 +116,8 @@ fn shares(groups: &[i32]) -> Vec<Vec<i32>> {
     groups.chunks(share).map(<[i32]>::to_vec).collect()
 }
 
-/// Waits until each group's offsets are all returned correctly by the node that the group is paired with. A node that
-/// is not up or not ready is retried. The timeout counts from `begun`.
+/// Fetches the offsets of each group from the node address that is paired with the group in `groups`, and fails unless
+/// they match what was committed. Retries while a node is not up or not ready. The timeout counts from `begun`.
 pub(crate) async fn wait_for_correct_offsets(
     groups: &[(i32, String)],
     begun: Instant,

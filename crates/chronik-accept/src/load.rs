@@ -19,7 +19,7 @@ use crate::Failure;
 const TOPIC: &str = "load";
 const PARTITIONS: i32 = 4;
 
-/// The processes of the history: two writers, numbered from 1, and a reader.
+/// The clients' process numbers in the history: the two writers are 1 and 2, and the reader is `READER`.
 const WRITERS: u32 = 2;
 const READER: u32 = 11;
 

@@ -70,8 +70,8 @@ impl Machine {
     }
 }
 
-/// Returns the type of the file system that holds `location`. The longest mount point above it decides, and if it has
-/// several mounts, the last one does.
+/// Returns the type of the file system that holds `location`. Uses the longest mount point that is a prefix of
+/// `location`. If several file systems are mounted at that point, uses the last one in `mounts`.
 fn filesystem_of(location: &Path, mounts: &str) -> Option<String> {
     let above = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);

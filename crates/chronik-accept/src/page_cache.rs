@@ -1,9 +1,10 @@
-//! Fills memory with clean page cache, which the kernel can reclaim at no cost, as on a machine that has run for a
-//! while.
+//! Fills the free memory with clean page cache, as on a machine that has run for a while. The kernel can reclaim these
+//! pages at no cost.
 //!
-//! On a virtual machine, the first touch of a free page costs more than the rest of a produce. The filler pages come
-//! from a sparse file, which has no blocks on the disk. Each fill continues where the last one stopped, because pages
-//! that were read before may still be cached, and reading them again would use no more memory.
+//! On a virtual machine, the first access to a free page costs more than all the other work of a produce request. The
+//! cache is filled by reading a sparse file, which has no blocks on the disk. Each fill continues at the file position
+//! where the last fill stopped, because the earlier pages may still be cached, and reading them again would use no more
+//! memory.
 
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 use crate::Failure;
 
-/// Filling stops once this little memory is free, because the kernel keeps some free memory for itself.
+/// Filling stops once the free memory has fallen to this amount. Free memory never reaches zero, because the kernel
+/// keeps a reserve.
 const FREE_KIB_MAX: u64 = 768 << 10;
 /// The number of bytes read between two checks of the free memory.
 const CHUNK_BYTES: usize = 64 << 20;
@@ -39,8 +41,9 @@ impl PageCache {
             .map_err(Failure::io(self.path.display()))
     }
 
-    /// Whether a filled page cache stays full for 30 s. Some virtual machines hand the memory back to their host, and
-    /// their disk stalls meanwhile (`docs/performance.md`). Removes the filler file afterwards.
+    /// Fills the page cache, and returns whether it stays full for 30 s. Some virtual machines return the cached memory
+    /// to their host, and their disk stalls while they do so (`docs/performance.md`). Removes the sparse file
+    /// afterwards.
     pub(crate) fn stays_full(mut self) -> Result<bool, Failure> {
         self.fill()?;
         let stays = (0..30).all(|_| {

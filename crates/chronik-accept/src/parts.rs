@@ -33,7 +33,7 @@ pub struct Run {
     pub name: &'static str,
     /// What the run tests. The text completes the title of the results page.
     pub of: &'static str,
-    /// Paragraphs that precede the table, and explain how it was measured where the rows do not.
+    /// Paragraphs that precede the results table. They explain the details of the method that the rows do not state.
     pub notes: &'static str,
     /// The parts that `--quick` runs unless others are named. Empty if the run has no quick form.
     pub quick: &'static [&'static str],
@@ -188,8 +188,9 @@ const STORAGE: &[Part] = &[
     },
 ];
 
-/// Returns the median of the baseline rounds. Rounds that took more than ten times as long as the best are left out:
-/// they come from a pause of the machine, and any result would pass against them.
+/// Returns the median time of the baseline rounds. Rounds that took more than ten times as long as the fastest round
+/// are left out. Such rounds are caused by a pause of the machine, and would raise the baseline so far that any result
+/// would pass.
 fn baseline(rounds: &[Duration]) -> Duration {
     let best = rounds.iter().min().copied().unwrap_or_default();
     let calm = rounds.iter().copied().filter(|round| *round <= best * 10);

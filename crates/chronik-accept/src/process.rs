@@ -36,8 +36,9 @@ impl Cpu {
         })
     }
 
-    /// Returns the CPU time used since `earlier`, summed over the live threads. That sum misses threads that have
-    /// exited since, so the coarser tick count is used instead if it is larger by more than its rounding error.
+    /// Returns the CPU time used since `earlier`. The result is normally the exact sum over the live threads. That sum
+    /// misses threads that have exited, so the process's coarser tick count is used instead if it exceeds the sum by
+    /// more than the rounding error of 20 ms.
     pub(crate) fn since(&self, earlier: &Self) -> Duration {
         let of_thread = |(thread, nanos): (&u32, &u64)| {
             nanos
@@ -79,7 +80,8 @@ impl Cpu {
     }
 }
 
-/// The ticks of all cores so far, by category (proc_stat(5)). The shares are NaN if Linux does not report the ticks.
+/// The CPU ticks of all cores so far, by category (see proc_stat(5)). If Linux does not report the ticks, the shares
+/// that are computed from them are NaN.
 pub(crate) struct MachineTime([f64; 8]);
 
 impl MachineTime {

@@ -33,8 +33,9 @@ impl Size {
         }
     }
 
-    /// The latency percentile that is compared with the target. The short form lasts only seconds, so one stall of a
-    /// shared disk would delay more than 1 % of its requests, and p99 would say nothing about the server.
+    /// The latency percentile that is compared with the target: p99 in the long form, and p50 in the short form. The
+    /// short form lasts only seconds, so one stall of a shared disk would delay more than 1 % of its requests, and p99
+    /// would say nothing about the server.
     pub(crate) fn percentile(self) -> usize {
         self.pick(99, 50)
     }
@@ -67,7 +68,7 @@ pub struct Setup {
     /// For `aged`: the fraction of the full size, such as 0.1. No page is written
     #[arg(long, value_name = "FRACTION")]
     pub scale: Option<f64>,
-    /// For `aged`: the size of the large log alone, for a small disk. No page is written
+    /// For `aged`: set only the size of the large log, so that the run fits on a small disk. No results page is written
     #[arg(long, value_name = "MB")]
     pub log_megabytes: Option<u32>,
     /// A folder on a real disk, in which parts create and remove their own folders
@@ -169,8 +170,8 @@ impl Setup {
     }
 }
 
-/// Runs a part's clients to completion. Each part has its own runtime, so that none of its tasks are left when the next
-/// part measures.
+/// Runs a part's clients to completion. Each part has its own runtime, so that none of its tasks are still running
+/// during the next part's measurements.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)

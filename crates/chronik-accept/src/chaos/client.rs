@@ -1,11 +1,12 @@
-//! One client library as a child process, driven by lines of text. Values are base64.
+//! Runs one client library as a child process, which receives commands and reports events as lines of text. Record
+//! values are encoded in base64.
 //!
 //! | command, on standard input | meaning |
 //! |---|---|
-//! | `send ID TOPIC PARTITION VALUE` | produce a record with the topic's producer; all topics start with the same one |
+//! | `send ID TOPIC PARTITION VALUE` | produce a record with the topic's producer; all topics share one at first |
 //! | `join MEMBER PROTOCOL GROUP TOPIC...` | start a `classic` or `consumer` member that commits automatically |
-//! | `leave MEMBER` | close that consumer |
-//! | `share MEMBER SECONDS GROUP TOPIC...` | start a share consumer that accepts all; replace it at that interval |
+//! | `leave MEMBER` | close the member's consumer |
+//! | `share MEMBER SECONDS GROUP TOPIC...` | start a share consumer that accepts all records; reopen every `SECONDS` |
 //! | `recreated TOPIC` | do what the library requires of an application after a topic's re-creation |
 //!
 //! | event, on standard output | meaning |
@@ -39,7 +40,8 @@ use crate::Failure;
 const PAUSE_MS_MAX: u64 = 250;
 const BURST_RECORDS_MAX: u32 = 10;
 
-/// Longer than the libraries' default linger times, so that a burst has several batches in flight.
+/// The interval between the records of a burst. It is longer than the libraries' default linger times, so that a burst
+/// has several batches in flight.
 const BURST_INTERVAL: Duration = Duration::from_millis(12);
 
 /// A client library.
@@ -125,8 +127,8 @@ impl Client {
         let input = program.child.stdin.take().expect("it is piped");
         let (commands, queued) = mpsc::channel();
         let rng = SmallRng::seed_from_u64(seed ^ ((library as u64 + 1) << 48));
-        // The thread's result is ignored: a write fails only if the program has exited, which the run detects and
-        // reports whenever it waits.
+        // The thread's result is ignored, because a write fails only if the program has exited. Every wait of the chaos
+        // run checks for exited programs and reports them.
         std::thread::spawn(move || write_commands(library, input, &queued, &writing, rng));
         Ok(Self {
             library,
@@ -137,7 +139,8 @@ impl Client {
 
     /// Queues a command; it is written before any later record.
     pub(super) fn command(&self, line: String) {
-        // The send fails only if the program has exited, which the run detects and reports whenever it waits.
+        // The result is ignored, because the send fails only if the program has exited. Every wait of the chaos run
+        // checks for exited programs and reports them.
         let _ = self.commands.send(line);
     }
 }

@@ -42,10 +42,10 @@ pub(super) enum Kind {
 pub(super) enum Fault {
     /// Sends SIGKILL to one, two or all nodes.
     Kill { nodes: Vec<usize>, down: Duration },
-    /// Restarts a node with SIGTERM. Pausing a follower first keeps the producers' batches unacknowledged, so that they
-    /// are sent again after the restart.
+    /// Stops a node with SIGTERM and starts it again. If `paused` is set, that follower is paused first. The producers'
+    /// batches then stay unacknowledged, and are sent again after the restart.
     Restart { node: usize, paused: Option<usize> },
-    /// Pauses a node with SIGSTOP, either for much less than a broker's session timeout or for longer than it.
+    /// Pauses a node with SIGSTOP. The pause is either much shorter or longer than the broker session timeout.
     Pause { node: usize, lasts: Duration },
     /// The node is killed and returns with an empty data directory.
     Wipe { node: usize },
@@ -215,7 +215,8 @@ async fn reassign(
     system.wait_for(&what, is_complete).await
 }
 
-/// Sends the reassignment. Returns `false` if it must be retried, because the controller may change on a busy machine.
+/// Sends the reassignment request. Returns `false` if the request must be retried, for example after a change of
+/// controller, which can happen on a busy machine.
 async fn submit(
     address: &str,
     request: &AlterPartitionReassignmentsRequest,
@@ -248,8 +249,8 @@ async fn replicas(system: &System, topic: &str, partition: i32) -> Result<Vec<i3
     Ok(replicas.map(|node| node.get()).collect())
 }
 
-/// Deletes and re-creates the topic. Its consumers are closed meanwhile, because no library guarantees that they notice
-/// the new topic's offsets.
+/// Deletes and re-creates the topic. The topic's consumers are closed during both steps, because no library guarantees
+/// that a running consumer notices that the new topic's offsets start again at 0.
 async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     system.drain(&[RECREATED]).await?;
     system.read_back(RECREATED).await?;
@@ -273,9 +274,9 @@ async fn recreate(system: &mut System, down: &[usize]) -> Result<(), Failure> {
     wait_for_producer_state(system, &[RECREATED]).await
 }
 
-/// Waits until every partition has state for every producer. Without that state a partition accepts any first sequence
-/// number, as in Kafka. If the next fault delayed a producer's first batch, a later batch could overtake it, and the
-/// first would never be delivered.
+/// Waits until every partition has producer state for every producer. As in Kafka, a partition without that state
+/// accepts any sequence number in the producer's first batch. If the next fault delayed the first batch, the partition
+/// could accept a later batch before it, and the first batch would never be delivered.
 async fn wait_for_producer_state(system: &mut System, topics: &[&str]) -> Result<(), Failure> {
     for topic in topics {
         let what = format!("every producer to write to every partition of {topic}");
@@ -320,9 +321,11 @@ async fn delete_records(
     system.start_nodes(killed)
 }
 
-/// Expires all producer state. The expiration time is short only while no batch is in flight, because a retry after
-/// expiry would be a duplicate, in Kafka too. The nodes are shut down cleanly, because writing the producer snapshots
-/// applies the expiration.
+/// Expires all producer state by briefly lowering `producer.id.expiration.ms`.
+///
+/// The setting is lowered only while no batch is in flight, because a batch that is retried after the expiry would be
+/// stored twice, as in Kafka. The nodes are then shut down cleanly, because a node removes expired producers when it
+/// writes its producer snapshots.
 async fn expire_producers(system: &mut System) -> Result<(), Failure> {
     system.drain(&TOPICS).await?;
     let name = PRODUCER_EXPIRATION.to_owned();

@@ -1,10 +1,13 @@
-//! What the clients sent and received: a history per topic, and the records that are still outstanding.
+//! Records what the clients sent and received: a history for each topic, and the records that are still outstanding.
 //!
 //! A record is outstanding until it is acknowledged and every group has read it. The checker of `chronik-verify` finds
-//! losses, duplicates and reordering in the histories. A consumer may read a record again only after an assignment, and
-//! even then not below its group's committed offset. A share consumer may read a record again, unless its acceptance
-//! was confirmed before the consumer was opened. Consumers opened earlier are exempt, because the libraries prefetch,
-//! so their fetch may have begun before the confirmation.
+//! losses, duplicates and reordering in the histories. These rules apply to repeated reads:
+//!
+//! - A consumer may read a record again only after a partition assignment, and never below its group's committed
+//!   offset.
+//! - A share consumer may read a record again, unless the broker confirmed the record's acceptance before that consumer
+//!   was opened. A consumer that was already open may still receive the record, because the libraries prefetch, and its
+//!   fetch may have begun before the confirmation.
 
 #[cfg(test)]
 mod tests;
@@ -86,7 +89,8 @@ pub(super) struct Work {
     pub(super) read: BTreeMap<u32, u64>,
     /// Members that have left and not joined again.
     pub(super) left: BTreeSet<u32>,
-    /// The number of deadlocked consumers that were replaced. Their groups must still receive every record.
+    /// The number of deadlocked consumers that were replaced. A group must receive every record even if one of its
+    /// consumers was replaced.
     pub(super) deadlocks: u64,
     /// The number of confirmed acceptances in the library's share group.
     pub(super) accepted: u64,
@@ -124,8 +128,9 @@ struct Topic {
     /// For each library, partition and offset, the value of `Work::accepted` just after the record's first confirmed
     /// acceptance. Values start at 1.
     acceptances: BTreeMap<(Library, i32, u64), u64>,
-    /// The known committed offset at the time of the assignment, by member process and partition. A later commit is not
-    /// a valid floor, because it may be the member's own commit for records that it has not reported yet.
+    /// The lowest offset at which a member may resume, by member process and partition. It is the group's known
+    /// committed offset at the time of the assignment. A later commit cannot serve as this limit, because the member
+    /// itself may have made that commit, for records whose reads it has not reported yet.
     resume_floors: BTreeMap<(u32, i32), u64>,
 }
 
@@ -531,8 +536,8 @@ pub(super) fn any_partition(rng: &mut impl Rng) -> (&'static str, i32) {
     (topic, rng.random_range(0..PARTITIONS))
 }
 
-/// Returns a process number for the history. The libraries' producers are 10, 20 and 30, and a group member adds its
-/// own number to that.
+/// Returns a client's process number in the history. The producers of the three libraries are 10, 20 and 30. A group
+/// member has the number of its library's producer plus its member number.
 fn process(library: Library, member: u32) -> u32 {
     10 * (library as u32 + 1) + member
 }

@@ -16,9 +16,9 @@ pub(super) const SHARE_MEMBERS: [u32; 2] = [6, 7];
 /// One member of each group that commits offsets for `STEADY` and `TRIMMED`.
 pub(super) const COMMITTING_MEMBERS: [u32; 2] = [STEADY_MEMBERS[0], CONSUMER_MEMBERS[0]];
 
-/// How long each share member uses a consumer before it opens a new one. The first member's consumer lives long enough
-/// to go through faults. The second member reopens often, so that its fetches are known to begin after the latest
-/// acceptances.
+/// How long each share member uses a consumer before it opens a new one. The first member keeps its consumer long
+/// enough to experience faults. The second member replaces its consumer often, so that its fetches are known to begin
+/// after the most recent acceptances were confirmed.
 const SHARE_CONSUMER_SECONDS: [u32; 2] = [60, 3];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

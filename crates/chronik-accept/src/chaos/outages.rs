@@ -1,5 +1,5 @@
-//! Gives one of three nodes with default settings a lasting fault (I22). Each node has its own network namespace. The
-//! cases with load or with several faults are in `combined`.
+//! Injects a lasting fault into one of three nodes that have default settings (I22). Each node has its own network
+//! namespace. The `combined` module has the cases with heavy load or with several faults.
 //!
 //! ```text
 //! new cluster ─► clients work ─► fault ─► no record is delayed past the time bound ─► the status names the fault
@@ -43,7 +43,7 @@ pub(super) enum Outage {
     LinkCut,
     /// The node is cut off from the other nodes, and its clients use no other node
     Isolated,
-    /// Like isolated, while the consumers also wait on empty partitions on the other nodes
+    /// Like `isolated`, but the consumers also fetch from empty partitions on the other nodes
     IsolatedBesideIdle,
     /// One link loses 20 % of its packets
     Loss,
@@ -51,9 +51,9 @@ pub(super) enum Outage {
     SlowLink,
     /// The node's disk stalls for 3 s out of every 8
     DiskStalls,
-    /// One link loses 5 % of its packets, which must not make any node step aside
+    /// One link loses 5 % of its packets, which must not make any node give up its leaderships
     LightLoss,
-    /// All cores are busy for five minutes, which must not make any node step aside
+    /// All cores are busy for five minutes, which must not make any node give up its leaderships
     Saturated,
     /// Two nodes are disconnected, and a consumer reads from the remaining node
     LastSurvivor,

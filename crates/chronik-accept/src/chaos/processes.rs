@@ -1,4 +1,5 @@
-//! The processes of both kinds of chaos run: three nodes, and client programs that report events as lines.
+//! The processes that the chaos runs with and without transactions both use: three nodes, and client programs that
+//! report events as lines of text.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -11,12 +12,12 @@ use super::Options;
 use crate::cluster::{Cluster, NODES, System, index};
 use crate::{Failure, Setup};
 
-/// The settings of the nodes in both kinds of run.
+/// The node settings that the chaos runs with and without transactions share.
 const SETTINGS: [(&str, &str); 6] = [
     // Auto-creation is off, because a producer would otherwise create the deleted topic again.
     ("auto.create.topics.enable", "false"),
     ("group.initial.rebalance.delay.ms", "300"),
-    // A short check interval lets producers expire on a node that a fault has just restarted.
+    // The check interval is short, so that producer state can expire even on a node that a fault has just restarted.
     ("producer.id.expiration.check.interval.ms", "25"),
     // Small files, so that the light load rolls segments and causes checkpoints.
     ("log.segment.bytes", "1048576"),

@@ -1,5 +1,5 @@
-//! The order of a chaos run's faults. Faults come in rounds, each of which has every kind once. The first round always
-//! completes.
+//! The order of a chaos run's faults. Faults are injected in rounds, and each round contains every kind of fault once.
+//! The first round is always completed.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use rand::seq::SliceRandom;
 
 pub(super) struct Rounds<K: 'static> {
     kinds: &'static [K],
-    /// The rest of the current round.
+    /// The kinds of fault that the current round has not injected yet.
     left: Vec<K>,
     drawn: usize,
     /// When to stop drawing faults, measured from the start of the run.

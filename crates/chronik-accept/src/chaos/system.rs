@@ -1,6 +1,6 @@
-//! The processes of a chaos run, three nodes and three clients, and the waits for their progress.
+//! The processes of a chaos run (three nodes and three clients), and functions that wait for their progress.
 //!
-//! Every wait ends early when a client reports an anomaly or a node exits by itself.
+//! Every wait ends early when a client reports an anomaly or a node exits unexpectedly.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,19 +24,20 @@ use crate::load::{connect, in_time};
 
 pub(super) const NODES: [usize; 3] = [1, 2, 3];
 
-/// The history's process number for the reader that reads a topic back.
+/// The process number under which the history records the read-back of a topic.
 const FINAL_READER: u32 = 1;
 
 /// The timeout of every wait. A rebalance can wait for the clients' default session timeout of 45 s, and the next fault
 /// can cause the same wait again.
 pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(150);
-/// No fault begins while a record has been outstanding for longer than this. Each failover restarts the session of a
-/// dead member, so an unbroken series of faults could use up `WAIT_LIMIT` even in a correct cluster.
+/// No fault begins while a record has been outstanding for longer than this. Each coordinator failover restarts the
+/// session timeout of a dead group member. An unbroken series of faults could therefore delay a rebalance beyond
+/// `WAIT_LIMIT`, even in a correct cluster.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Short intervals and timeouts, so that members learn of assignments promptly, and so that a share consumer that
-/// cannot close cleanly during a fault does not hold its partitions and records for long.
+/// Group settings with short intervals and timeouts. With these settings, members learn of their assignments promptly.
+/// Also, if a fault prevents a share consumer from closing cleanly, its partitions and records are released soon.
 const GROUP_SETTINGS: [(&str, &str); 9] = [
     ("group.consumer.min.heartbeat.interval.ms", "500"),
     ("group.consumer.heartbeat.interval.ms", "500"),
@@ -46,7 +47,8 @@ const GROUP_SETTINGS: [(&str, &str); 9] = [
     ("group.share.session.timeout.ms", "10000"),
     ("group.share.min.record.lock.duration.ms", "10000"),
     ("group.share.record.lock.duration.ms", "10000"),
-    // The limit is high, because a record would be archived unread if faults lost all its deliveries.
+    // The delivery limit is high, because faults can make every delivery attempt of a record fail. A record that
+    // reached the limit would be archived without being read.
     ("group.share.delivery.count.limit", "10"),
 ];
 
@@ -282,8 +284,8 @@ impl System {
             .await
     }
 
-    /// Reads a drained topic into its history, to reveal any records that the leaders have lost since the groups read
-    /// them. Returns each partition's offset range.
+    /// Reads a drained topic again and adds the reads to its history. This reveals records that the leaders lost after
+    /// the groups had read them. Returns each partition's offset range.
     pub(super) async fn read_back(
         &self,
         topic: &str,

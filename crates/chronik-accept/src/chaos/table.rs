@@ -14,7 +14,8 @@ use crate::Failure;
 
 const TOPIC: &str = "compacted-table";
 const PARTITIONS: i32 = 3;
-/// The table's interval is longer than the log cleaner's, so that compaction would run first if nothing held it back.
+/// The topic's configuration. The table is updated less often than the log cleaner runs, so compaction would remove
+/// records before they reach the table unless the broker holds compaction back.
 const CONFIGS: [(&str, &str); 6] = [
     ("cleanup.policy", "compact"),
     ("segment.ms", "1"),

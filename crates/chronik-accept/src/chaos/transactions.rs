@@ -4,11 +4,12 @@
 //! ```text
 //! observer ─► input ─► each application ─► its output topic ─► observer (read_committed) ─► tally
 //! ```
-//! The inputs are the numbers from 0. At the end every application is restarted once more, which would
-//! repeat outputs whose offsets were not committed, and a new observer reads all outputs again.
+//! The inputs are consecutive numbers, starting at 0. At the end, every application is restarted once more. If an
+//! application has written outputs without committing the offsets of their inputs, this restart produces duplicates. A
+//! new observer then reads all outputs again.
 //!
-//! Checks I7, I8 and I9. Out of scope: network partitions, disk faults and delayed requests, which the
-//! simulation has.
+//! Checks I7, I8 and I9. Out of scope: network partitions, disk faults and delayed requests, which the simulation
+//! covers.
 
 mod program;
 mod system;
@@ -44,8 +45,8 @@ enum Kind {
     PauseApplications,
 }
 
-/// One fault, with all the parameters that were drawn from the seed. An instance number selects that instance of every
-/// application.
+/// One fault, with all the parameters that were drawn from the seed. A fault with an instance number affects the
+/// instance with that number in every application.
 #[derive(Debug)]
 enum Fault {
     Kill {

@@ -18,7 +18,7 @@ pub(crate) struct Elastic<'a> {
     nodes: BTreeMap<i32, Node>,
     /// The internal listener of every node that was started.
     internal: BTreeMap<i32, Reserved>,
-    /// Clients keep connecting to nodes that have left, so their ports must not be reused.
+    /// The reserved Kafka ports. They must not be reused, because clients keep connecting to nodes that have left.
     kafka: Vec<Reserved>,
     folder: TempDir,
 }

@@ -1,8 +1,9 @@
 //! An aged cluster: checks whether any cost grows with the data that the cluster has accumulated, and whether a
 //! producer on another topic is affected.
 //!
-//! One cluster grows in three stages, and is measured after each: first everything is at a tenth of full size, then
-//! only the large log is at full size, and finally everything is.
+//! One cluster grows in three stages, and is measured after each stage. In the first stage, all data is at a tenth of
+//! its full size. In the second stage, only the large log grows to its full size. In the third stage, all data is at
+//! its full size.
 //!
 //! - `growth`: the data that the cluster holds, and how it is created.
 //! - `sending`: sends requests in bulk.

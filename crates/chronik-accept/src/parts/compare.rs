@@ -170,7 +170,8 @@ impl Plan {
         };
         let pairs = options.pairs.unwrap_or(pairs);
         let seconds = options.seconds.unwrap_or(seconds);
-        // Only the burst workloads touch new memory fast enough for its cost to matter.
+        // Only the throughput and TLS workloads need a full page cache. The other workloads use new memory too slowly
+        // for the cost of the first access to a page to matter.
         let needs_fill = [THROUGHPUT, TLS].contains(&part);
         let fill = needs_fill && is_full && !options.no_fill;
         let shortfalls = [

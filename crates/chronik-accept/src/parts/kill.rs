@@ -1,5 +1,5 @@
-//! Kills a node repeatedly with `kill -9` under idempotent load on several partitions, with up to five batches in
-//! flight each. No record may be lost, moved or duplicated (I1, I2, I7, I13).
+//! Kills a node repeatedly with `kill -9` while idempotent producers write to several partitions, with up to five
+//! batches in flight per partition. No record may be lost, moved or duplicated (I1, I2, I7, I13).
 
 use chronik_testkit::Reserved;
 

@@ -2,8 +2,8 @@
 //! takes.
 //!
 //! A start is timed from `exec` until every partition of `__consumer_offsets` has returned a correct response. For each
-//! partition, one client tries to connect every millisecond, and then requests all offsets of one group until they
-//! match what was committed.
+//! partition, one client tries to connect every millisecond. The client then requests all offsets of one group, and
+//! retries until the coordinator is ready. The offsets must match what was committed.
 
 mod commit_load;
 

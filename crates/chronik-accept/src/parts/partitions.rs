@@ -60,7 +60,7 @@ async fn partitions(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     many.pause()?;
 
     let pairs = size.pick(4, 1);
-    // Both loads have as many producers as there are large topics.
+    // Both loads have the same number of producers: one for each topic of a thousand partitions.
     let to_few = [bench::destination("few", SPREAD, topics.unsigned_abs())];
     let to_many = (0..topics).map(|topic| bench::destination(&name(topic), THOUSAND, 1));
     let to_many: Vec<_> = to_many.collect();

@@ -1,8 +1,9 @@
-//! Simulates power cuts under load, each on the disk state that the previous cut left (I1, I2, I7, I13).
+//! Simulates a series of power cuts under load. Each round starts from the disk state that the previous cut left (I1,
+//! I2, I7, I13).
 //!
-//! The node is paused while its disk is copied, so all its acknowledgements precede the copy. A control run with
-//! `quorum-memory`, which gives no guarantee here, must lose records. Otherwise the simulated cut discards no data, and
-//! the run proves nothing.
+//! The node is paused while its disk is copied, so all its acknowledgements precede the copy. A control run uses
+//! `quorum-memory`, which does not protect against a power cut, and must lose records. If the control run loses
+//! nothing, the simulated cut does not discard unsynced data, and the main run proves nothing.
 
 use std::path::Path;
 
@@ -23,9 +24,9 @@ const SMALL: [(&str, &str); 2] = [
 /// Settings that force different write paths. The rounds cycle through them:
 ///
 /// 1. The defaults.
-/// 2. Any load counts as a burst, during which no segment is synced.
-/// 3. All appends are synced in their segments, as only large ones normally are.
-/// 4. A few KiB count as a large append, so that the journal and the segment syncs alternate.
+/// 2. The node treats any load as a burst, during which it syncs no segment.
+/// 3. Every append bypasses the journal and is synced in its segment. Normally only large appends do this.
+/// 4. Appends of a few KiB bypass the journal, so that journal syncs and segment syncs alternate.
 const WRITE_PATH_SETTINGS: [&[(&str, &str)]; 4] = [
     &[],
     &[

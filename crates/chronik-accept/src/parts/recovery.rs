@@ -1,5 +1,5 @@
-//! Measures how much a node reads when it starts after `kill -9`. The log is large and its part after the last
-//! checkpoint is small. The amount read must depend only on the small part.
+//! Measures how much a node reads when it starts after `kill -9`. The log is large, but only a small part of it was
+//! written after the last checkpoint. The amount read must depend only on the size of that small part.
 
 use std::time::Instant;
 
@@ -22,7 +22,8 @@ pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
 async fn recovery(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let folder = setup.folder("recovery")?;
     let at = Reserved::new()?;
-    // The numbers of records of 1,024 bytes: 1 GB, then 16 MB.
+    // The numbers of 1,024-byte records to write before and after the checkpoint. In the long form, they amount to 1 GB
+    // and 16 MB.
     let (old, new) = size.pick((976_563, 15_625), (97_657, 7_813));
     let node = setup.node(folder.path(), &at, &[]).start()?;
     let earlier = bench::fill(&node.kafka, "old", PARTITIONS, old).await?;

@@ -176,8 +176,9 @@ pub(super) fn logins(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Logs in with a wrong password at a fixed rate, on a new connection each time. Returns the failed
-/// logins per second. PLAIN makes the node derive the key; SCRAM would make this process do it.
+/// Logs in with a wrong password at a fixed rate, on a new connection each time. Returns the number of failed logins
+/// per second. The logins use PLAIN, so that the node does the costly key derivation. With SCRAM, this process would do
+/// that work.
 async fn fail_logins(address: &str, is_done: impl Fn() -> bool) -> Result<f64, Failure> {
     let sasl = Sasl::Plain {
         user: ADMIN.to_owned(),

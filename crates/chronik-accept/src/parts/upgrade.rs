@@ -1,13 +1,13 @@
 //! A rolling upgrade: three nodes of an older binary are replaced one at a time, under load.
 //!
 //! Each node is stopped with SIGTERM and started again with the new binary on the same directory. After every step the
-//! cluster must acknowledge writes to all partitions, accept commits and create a topic. Preferred leaders are restored
-//! first, so that in a mixed cluster each version both leads and follows the other. The controller of each mixed
-//! cluster is killed. Then the feature level is finalised: see [`finalise`]. At the end everything is read back and the
-//! history is checked.
+//! cluster must acknowledge writes to all partitions, accept commits and create a topic. The preferred leaders are
+//! elected before these checks, so that old nodes replicate from new nodes and new nodes from old nodes. In each step
+//! that mixes the two versions, the controller is also killed. After the last step the feature level is finalised: see
+//! [`finalise`]. At the end all records are read back and the history is checked.
 //!
-//! The part `preview` starts from a binary with feature level 1. The part `secured` starts from a
-//! release, with security and transactions in use: see [`secured`].
+//! The part `preview` starts from a binary with feature level 1. The part `secured` starts from a release, with
+//! security and transactions in use: see [`secured`].
 
 mod finalise;
 mod secured;
@@ -75,7 +75,7 @@ async fn from_preview(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
         finalise::roll_back_one_node(setup, old, &mut cluster, &clients, &mut outcome).await?;
         finalise::refuse_old_registration(setup, old, &mut cluster, &mut outcome).await?;
         finalise::raise_level(setup, &cluster, &clients, &mut outcome).await?;
-        // The topics are checked before the drain, because the drain changes their replicas.
+        // The topics are checked before a node is drained, because draining changes their replica assignments.
         check_all_topics(&cluster, &topics, &mut outcome).await?;
         let spare = finalise::drain(setup, &cluster, &clients, &mut outcome).await?;
         finalise::refuse_old(setup, old, &mut cluster, &clients, &mut outcome).await?;
@@ -168,8 +168,8 @@ async fn roll(
     let phase = format!("{upgraded} of 3 nodes upgraded");
     clients.check_progress(&phase, outcome).await?;
     if (1..NODES.len()).contains(&upgraded) {
-        // The controller is killed twice, so that an old node and a new node have to elect each other, whichever node
-        // was the controller at first.
+        // The controller is killed twice, so that at least one election needs the votes of both an old node and a new
+        // node, regardless of which node was the controller at first.
         for _ in 0..2 {
             kill_controller(setup, cluster, clients, &phase, outcome).await?;
         }
@@ -279,8 +279,8 @@ impl Clients {
 /// The properties that an upgrade must not change, by topic name: see [`describe`].
 type Topics = BTreeMap<String, String>;
 
-/// Creates a topic with one config and sets another afterwards, because the two produce different records in the
-/// metadata log.
+/// Creates a topic with one config, and sets a second config afterwards. Both ways of setting a config are used,
+/// because they write different records to the metadata log.
 async fn create_configured(cluster: &Cluster, client: &Client, name: &str) -> Result<(), Failure> {
     let topic = NewTopic {
         name: name.to_owned(),
@@ -292,7 +292,8 @@ async fn create_configured(cluster: &Cluster, client: &Client, name: &str) -> Re
     cluster.wait_for_topic(name, 2).await?;
     let retention = ConfigChange::Set("retention.ms".to_owned(), "86400001".to_owned());
     client.alter_topic_configs(name, &[retention]).await?;
-    // The node that serves DescribeConfigs may apply the change a moment later.
+    // Waits until the new config is visible, because the node that serves DescribeConfigs may apply the change with a
+    // short delay.
     let visible = async {
         while !describe(client, name).await?.contains("86400001") {
             tokio::time::sleep(Duration::from_millis(10)).await;

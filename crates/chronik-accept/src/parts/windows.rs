@@ -21,8 +21,9 @@ const CONNECTIONS: u32 = 8;
 const PIPELINE: usize = 8;
 const VALUE_BYTES: usize = 200;
 
-/// The limit on the socket and file system calls of a small request when nothing is batched, excluding the group
-/// commit. The calls are the read, the segment write, the response, and an occasional index entry.
+/// The maximum number of socket and file system calls for a small request that is not batched with other requests. The
+/// calls of the group commit are not included. The expected calls are the socket read, the segment write, the response
+/// write, and occasionally the write of an index entry.
 const CALLS_PER_REQUEST_MAX: f64 = 3.5;
 /// A group commit makes two system calls: the write and the sync of the journal.
 const CALLS_PER_COMMIT: u64 = 2;

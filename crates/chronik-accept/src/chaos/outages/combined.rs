@@ -1,8 +1,8 @@
-//! Outages with load that saturates a link, or with faults on several nodes. In these cases a node that steps aside
-//! could do harm (I23).
+//! Outages with a load that saturates a link, or with faults on several nodes. In these cases it could be harmful for a
+//! node to step aside, that is, to hand its leaderships to other nodes (I23).
 //!
-//! Writes to a partition may stall for at most the time of a leadership handover, plus any time in which there is no
-//! majority.
+//! Writes to a partition may stall for at most the time of a leadership handover, plus any time in which the cluster
+//! has no majority.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,7 +17,8 @@ use crate::chaos::client::Library;
 use crate::chaos::processes::Program;
 
 const HANDOVER: Duration = Duration::from_secs(15);
-/// Long enough to detect writes that have not resumed after a handover.
+/// How long the clients are observed. The time is long enough to detect writes that have not resumed after a leadership
+/// handover.
 const OBSERVATION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
@@ -143,7 +144,7 @@ fn count_events(testbed: &Testbed<'_>, event: &str) -> usize {
         .sum()
 }
 
-/// Waits for all records, and checks each library's longest outage.
+/// Waits until all records are acknowledged and read. Fails if any library's writes stalled for longer than `limit`.
 fn check_writes(traffic: &mut Traffic, limit: Duration) -> Result<String, Failure> {
     traffic.drain(HANDOVER * 2)?;
     let mut longest = BTreeMap::<Library, Duration>::new();
@@ -212,7 +213,8 @@ fn replay(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
         for tick in 1..=seconds * 10 {
             writeln!(input, "{}", "x".repeat(60_000)).map_err(Failure::io("kcat"))?;
             traffic.run_for(Duration::from_millis(100))?;
-            // The stall comes and goes with the readers' share of the link.
+            // The status is sampled every 5 s, because replication stalls only at times, depending on how much of the
+            // link the readers use.
             if tick % 50 == 0 {
                 problems += &testbed.status(first)?["problems"].to_string();
             }

@@ -1,6 +1,6 @@
-//! The processes of a chaos run with transactions, and the waits for their progress.
+//! The processes of a chaos run with transactions, and functions that wait for their progress.
 //!
-//! Every wait for outputs ends early when the tally has an anomaly or a process exits by itself.
+//! Every wait for outputs ends early when the tally has an anomaly or a process exits unexpectedly.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -13,8 +13,9 @@ const GAP_MAX: Duration = Duration::from_secs(1);
 pub(super) enum Growth {
     /// The cost should not depend on the size. It may at most double.
     Constant,
-    /// The cost grows with the number of items listed, loaded or moved, which is ten times larger at full size. The
-    /// cost per item may double. The total may also double when only the large log grows.
+    /// The cost grows with the number of items that are listed, loaded or moved. That number is ten times larger at
+    /// full size, and the cost per item may at most double. In the stage in which only the large log grows, the total
+    /// cost may at most double.
     Proportional,
 }
 
@@ -26,7 +27,7 @@ pub(super) enum Amount {
 }
 
 impl Amount {
-    /// The limit for a cost that may be `factor` times this one.
+    /// Returns `factor` times this amount, for use as a limit. A time limit is relaxed further in the short form.
     fn limit(self, factor: u32, size: Size) -> Self {
         match self {
             Self::Time(time) => Self::Time(size.bound(time * factor)),
@@ -95,11 +96,13 @@ impl Costs {
     }
 }
 
-/// Adds a row for each cost and gap. `with_log` holds only a subset of the costs and gaps.
+/// Adds a row for each cost and each gap, which compares the three stages. `with_log` is the stage in which only the
+/// large log is at full size, and it has only some of the costs and gaps.
 pub(super) fn evaluate(outcome: &mut Outcome, size: Size, [tenth, with_log, full]: [&Costs; 3]) {
     for cost in &tenth.costs {
         let doubled = cost.amount.max(cost.floor).limit(2, size);
-        // The floor is noise, which does not grow with the number of items.
+        // The limit allows ten times the items at twice the cost per item. The noise floor is only doubled, because
+        // noise does not grow with the number of items.
         let per_item = cost.amount.limit(20, size).plus(cost.floor.limit(2, size));
         let with_log = with_log.amount_of(cost.what);
         let full = full.amount_of(cost.what);

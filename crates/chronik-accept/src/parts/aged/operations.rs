@@ -1,7 +1,7 @@
 //! Measures writes, restarts, a failover, a truncation and replica moves on the node that leads the large log.
 //!
-//! A starting node loads every partition and the live producer state, so the costs of a start are proportional to their
-//! number. The costs must not depend on the size of a log.
+//! A starting node loads every partition and the state of every live producer, so the costs of a start are proportional
+//! to the number of partitions and producers. The costs must not depend on the size of a log.
 
 use std::fs::{DirEntry, read_dir};
 use std::time::{Duration, Instant};
@@ -38,8 +38,8 @@ impl Aged<'_> {
         let pid = self.pid()?;
         let before = (bytes_written(pid)?, Cpu::of(pid)?);
         self.append(PRODUCERS, bytes, -1).await?;
-        // The limit is twice this floor, which covers each record in both its segment and the journal, plus one new
-        // journal file.
+        // The limit is twice this floor. That is enough to write each record to both its segment and the journal, and
+        // to fill one new journal file with zeros.
         let floor = Bytes(bytes + JOURNAL_FILE_BYTES / 2);
         let what = "bytes written for records to the partition with the producer ids";
         costs.add(
@@ -128,8 +128,8 @@ impl Aged<'_> {
         }
     }
 
-    /// Restarts the old leader, which must truncate its logs, and writes to another of its partitions until it is in
-    /// sync again.
+    /// Restarts the old leader, which must truncate its diverged logs. Until those logs are in sync again, writes to
+    /// the node's `LOCAL` topic and measures the slowest write.
     async fn truncate(&mut self, costs: &mut Costs) -> Result<(), Failure> {
         let begun = Instant::now();
         self.start_leader()?;
@@ -151,7 +151,7 @@ impl Aged<'_> {
             START_TIME,
             Time(begun.elapsed()),
         );
-        // The replay reads the headers of up to one segment.
+        // The floor allows for the recovery, which reads the batch headers of up to one segment.
         let rule = (Proportional, Bytes(self.scaled(64 * MIB, 8 * MIB)));
         costs.add("bytes read until then", rule, self.bytes_read()?);
         costs.gap("a truncation, on the same node", longest);
@@ -159,7 +159,7 @@ impl Aged<'_> {
     }
 
     /// Measures replica moves. A replica of the large log is removed before a new one is added, so that the disk never
-    /// holds three.
+    /// holds three replicas of that log.
     pub(super) async fn move_replicas(&self, costs: &mut Costs) -> Result<(), Failure> {
         progress("moves");
         let reassign = |topic, replicas: &str| {

@@ -54,7 +54,8 @@ impl Drop for Saturator {
     }
 }
 
-/// Errors are ignored: a full disk fails the nodes too, and they report it.
+/// Overwrites and syncs the file once. Errors are ignored, because a full disk also makes the nodes fail, and the nodes
+/// report the error.
 fn overwrite(file: &File, bytes: u64) {
     let block = vec![7; BLOCK_BYTES];
     for position in (0..bytes).step_by(BLOCK_BYTES) {

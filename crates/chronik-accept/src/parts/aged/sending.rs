@@ -19,7 +19,7 @@ use crate::requests::{GIVE_UP, produce_request};
 
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// How numbered requests are sent. `P` maps a number to its topic and partition.
+/// Sends numbered requests in bulk. `P` maps a request's number to its topic and partition.
 pub(super) struct Bulk<P> {
     version: i16,
     connections_per_node: usize,

@@ -1,9 +1,10 @@
 //! Kills a group coordinator with `kill -9`, and measures how long other nodes take to serve the groups' offsets.
 //!
-//! All groups are in partitions of `__consumer_offsets` that the same node leads. After that node is killed,
-//! FindCoordinator is sent to a surviving node until it names new coordinators for all these partitions. The offsets of
-//! one group per partition are then fetched until they match what was committed. Finally every group is read, and the
-//! killed node is restarted and elected leader again.
+//! All groups are stored in partitions of `__consumer_offsets` that have the same leader. After that leader is killed,
+//! FindCoordinator is sent to a surviving node until the response names new coordinators for all these partitions. The
+//! offsets of one group per partition are then fetched, with retries until the new coordinator is ready, and must match
+//! what was committed. Finally the offsets of every group are checked, and the killed node is restarted and elected
+//! leader again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -47,8 +48,8 @@ async fn coordinator(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     let mut correct = [0, 0];
     for (system, run) in comparison.turns([runs, 3]) {
         let at = system as usize;
-        // Waits before the kill, because the replicas that may take over catch up with the offsets slightly after the
-        // commit.
+        // Waits before the kill, because the followers that may become coordinators catch up with the committed offsets
+        // only shortly after the commit.
         tokio::time::sleep(size.pick(Duration::from_secs(3), Duration::from_millis(500))).await;
         let failover = coordinated[at].fail().await?;
         progress(format_args!("coordinator: {system:?} {run}: {failover:?}"));
@@ -132,8 +133,8 @@ impl Coordinated {
         let groups = (0..).filter(|group| led.contains(&shard(*group)));
         let groups: Vec<i32> = groups.take(count).collect();
         let sampled = one_of_each_shard(&groups);
-        // Waits until the coordinator is ready: one that has just started may return a retriable error, which this
-        // client retries.
+        // Waits until the coordinator is ready. A coordinator that has just started may return a retriable error, and
+        // `group_offsets` retries on such errors.
         for group in &sampled {
             client.group_offsets(&name(*group)).await?;
         }

@@ -1,10 +1,10 @@
 //! Measures the total CPU time that three nodes use per GB produced with acks=all, compared with three Apache Kafka
 //! nodes.
 //!
-//! Both clusters run the whole time, because a JVM needs many records to warm up. The idle cluster uses almost no CPU,
-//! and that CPU is not charged to the other cluster. The page cache is filled before each run, because the first touch
-//! of free memory costs more than the rest of a produce. A figure counts only after the written records have been read
-//! back.
+//! Both clusters run the whole time, because a JVM needs many records to warm up. The idle cluster uses almost no CPU
+//! time, and that time is not charged to the measured cluster. The page cache is filled before each run, because the
+//! first access to a free page costs more than all the other work of a produce request. A figure counts only after the
+//! written records have been read back.
 
 use std::ops::RangeInclusive;
 use std::path::Path;

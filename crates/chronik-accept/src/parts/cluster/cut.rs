@@ -14,7 +14,8 @@ use crate::librdkafka::Librdkafka;
 use crate::setup::block_on;
 use crate::{Failure, Outcome, Setup, Size};
 
-/// A broker's session timeout, plus the time that a client may need after it.
+/// The longest allowed gap between acknowledgements: the broker session timeout, plus the time that a client may need
+/// to reach the new leader.
 const GAP_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {

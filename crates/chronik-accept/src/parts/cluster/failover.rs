@@ -1,4 +1,4 @@
-//! `kill -9` of a partition's leader: how long its producer waits, and whether anything is lost.
+//! Kills a partition's leader with `kill -9`. Measures how long the producer waits, and checks that no record is lost.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ pub(super) enum Fault {
     Leader,
     /// `kill -9` of a leader that is the controller too.
     LeaderAndController,
-    /// The leader stops responding. In odd runs it is the controller too.
+    /// The leader stops responding. In odd-numbered runs, the leader is also the controller.
     Silence,
 }
 
@@ -90,8 +90,8 @@ impl Fault {
         cluster.wait_until_in_sync().await?;
         let deliveries = sender.finish().await?;
         if self == Self::Silence {
-            // The node is restarted, because a node that keeps dropping out without a restart steps aside for longer
-            // each time.
+            // The node is restarted to reset its backoff. A node that repeatedly becomes unreachable without a restart
+            // gives up its leaderships for longer each time.
             cluster.kill(leader)?;
             cluster.start(leader)?;
             cluster.wait_until_in_sync().await?;

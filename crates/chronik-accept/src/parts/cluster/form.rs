@@ -61,7 +61,8 @@ async fn form(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Returns the time to the first record after the initial start of all nodes, and after the restart of the second node.
+/// Returns two times until the first record is acknowledged. The first counts from the initial start of all nodes. The
+/// second counts from the restart of the second node, after all nodes were killed.
 async fn once(setup: &Setup, system: System) -> Result<[Duration; 2], Failure> {
     let mut cluster = Cluster::of(setup, system, "form")?;
     let begun = Instant::now();

@@ -30,7 +30,8 @@ impl<'a> KafkaComparison<'a> {
         self.wants_kafka() && self.setup.kafka.is_some()
     }
 
-    /// Returns the order of the runs: each run's system, and its number among that system's runs, from 1.
+    /// Returns the order of the runs. Each entry has the run's system and the run's number, which counts from 1 for
+    /// each system.
     pub(super) fn turns(self, [ours, kafka]: [usize; 2]) -> Vec<(System, usize)> {
         let kafka = if self.has_kafka() { kafka } else { 0 };
         spread([ours, kafka])
@@ -107,7 +108,8 @@ fn spread([ours, kafka]: [usize; 2]) -> Vec<(System, usize)> {
     let mut done = 0;
     for run in 1..=ours {
         turns.push((System::Chronik, run));
-        // Each Kafka run goes in the middle of its share of Chronik's runs.
+        // Chronik's runs are divided into one equal group for each Kafka run, and the Kafka run is placed in the middle
+        // of its group.
         let due = (2 * run * kafka + ours) / (2 * ours);
         turns.extend((done + 1..=due).map(|run| (System::Kafka, run)));
         done = due;

@@ -1,10 +1,11 @@
 //! A thousand partitions with three replicas are rebalanced onto a fourth node under load.
 //!
-//! librdkafka produces records of 10 kB to the partitions in turn. A latency counts from the time at
-//! which its record was due, so it includes the client's retries after a change of leader.
+//! librdkafka produces records of 10 kB to the partitions in turn. A record's latency counts from the time at which the
+//! record was due, so it includes the client's retries after a change of leader.
 //!
-//! The throttle limits what a new replica receives until it is in sync. The run measures those bytes from outside, as
-//! the size of each new replica's log files when the replica is first seen in the ISR.
+//! The throttle limits the rate at which a new replica receives data until the replica is in sync. The run measures the
+//! throttled bytes from outside the node: it takes the size of each new replica's log files when the replica is first
+//! seen in the ISR.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -47,7 +48,8 @@ struct Scale {
     throttle: u64,
 }
 
-/// The new node gets three quarters of about 680 MB, in about 25 s.
+/// The scale of the long form. The topic holds about 680 MB, and the new node receives three quarters of that data in
+/// about 25 s.
 const LONG: Scale = Scale {
     partitions: 1000,
     backlog: 30_000,
@@ -130,7 +132,8 @@ async fn rebalance(
             deviation * 100.0,
             megabytes(bytes)
         ),
-        // On the busy machine of the short form a move may be slower than its throttle.
+        // The short form checks only the upper bound, because it runs on a busy machine, where a move may be slower
+        // than the throttle allows.
         size.pick(deviation.abs(), deviation) <= TOLERANCE,
     );
     let counted = cluster.node(NEW_NODE)?.metrics()?.sum(THROTTLED_BYTES)?;
@@ -196,7 +199,7 @@ fn prepare<'a>(
     )))?;
     cluster.add(NEW_NODE)?;
     cli.wait_healthy(4)?;
-    // The backlog is written back now, because its writeback would otherwise slow down the baseline measurement.
+    // The backlog is flushed to disk here, because a later writeback would slow down the baseline measurement.
     disk::write_back()?;
     Ok(cluster)
 }

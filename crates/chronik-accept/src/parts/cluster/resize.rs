@@ -1,9 +1,9 @@
 //! A cluster grows from one node to three and then five, and shrinks back to three and then one, using only `chronik`
 //! commands. Meanwhile librdkafka produces to each partition and consumes in a group.
 //!
-//! The clients are given only the first node's address, and that node is removed along the way. One node is killed
-//! before it is removed. The gap after that kill is the only unplanned gap; every other moment of the run belongs to a
-//! planned step.
+//! The clients are given only the first node's address, and that node is removed during the run. One node is killed
+//! before it is removed. Only the gap in acknowledgements after that kill counts as unplanned. All other gaps are
+//! attributed to a planned step.
 
 use std::time::{Duration, Instant};
 
@@ -31,10 +31,10 @@ const GROUP: &str = "consumers";
 /// A group without members, whose offsets therefore must not change.
 const IDLE_GROUP: &str = "idle";
 
-/// A step ends once each producer has this many further acknowledgements, which take half a second.
+/// A step ends once each producer has received this many further acknowledgements, which takes half a second.
 const AFTER_STEP: usize = 100;
-/// The number of acknowledgements to wait for after the kill. It exceeds `AFTER_STEP`, because the backlog is
-/// acknowledged all at once.
+/// The number of acknowledgements to wait for after the kill. It exceeds `AFTER_STEP`, because the records that queued
+/// up during the failover are all acknowledged at once.
 const AFTER_KILL: usize = 400;
 
 const POLL: Duration = Duration::from_millis(100);
@@ -124,8 +124,8 @@ impl<'a> Resize<'a> {
         self.end_step(format!("adding nodes {ids:?}")).await
     }
 
-    /// Waits until the internal topics have three in-sync replicas. They gain replicas one partition at a time, and a
-    /// rebalance evens out only the replicas that exist when it is planned.
+    /// Waits until the internal topics have three in-sync replicas. The wait is needed because these topics gain
+    /// replicas one partition at a time, and a rebalance distributes only the replicas that exist when it is planned.
     async fn wait_for_internal_replicas(&self) -> Result<(), Failure> {
         let client = connect(&self.cluster.bootstrap()).await?;
         loop {

@@ -1,7 +1,8 @@
 //! Checks that all nodes report the same brokers, topics and leaders one second after the last change.
 //!
 //! All nodes are polled 50 times a second while topics are created and deleted and nodes are killed, stopped and
-//! started. The second counts from the end of each action, so a node that lags behind the others is detected.
+//! started. The one-second limit counts from the end of each action, so a node that lags behind the other nodes is
+//! detected.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,8 @@ use crate::load::connect;
 use crate::setup::{block_on, progress};
 use crate::{Failure, Outcome, Setup, Size};
 
-/// How long the cluster is left undisturbed after each change, so that some samples fall after the first second.
+/// How long the cluster is left undisturbed after each change. The time exceeds the one-second limit, so that some
+/// samples are taken after the nodes must agree.
 const QUIET: Duration = Duration::from_millis(1500);
 
 pub(super) fn run(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
@@ -64,8 +66,8 @@ async fn watch_round(
     let id = NODES[round % NODES.len()];
     let quiet = async || {
         let since = Instant::now();
-        // The short form shares the machine with other work, so there the second restarts whenever any node's metadata
-        // changes.
+        // The short form shares the machine with other work. Its one-second limit therefore counts from the last change
+        // in any node's metadata, instead of from the end of the action.
         phase.send_replace(size.pick(Phase::Quiet { since }, Phase::Busy));
         tokio::time::sleep(QUIET).await;
         phase.send_replace(Phase::Busy);

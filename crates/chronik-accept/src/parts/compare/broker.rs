@@ -21,16 +21,20 @@ use crate::{Setup, kafka};
 pub(super) const BROKER_CORE: &str = "0";
 pub(super) const CLIENT_CORE: &str = "1";
 
-/// The settings that differ from Kafka's defaults. A paused node must not lose its session, and the files of deleted
-/// topics must be gone before the next run. Neither setting affects a measurement. A new group waits less long for its
-/// members, which shortens the time between two runs.
+/// The settings that differ from Kafka's defaults:
+///
+/// - The session timeout is long, so that a paused node does not lose its session.
+/// - The delete delay is short, so that the files of deleted topics are gone before the next run.
+/// - The initial rebalance delay of a new group is short, which shortens the time between two runs.
+///
+/// The first two settings do not affect any measurement.
 const KAFKA_OVERRIDES: [&str; 3] = [
     "broker.session.timeout.ms=86400000",
     "log.segment.delete.delay.ms=100",
     "group.initial.rebalance.delay.ms=500",
 ];
 
-/// The settings that differ from Chronik's defaults: a new group has the same rebalance delay as in Kafka.
+/// The settings that differ from Chronik's defaults. The initial rebalance delay is the same as in `KAFKA_OVERRIDES`.
 const CHRONIK_OVERRIDES: [(&str, &str); 1] = [("group.initial.rebalance.delay.ms", "500")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

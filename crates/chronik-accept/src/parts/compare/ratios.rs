@@ -1,4 +1,5 @@
-//! Pairs of runs: the median and the range of Chronik's ratios to Kafka.
+//! Computes the ratio of Chronik's figure to Kafka's for each pair of runs, and reports the median and the range of
+//! these ratios.
 
 use chronik_testkit::stats::median;
 
@@ -6,7 +7,7 @@ use super::workload::Runs;
 use crate::Outcome;
 use crate::check::Check;
 
-/// One figure of both systems, pair by pair.
+/// The values of one figure for both systems, with one entry for each pair of runs.
 pub(in crate::parts) struct Pairs {
     pub(in crate::parts) chronik: Vec<f64>,
     pub(in crate::parts) kafka: Vec<f64>,
@@ -48,7 +49,7 @@ pub(super) fn ratios(ours: &[f64], theirs: &[f64]) -> Vec<f64> {
     ratios.filter(|ratio| ratio.is_finite()).collect()
 }
 
-/// Returns the median, or NaN if nothing was measured, so that no target is met.
+/// Returns the median, or NaN if nothing was measured. NaN fails every target.
 pub(super) fn median_or_nan(values: &[f64]) -> f64 {
     match values {
         [] => f64::NAN,

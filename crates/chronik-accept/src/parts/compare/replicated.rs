@@ -10,8 +10,8 @@ use crate::cluster::{Cluster, NODES, System};
 use crate::load::connect;
 use crate::{Failure, Outcome, Setup};
 
-/// A faster load for the first warm-up. A JVM compiles only code that has run often, which would take very long at the
-/// measured rates.
+/// A load with a higher rate, for the first warm-up. A JVM compiles only code that has run often, so a warm-up at the
+/// rates of the measured loads would take very long.
 const FIRST_WARMUP: &str = "rate=2000 linger.ms=0 seconds=120";
 
 struct Side {

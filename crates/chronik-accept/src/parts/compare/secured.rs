@@ -92,7 +92,8 @@ impl Secured {
         tools::run(Command::new(setup.chronik()).args(words).arg(file)).map(drop)
     }
 
-    /// Returns the client settings for `Steady.java`, which splits its input at spaces but not at tabs.
+    /// Returns the client settings for `Steady.java`. That program splits its input at spaces, so the JAAS
+    /// configuration uses tabs instead.
     pub(super) fn client_words(&self) -> String {
         format!(
             "bootstrap.servers={} security.protocol=SASL_SSL ssl.truststore.type=PEM ssl.truststore.location={} \

@@ -1,6 +1,7 @@
-//! Steady loads from Java's clients (`tests/measure/Steady.java`), with consumers at the tail and far behind it.
+//! Steady loads from the Java clients (`tests/measure/Steady.java`). Some consumers read at the end of the log, and
+//! others read far behind it.
 //!
-//! Nothing is pinned, because the clients need more than one core at times.
+//! No process is pinned to a core, because the clients sometimes need more than one core.
 
 use std::path::Path;
 
@@ -43,7 +44,7 @@ type Figure = (&'static str, &'static str, Option<Check>);
 
 /// Kafka is warm once its JIT compilers take at most this share of its CPU time in each load.
 const COMPILING_MAX: f64 = 0.15;
-/// If the cores are busier than this, the latency mostly measures the wait for a CPU.
+/// If the cores are busy for more than this fraction of the time, the latency mostly measures the wait for a CPU.
 pub(super) const BUSY_MAX: f64 = 0.85;
 
 const BASE: &str = "producers=2 bytes=1000 keyed=1 groups=1 members=1";
@@ -268,7 +269,7 @@ pub(super) fn is_compiled(figures: &[(&str, f64)]) -> bool {
         .any(|(name, share)| *name == "compiling" && *share <= COMPILING_MAX)
 }
 
-/// Whether a load has run, and has left idle CPU time with both Chronik and Kafka.
+/// Whether a load has run without saturating the CPU, both on Chronik and on Kafka.
 pub(super) fn is_unsaturated(runs: &Runs, load: &str) -> bool {
     ["chronik", "kafka"]
         .iter()
@@ -290,8 +291,8 @@ pub(super) fn evaluate(runs: &Runs, rows: &[Row], outcome: &mut Outcome) {
         for (figure, heading, check) in row.figures {
             let what = format!("{}: {heading}", row.title);
             let pairs = Pairs::of(runs, row.name, figure);
-            // A replay uses all available CPU, and its effect on live consumers is what is measured. So saturation
-            // invalidates only the latency of loads without a backlog.
+            // A latency is not checked if the CPU was saturated, except in loads with a backlog. Replaying a backlog
+            // always uses all available CPU, and those loads measure the effect of the replay on live consumers.
             if figure.ends_with("_ms") && row.backlog.is_none() && !is_unsaturated(runs, row.name) {
                 pairs.report(
                     outcome,

@@ -119,8 +119,8 @@ pub(super) const COMPARED: [Workload; 7] = [
     },
 ];
 
-/// The scaling checks, which only Chronik runs: the quantity that grows tenfold, and the workloads before and after the
-/// growth.
+/// The scaling checks, which run only on Chronik. Each entry has the name of a quantity that grows tenfold, the
+/// workload before the growth, and the workload after the growth.
 pub(super) const GROWTH: [(&str, Workload, Workload); 3] = [
     (
         "partitions, 16 to 160",

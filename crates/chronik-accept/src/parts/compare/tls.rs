@@ -93,7 +93,8 @@ impl Session<'_> {
         files: &TlsFiles,
         pair: usize,
     ) -> Result<(), String> {
-        // The discarded pair warms the JVM's TLS code, which the plaintext warm-up does not reach.
+        // Pair 0 is discarded. It runs several rounds to warm up the JVM's TLS code, which the plaintext warm-up does
+        // not execute.
         let rounds = match pair {
             0 => (self.plan.warmup_rounds_max / 2).max(1),
             _ => 1,

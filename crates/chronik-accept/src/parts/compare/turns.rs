@@ -14,7 +14,8 @@ const STOLEN_MAX: f64 = 0.05;
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(in crate::parts) struct Disturbed {
     repeated: usize,
-    /// The disturbed pairs whose results were kept because the repetitions (as many as there are pairs) were used up.
+    /// The number of disturbed pairs whose results were kept because no repetitions were left. A workload may have as
+    /// many repetitions as it has pairs.
     kept: usize,
 }
 
@@ -61,8 +62,8 @@ impl<'a, T: Clone + Default> Turns<'a, T> {
         }
     }
 
-    /// Returns the next run's pair, counted from 1, and its side (A is 0, B is 1). Removes a disturbed pair from
-    /// `results`.
+    /// Returns the pair number of the next run, counted from 1, and the side that runs (A is 0, B is 1). If the pair
+    /// that has just ended must be repeated, first removes that pair's figures from `results`.
     pub(in crate::parts) fn next(&mut self, results: &mut T) -> Option<(usize, usize)> {
         let earlier = std::mem::replace(&mut self.time, MachineTime::now());
         self.after(self.time.stolen_since(&earlier), results)

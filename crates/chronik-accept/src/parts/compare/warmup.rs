@@ -7,10 +7,12 @@ use super::workload::{SIZE, Session, measured, number};
 use crate::setup::progress;
 
 const ROUND_RECORDS: u64 = 1_000_000;
-/// Kafka is warm when both the throughput and the CPU time of this many rounds in a row are within [`SPREAD_MAX`].
+/// Kafka is warm when, over this many consecutive rounds, both the throughput and the CPU time vary by at most the
+/// factor [`SPREAD_MAX`].
 const AGREEING_ROUNDS: usize = 3;
 const SPREAD_MAX: f64 = 1.1;
-/// The time between two checks of the journal's size. It exceeds the idle time after which the journal grows.
+/// The time between two checks of the journal's size. It is longer than the time for which a node must be idle before
+/// it grows its journal.
 const QUIET: Duration = Duration::from_secs(2);
 
 impl Session<'_> {

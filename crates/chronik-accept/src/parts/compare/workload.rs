@@ -235,7 +235,8 @@ pub(super) fn load_figures(
         ("user_per_gb", used.user / gb),
         ("kernel_per_gb", used.kernel / gb),
         ("mb_per_s", number(client_report, "mb_per_s")?),
-        // The share is rounded to hundredths, because a ratio between a few stray pages would be meaningless.
+        // The share of bytes read from disk is rounded to hundredths. If both systems read only a few stray pages, the
+        // ratio of their unrounded shares would be meaningless.
         (
             "disk_share",
             (used.disk_bytes as f64 / 1e7 / gb).round() / 100.0,

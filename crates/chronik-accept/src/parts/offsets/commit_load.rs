@@ -39,10 +39,11 @@ pub(super) async fn measure(
         for (number, (connection, sent)) in numbers.zip(lanes.iter().cycle()) {
             let due = begun + interval * number;
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            // A send fails only if the collector has ended, and the collector returns the reason itself.
+            // The result is ignored, because a send fails only if the collector task has ended, and that task returns
+            // its own error.
             let _ = sent.send((due, connection.send(&request(number), COMMIT)));
         }
-        // The connections stay open for the last responses.
+        // The thread returns the connections, so that they stay open until the last responses arrive.
         lanes.into_iter().map(|lane| lane.0).collect::<Vec<_>>()
     });
     let _connections = pacing

@@ -92,13 +92,14 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
             ),
             ratio >= size.pick(THROUGHPUT_MIN, 0.2),
         );
-        // The nodes free the topics' files in the background.
+        // Waits before the next load, because the nodes delete the topics' files in the background.
         tokio::time::sleep(size.pick(Duration::from_secs(3), Duration::ZERO)).await;
     }
     Ok(outcome)
 }
 
-/// Returns the ratio within each pair except the first, in ascending order.
+/// Returns `dividends[i] / divisors[i]` for each pair of runs, in ascending order. The first pair is a warm-up and is
+/// left out.
 fn ratios_after_warmup(dividends: &[Duration], divisors: &[Duration]) -> Vec<f64> {
     let pairs = dividends.iter().zip(divisors).skip(1);
     let mut ratios: Vec<f64> = pairs

@@ -12,7 +12,7 @@ use crate::{Failure, Outcome, Setup, Size};
 
 const LOOKUP_MAX: Duration = Duration::from_millis(2);
 const FAILOVER_MAX: Duration = Duration::from_secs(2);
-/// A prime, so that successive lookups are far apart and none repeats.
+/// The distance between the ids of successive lookups. It is a prime, so that the ids are far apart and no id repeats.
 const ID_STRIDE: u32 = 7919;
 /// The time that the nodes get to finish loading before a measurement.
 const SETTLE: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! Compares the memory of an empty node that has the registry off with a node that has the registry's listener, and
-//! with a node of an older binary.
+//! Compares the memory use of three kinds of empty node: with the registry off, with the registry's listener
+//! configured, and with an older binary.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ enum Kind {
     OldBinary,
 }
 
-/// Medians, in bytes.
+/// The median memory use of several nodes, in bytes.
 struct Memory {
     resident: u64,
     anonymous: u64,

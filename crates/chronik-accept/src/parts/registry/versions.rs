@@ -48,7 +48,7 @@ impl Versions {
     }
 }
 
-/// The topic of the subject with this number, counted from 0, and the id of its latest version.
+/// Returns the topic name of a subject and the id of the subject's latest version. `subject` counts from 0.
 pub(super) fn topic_and_latest_id(subject: u32) -> (String, u32) {
     (format!("events-{subject}"), (subject + 1) * PER_SUBJECT)
 }

@@ -1,7 +1,8 @@
-//! The latency of one producer's transactions and the rate of 16 producers, in both protocols.
+//! Measures the transaction latency of one producer and the transaction rate of 16 producers, with both versions of the
+//! transaction protocol.
 //!
-//! Latency is measured with and without a pause, because a transaction that directly follows another
-//! waits for that one's markers. At the end, every committed transaction is read back.
+//! Latency is measured with and without a pause between transactions, because without a pause a transaction waits for
+//! the markers of the previous transaction. At the end, every committed transaction is read back.
 
 use std::time::Duration;
 
@@ -91,7 +92,8 @@ impl Measured {
     ) -> Result<Vec<Committed>, Failure> {
         let arguments = producers.arguments(TOPIC, Duration::from_secs(seconds as u64));
         let output = tools::run(&mut load(setup, &self.cluster, &arguments)?)?;
-        // The first transaction of each producer is not reported.
+        // The program does not print the first transaction of each producer, so one transaction per producer is added
+        // to the count.
         self.transactions += producers.count + output.lines().count();
         let failed = |line| Failure::new(format!("{line}; {}", self.cluster.log_hint()));
         let parse = |line| Committed::parse(line).ok_or_else(|| failed(line));

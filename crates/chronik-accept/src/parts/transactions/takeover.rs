@@ -63,8 +63,8 @@ async fn measure(setup: &Setup, size: Size) -> Result<Outcome, Failure> {
     Ok(outcome)
 }
 
-/// Returns a topic name for which the producer's coordinator is the controller if `is_controller` is set, and another
-/// node otherwise.
+/// Chooses a topic name, which determines the producer's transactional id and therefore its coordinator. If
+/// `is_controller` is set, the coordinator is the controller. If not, the coordinator is another node.
 async fn choose_topic(
     cluster: &Cluster,
     prefix: &str,
@@ -97,9 +97,9 @@ async fn coordinator(cluster: &Cluster, topic: &str) -> Result<i32, Failure> {
     Ok(connection.call(&request, 2).await?.node_id)
 }
 
-/// Returns the producer's command. In protocol 1, franz-go keeps dialling a dead coordinator for AddPartitionsToTxn as
-/// long as Metadata lists that broker. Users of franz-go get protocol 2 anyway, so protocol 1 is measured with
-/// librdkafka.
+/// Returns the producer's command: librdkafka for protocol 1, and franz-go for protocol 2. franz-go is unsuitable for
+/// protocol 1, because it keeps connecting to a dead coordinator for AddPartitionsToTxn as long as Metadata lists that
+/// broker. Users of franz-go get protocol 2 anyway.
 fn producer(
     setup: &Setup,
     cluster: &Cluster,

@@ -188,9 +188,10 @@ pub(super) async fn drain(
     })
 }
 
-/// Checks that the controller refuses to register the old binary. The old binary starts only while the metadata log has
-/// no record that requires the new level. This check therefore needs a low level: from level 21 on, every controller
-/// writes such a record.
+/// Finalises [`NEXT_LEVEL`], and checks that the controller then refuses to register a node with the old binary.
+///
+/// The old binary can start and try to register only if the metadata log has no record that requires the new level.
+/// This check therefore needs a low level, because from level 21 on, every controller writes such a record.
 pub(super) async fn refuse_old_registration(
     setup: &Setup,
     old: &Path,

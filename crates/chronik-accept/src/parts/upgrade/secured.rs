@@ -62,7 +62,7 @@ impl<'a> Checks<'a> {
         cluster: &mut Cluster,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        // The old binary has no command for schemas.
+        // The commands switch to the new binary, because the old binary has no `schema` command.
         self.security.binary = setup.chronik();
         self.schemas = Some(Schemas::configure(cluster)?);
         for (count, id) in (1..).zip(NODES) {
@@ -95,7 +95,8 @@ impl<'a> Checks<'a> {
 pub(super) async fn upgrade(setup: &Setup, old: &Path) -> Result<Outcome, Failure> {
     let mut cluster = Cluster::of(setup, System::Chronik, "upgrade-secured")?;
     let security = Security::configure(setup, old, &mut cluster)?;
-    // The registry and Kafka 4's groups came with the same release.
+    // The check for the schema registry also detects consumer groups and share groups, because the same release added
+    // all three.
     let has_registry = tools::run(Command::new(old).args(["schema", "--help"])).is_ok();
     let schemas = has_registry.then(|| Schemas::configure(&mut cluster));
     let schemas = schemas.transpose()?;

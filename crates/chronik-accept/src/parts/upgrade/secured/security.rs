@@ -15,7 +15,7 @@ use crate::{Failure, Outcome, Setup, tools};
 
 const ADMIN: &str = "admin";
 const APPLICATION: &str = "app";
-/// Every user has the password in this file.
+/// The file with the password that all users share.
 const PASSWORD_FILE: &str = "password";
 
 const SETTINGS: [(&str, &str); 5] = [

@@ -1,6 +1,6 @@
-//! A tiered topic of the upgraded cluster. In each phase every partition evicts new records and serves all earlier
-//! ones, so each release extends and reads the objects that the other release wrote. If the old release supports
-//! tables, the topic also has a table.
+//! A tiered topic of the upgraded cluster. In each phase, every partition gets new records, evicts them from the local
+//! disk, and must still serve all earlier records. Each release therefore adds to and reads the data that the other
+//! release wrote to the object store. If the old release supports tables, the topic also has a table.
 
 use std::path::Path;
 

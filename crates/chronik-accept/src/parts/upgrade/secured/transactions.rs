@@ -1,4 +1,5 @@
-//! Transactions that the old release begins, that grow in every phase, and that the new release ends.
+//! Transactions that stay open during the upgrade. They begin under the old release, get more records in every phase,
+//! and end under the new release.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
