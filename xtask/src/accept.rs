@@ -27,7 +27,7 @@ const NAMES: [&str; 7] = [
 ];
 const CLUSTER: &str = "cluster";
 const COMPARE: &str = "compare";
-/// The runs in which `accept` itself generates the load, so that it must be built with optimisation.
+/// The runs in which `accept` itself generates the load. For these runs, `accept` must be built with optimisation.
 const OWN_LOAD: [&str; 3] = ["node", "storage", CLUSTER];
 
 /// The upgrade run. It has only one form, uses debug binaries, and writes no report.
@@ -104,7 +104,7 @@ fn existing(path: &Path) -> Result<PathBuf, String> {
         .map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// The `verify` stage that runs the parts without time measurements, with small counts.
+/// The `verify` stage that runs, with small counts, those parts of `accept` that measure no times.
 pub(crate) fn run_untimed(log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build_tested(), log, deadline)?;
     run_logged(
@@ -162,8 +162,8 @@ fn short(name: &str) -> Result<Command, String> {
     Ok(run)
 }
 
-/// Returns the command that runs `accept` as built with `profile`. The program empties its work folder, so each form of
-/// each run gets its own folder.
+/// Returns the command that runs the `accept` binary built with `profile`. That program empties its work folder, so
+/// every run gets a separate folder for its long form and for its short form.
 fn runner(
     name: &str,
     profile: &str,
@@ -190,7 +190,7 @@ fn runner(
     if [CLUSTER, COMPARE].contains(&name) {
         match rdkafka::build(&log) {
             Ok(program) => _ = run.arg("--librdkafka").arg(program),
-            // `accept` then skips the parts that need librdkafka, and names them.
+            // Without the librdkafka program, `accept` skips the parts that need it and lists them.
             Err(reason) => eprintln!("no librdkafka: {reason}"),
         }
     }
@@ -206,7 +206,7 @@ fn runner(
 }
 
 /// Returns the command prefix that runs a program in its own network namespace, or `None` if the system does not allow
-/// that. In the namespace, no other process uses ports, and links can be created and cut.
+/// that. In the namespace, the program has all ports to itself, and can create and disconnect network links.
 fn network_namespace_wrapper() -> Option<&'static [&'static str]> {
     const WAYS: [&[&str]; 2] = [
         &["unshare", "--net"],

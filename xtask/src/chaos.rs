@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: builds the node and the chaos run, and runs it with the third-party clients.
+//! `cargo xtask chaos`: builds the node and the `chaos` program, and runs that program with the third-party clients.
 //!
 //! The logs, and the data of a failed run, stay in `target/chaos` or `target/chaos-transactions`.
 
@@ -43,7 +43,8 @@ pub(crate) fn run_outages(log: &Path, deadline: Duration) -> Result<(), String> 
     run_each(&["--outages", "--outages --tls"], log, deadline)
 }
 
-/// Stops at the first failed run, because the next run would delete its data.
+/// Runs the `chaos` program once for each set of flags in `runs`. Stops at the first failure, because the next run
+/// would delete the failed run's data.
 fn run_each(runs: &[&str], log: &Path, deadline: Duration) -> Result<(), String> {
     run_logged(&mut build_tested(), log, deadline)?;
     runs.iter()

@@ -19,13 +19,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-/// The deadline for a run that includes the long tests, several of which start their own Kafka or object store. The two
-/// tests of alerts with default settings alone wait for half an hour.
+/// The deadline for a run that includes the long tests. Several of those tests start their own Kafka or object store,
+/// and the two tests of alerts with default settings wait for half an hour.
 pub(crate) const ALL_DRIVERS_MAX: Duration = Duration::from_secs(7200);
 const BUILD_MAX: Duration = Duration::from_secs(900);
 
-/// The settings of the broker that is started for a run, under Kafka's names. They make groups form at once, make
-/// retention and compaction prompt, and provide what kafka-python's own tests need.
+/// The settings of the broker that is started for a run, under Kafka's names. With these settings, groups form at once,
+/// and retention and compaction run frequently. kafka-python's own test suite also needs some of them.
 const SETTINGS: [(&str, &str); 9] = [
     ("log.cleaner.backoff.ms", "500"),
     ("log.retention.check.interval.ms", "1000"),
@@ -319,7 +319,7 @@ fn drive_python(
     };
     let work = scratch("work", log);
     create_dir(&work)?;
-    // The drivers skip the tests whose program is missing, and name them. In CI no program may be missing.
+    // The drivers skip and list the tests whose program is missing. In CI, a missing program is an error instead.
     for program in ["kcat", "java", "javac", "node"]
         .into_iter()
         .filter(|_| in_ci())

@@ -1,6 +1,6 @@
-//! `cargo xtask console`: builds, checks and tests the console's pages, with the tools that their lock
-//! file pins. The built pages are committed, so `cargo build` needs none of this. The tools run
-//! in a copy of the sources below `target/`.
+//! `cargo xtask console`: builds, checks and tests the console's pages, with the tools that the console's lock file
+//! pins. The built pages are committed, so `cargo build` does not need these tools. The tools run in a copy of the
+//! sources below `target/`.
 
 use crate::accept::release_or;
 use crate::foreign::{copy, same};

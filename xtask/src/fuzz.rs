@@ -67,7 +67,7 @@ pub(crate) fn run(args: &Args) -> Result<(), String> {
 fn fuzz(args: &Args, run: impl Fn(&mut Command) -> Result<(), String>) -> Result<(), String> {
     let folder = target().join("fuzz");
     let host = host()?;
-    // With an explicit `--target`, cargo compiles the build scripts without `RUSTFLAGS`.
+    // `--target` is explicit, because cargo then does not apply `RUSTFLAGS` to the build scripts.
     let mut build = cargo(["build", "--locked", "--manifest-path=fuzz/Cargo.toml"]);
     build.args(["--target", &host, "--target-dir"]).arg(&folder);
     build.args(args.target.iter().map(|only| format!("--bin={only}")));

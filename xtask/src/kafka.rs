@@ -1,8 +1,10 @@
 //! `cargo xtask kafka`: runs a real Kafka, which is the reference for behaviour that the documentation leaves open.
 //!
-//! A client test is run against Kafka first, and is wrong if Kafka fails it. Each node is both broker and controller.
-//! Node i listens on `port + 2 (i - 1)`, and its controller on the next port, on this machine's loopback address unless
-//! hosts are given. `DIR/nI` holds a node's properties, data, log and pid.
+//! A client test is run against Kafka first. If the test fails there, the test is wrong.
+//!
+//! Each node is both broker and controller. Node i listens for clients on port `port + 2 (i - 1)`, and its controller
+//! listens on the next port. The nodes use this machine's loopback address unless hosts are given. `DIR/nI` holds the
+//! properties, data, log and pid of node I.
 
 use crate::process::{self, command, create_dir, open_log, signal, target};
 use crate::setup;
@@ -155,7 +157,7 @@ pub(crate) struct Plan {
     set: Vec<String>,
     #[arg(long, default_value = "512m")]
     heap: String,
-    /// Whether the first node's id is 0 instead of 1, because the own tests of some clients expect a node 0.
+    /// Whether the first node's id is 0 instead of 1. The test suites of some client libraries expect a node 0.
     #[arg(skip)]
     ids_from_zero: bool,
     #[arg(skip)]
@@ -351,7 +353,7 @@ fn java(new: fn(&'static str) -> Command) -> Result<Command, String> {
     Ok(java)
 }
 
-/// Stops the nodes whose pid files are in the folder, if the pid still belongs to that node.
+/// Stops the nodes whose pid files are in the folder. A pid is skipped if it does not belong to its node any more.
 fn stop(dir: &Path) -> Result<(), String> {
     let entries = std::fs::read_dir(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     let mut stopping = Vec::new();
@@ -399,7 +401,7 @@ fn kafka_id() -> Result<String, String> {
 
 fn base64_url(bytes: [u8; 16]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    // 128 bits yield 21 digits of six bits each, and a last digit whose upper two bits hold the rest.
+    // The first 21 digits encode six bits each. The remaining two of the 128 bits are the upper bits of the last digit.
     let number = u128::from_be_bytes(bytes);
     let digit = |place: u32| match place {
         21 => (number & 0b11) << 4,

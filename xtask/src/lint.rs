@@ -1,6 +1,7 @@
 //! The linters of the client tests: ruff for Python, `go vet` for Go.
 //!
-//! Every file is checked unless `xtask/unlinted.txt` lists it as older than its linter.
+//! Every file is checked, except for those in `xtask/unlinted.txt`, which were written before their linter was
+//! introduced.
 
 use crate::process::{command, open_log, root};
 use crate::tidy;

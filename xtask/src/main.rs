@@ -1,7 +1,7 @@
 //! Chronik's task runner: `cargo xtask --help`.
 //!
-//! `verify` only checks, and writes only below `target/`, whereas `fix` edits the sources. This is the only task
-//! runner: scripts are a few lines that call it.
+//! `verify` only checks, and writes only below `target/`, whereas `fix` edits the sources. This is the project's only
+//! task runner, and scripts are only short wrappers around it.
 
 mod accept;
 mod chaos;
@@ -130,7 +130,8 @@ fn main() -> ExitCode {
         Task::Accept(mut args) => match args.words.first() {
             Some(name) if !name.starts_with('-') => accept::run_shown(&args.words.remove(0), &args),
             None => accept::run_shown("node", &args),
-            // The run's name must come first, which the program's help text explains.
+            // The first argument is a flag instead of the name of a run, so show the help text, which explains that the
+            // name must come first.
             Some(_) => accept::run_shown("--help", &args),
         },
         Task::Compare(args) => accept::run_shown("compare", &args),

@@ -103,7 +103,8 @@ pub(crate) fn check_macos(log: &Path, deadline: Duration) -> Result<(), String> 
     run_logged(&mut check, log, deadline)
 }
 
-/// Runs the tests that open the stored samples, produce, restart and consume.
+/// Runs tests against the emulated arm64 binary. The tests open the stored samples, produce, restart the node and
+/// consume.
 pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
     let mut build = cross("build", ARM64, log, deadline)?;
     run_logged(
@@ -124,8 +125,8 @@ pub(crate) fn test_arm64(log: &Path, deadline: Duration) -> Result<(), String> {
     std::fs::write(&emulated, script)
         .and_then(|()| std::fs::set_permissions(&emulated, PermissionsExt::from_mode(0o755)))
         .map_err(|error| format!("cannot write {}: {error}", emulated.display()))?;
-    // The path of the binary is compiled into the tests. They run in their own mount namespace, in which the emulation
-    // script is mounted over that path.
+    // The path of the native binary is compiled into the tests. The tests therefore run in their own mount namespace,
+    // in which the emulation script is mounted over that path.
     let shell = r#"mount --bind "$0" "$1" && shift && exec "$@""#;
     let native = built("debug", "chronik");
     let runner = serde_json::json!([

@@ -28,8 +28,8 @@ pub(crate) fn built(profile: &str, name: &str) -> PathBuf {
     root().join(folder).join(profile).join(name)
 }
 
-/// Fails if cargo has started a task runner that was built in another checkout, because it would check that checkout's
-/// files.
+/// Fails if cargo has started a task runner that was built in another checkout. Such a task runner would check the
+/// files of the other checkout.
 pub(crate) fn check_own_checkout() -> Result<(), String> {
     let is_run_by_cargo = std::env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == "xtask");
     match std::env::var_os("CARGO_MANIFEST_DIR") {
@@ -83,9 +83,9 @@ pub(crate) fn cargo_in_background<const N: usize>(args: [&str; N]) -> Command {
 }
 
 fn set_cargo_variables(command: &mut Command) {
-    // `cargo run` has set these variables for the task runner, and ring's build script watches them. If they were
-    // inherited, ring and all crates that depend on it would be recompiled after every switch between `cargo` and
-    // `cargo xtask`.
+    // These variables are removed from the child's environment. `cargo run` set them for the task runner, and ring's
+    // build script reruns when they change. If the child inherited them, ring and all crates that depend on it would be
+    // recompiled after every switch between `cargo` and `cargo xtask`.
     let is_inherited = |name: &str| name.starts_with("CARGO_PKG_") || name == "CARGO_MANIFEST_DIR";
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(is_inherited) {
@@ -303,7 +303,7 @@ pub(crate) fn tail(log: &Path, lines: usize) -> String {
 }
 
 /// Selects every package except the simulator, which is empty without its feature. All commands use this selection,
-/// because a different one would unify different features and recompile everything.
+/// because another selection would change cargo's feature unification and recompile everything.
 pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "chronik-sim"];
 
 /// Makes cargo compile the workspace's crates with clippy instead of rustc, because a separate clippy pass would

@@ -1,8 +1,9 @@
 //! Builds and runs the program in `tests/clients/rdkafka`, which has the librdkafka client suite and load generators.
 //!
 //! The program is a separate workspace, because librdkafka is written in C and needs a compiler, `make` and a minute to
-//! build. So each check on it must be run explicitly here. All output goes below `target/clients/rdkafka`. Checks use
-//! an unoptimised build. Measurements need an optimised one, so that the load generator is not the bottleneck.
+//! build. Commands on the main workspace therefore miss the program, and each check must be run on it explicitly. All
+//! output goes below `target/clients/rdkafka`. Checks use an unoptimised build. Measurements need an optimised build,
+//! so that the load generator is not the bottleneck.
 
 use crate::process::{cargo, command, installed, run_logged, target, with_clippy};
 use std::path::{Path, PathBuf};
@@ -26,8 +27,8 @@ fn cargo_on(subcommand: &str) -> Command {
     cargo
         .args(["--manifest-path", MANIFEST, "--target-dir"])
         .arg(folder())
-        // The flags shorten the build: librdkafka otherwise builds with debug information, and it also builds an unused
-        // C++ library.
+        // These flags shorten the build. By default, librdkafka is compiled with debug information. `CXXFLAGS` is set
+        // too, because librdkafka also builds a C++ library, which the program does not use.
         .envs([("CFLAGS", "-g0 -O0"), ("CXXFLAGS", "-g0 -O0")]);
     cargo
 }

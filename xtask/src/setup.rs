@@ -96,7 +96,8 @@ pub(crate) fn kafka_libs() -> Option<PathBuf> {
         .then(|| folder.join("libs"))
 }
 
-/// Finds a program of `tools-requirements.txt`: in the environment that setup installed, or else on the search path.
+/// Finds a program that `tools-requirements.txt` lists. Looks first in the virtual environment that `setup` created,
+/// and then on the search path.
 pub(crate) fn tool(name: &str) -> Option<PathBuf> {
     let ours = target().join("tools/venv/bin").join(name);
     if ours.is_file() {
@@ -290,7 +291,7 @@ fn install_poms(names: &[&str], log: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Installs Avro's Java library, the reference for the schema registry's verdicts on Avro schemas.
+/// Installs Avro's Java library, which is the reference for how the schema registry must judge Avro schemas.
 fn avro_library(log: &Path) -> Result<(), String> {
     let text = read_pom("../registry/avro-oracle/pom.xml")?;
     install_jars(&text, &target().join("clients/avro-oracle"), log)

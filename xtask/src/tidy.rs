@@ -36,12 +36,13 @@ pub(crate) struct Finding {
 /// The result of a tidy run.
 pub(crate) struct Report {
     findings: Vec<Finding>,
-    /// Notes about long files. They fail nothing, because the author decides whether to split a file.
+    /// Notes about long files. They do not fail the check, because the author decides whether to split a file.
     remarks: Vec<Finding>,
     files: usize,
 }
 
-/// Folders without source files of the project. `.git` is also skipped where it is a file, as in a second worktree.
+/// The folders to skip, because they hold no source files of the project. In a linked worktree `.git` is a file, which
+/// is skipped too.
 const SKIPPED: &[&str] = &[
     "target",
     ".git",

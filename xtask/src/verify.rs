@@ -29,8 +29,9 @@ struct Counts {
 }
 
 impl Counts {
-    /// Adds up a log's `test result:` lines (of cargo, and of the client suites, which print the same)
-    /// and its `skipped suite` lines. Cargo counts a test that prints `skipped test` as passed.
+    /// Adds up the `test result:` and `skipped suite` lines of a log. Cargo and the client suites print `test result:`
+    /// lines in the same format. Cargo counts a test that prints `skipped test` as passed, so such a test is moved from
+    /// the passed count to the skipped count.
     fn read(log: &str) -> Self {
         let mut counts = Self::default();
         for line in log.lines() {

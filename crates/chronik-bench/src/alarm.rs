@@ -31,8 +31,8 @@ impl Alarm {
         })
     }
 
-    /// Waits until `deadline`, or until an earlier deadline that a cancelled call left pending. With `None`, waits
-    /// forever.
+    /// Waits until `deadline`, or forever if it is `None`. If a cancelled call left an earlier deadline pending, this
+    /// call returns at that earlier deadline.
     pub(crate) async fn wait(&mut self, deadline: Option<Instant>) {
         let Some(deadline) = deadline else {
             return std::future::pending().await;

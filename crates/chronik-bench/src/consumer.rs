@@ -1,8 +1,8 @@
 //! One consumer: a task that fetches its partitions from offset 0 and checks every record.
 //!
 //! The consumer keeps one Fetch in flight per broker, and sends the next Fetch before it checks the records of the
-//! previous one. It reads up to the end offsets, which a run sets once its producers have finished. Corrupt batches and
-//! missing offsets are counted or skipped, never fatal.
+//! previous response. It reads up to the end offsets, which the run sets once the producers have finished. The consumer
+//! counts corrupt batches and skips missing offsets, and neither makes it fail.
 
 use std::sync::Arc;
 
@@ -23,7 +23,9 @@ use crate::run::Context;
 
 /// The last Fetch version that identifies a topic by its name.
 const VERSION_MAX: i16 = 12;
-/// Bounds how long a partition that moves to another broker waits for an idle Fetch on that broker to return.
+/// The maximum time that a broker holds a Fetch for which it has no records. When a partition gets a new leader, the
+/// consumer cannot fetch the partition until the Fetch in flight to that leader returns, so this also bounds that
+/// delay.
 const MAX_WAIT_MS: i32 = 100;
 /// The defaults of Kafka's Java client.
 const MAX_BYTES: i32 = 50 << 20;
@@ -33,7 +35,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// The end offset of each partition, once it is known.
 pub(crate) type EndOffsets = Option<Arc<[i64]>>;
 
-/// What a consumer's latency is counted from.
+/// The point in time from which a consumer's latency is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Since {
     /// The time at which the record was due to be sent.
@@ -57,8 +59,8 @@ struct Cursor {
 pub(crate) struct Consumer {
     context: Arc<Context>,
     router: Router<Fetched>,
-    /// The consumer's partitions. The list is rotated, so that a full response does not always leave out the same
-    /// partitions.
+    /// The consumer's partitions. The list is rotated after each Fetch, so that responses that reach the size limit do
+    /// not always leave out the same partitions.
     assigned: Vec<usize>,
     /// The cursors, indexed by partition.
     cursors: Vec<Cursor>,
@@ -184,7 +186,7 @@ impl Consumer {
         }
     }
 
-    /// Moves the cursors past a response; returns its batches with their partitions.
+    /// Advances the cursors past the batches in a response, and returns each batch with its partition.
     async fn receive(&mut self, fetched: Fetched) -> Result<Vec<(usize, Bytes)>, String> {
         let response = fetched.response.and_then(|response| {
             ClientError::check(ApiKey::Fetch, "", response.error_code, None).map(|()| response)
@@ -248,8 +250,9 @@ impl Consumer {
         let before = *position;
         for batch in BatchIter::new(records) {
             let Ok((start, header)) = batch else {
-                // The next Fetch starts at this unparsable batch. Its length is unknown, so the consumer then skips it
-                // one offset at a time.
+                // This batch cannot be parsed, so its length is unknown. If earlier batches advanced the position, the
+                // next Fetch starts at this batch. If they did not, the consumer counts one corrupt record and skips
+                // one offset.
                 if *position == before {
                     self.tally.corrupt(1);
                     *position += 1;
@@ -265,7 +268,7 @@ impl Consumer {
         }
     }
 
-    /// Continues at the nearest offset that the log still has. The records in between count as lost.
+    /// Moves a partition's cursor to the nearest offset that the log still has. Any skipped records count as lost.
     async fn reset(&mut self, partition: usize) -> Result<(), ClientError> {
         let target = &self.context.target;
         let id = PartitionId::new(partition as i32);
@@ -325,7 +328,7 @@ fn fetch(
     })
 }
 
-/// Counts the records of a batch, and calls `intact` with the due time of each that is not corrupt.
+/// Counts the records of a batch, and calls `intact` with the intended send time of each record that is not corrupt.
 fn check_batch(
     payloads: &Payloads,
     partition: usize,

@@ -35,8 +35,8 @@ pub(crate) async fn broker(target: &Target, topic: &TemporaryTopic) -> Result<Br
     let cluster = target.client.cluster();
     let mut versions: Vec<String> = Vec::new();
     for broker in cluster.brokers.values() {
-        // An unreachable broker is skipped, because the run can work without a broker that leads none of its
-        // partitions.
+        // An unreachable broker is skipped, because the run does not need a broker that leads no partition of the
+        // topic.
         let Ok(connection) = open_connection(&broker.addr, &target.connection).await else {
             continue;
         };

@@ -1,4 +1,5 @@
-//! The fault of the `failover` workload: a user's command, or SIGKILL for a node of a local cluster.
+//! The fault that the `failover` workload injects: it runs a user's command, or sends SIGKILL to a node of a local
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};

@@ -1,6 +1,7 @@
-//! Which records were acknowledged and which were read, and the difference between the two.
+//! Tracks which records were acknowledged and which were read, and compares the two sets.
 //!
-//! Record numbers are kept as ranges, so memory grows with the anomalies and not with the records.
+//! Record numbers are stored as ranges, so memory use grows with the number of anomalies and not with the number of
+//! records.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -101,8 +102,8 @@ impl Tally {
         self.reordered
     }
 
-    /// Compares a complete pass with what was acknowledged. A record that became corrupt also
-    /// counts as lost, since it was never read intact.
+    /// Compares the records of a complete pass over the topic with the acknowledged records. A corrupt record also
+    /// counts as lost, because it was never read intact.
     pub(crate) fn compare(&self, acknowledged: &Streams) -> ReadBack {
         let lost = |(stream, numbers): (_, &Numbers)| match self.seen.get(stream) {
             Some(seen) => numbers.count_missing_from(seen),

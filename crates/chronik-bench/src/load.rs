@@ -1,8 +1,10 @@
 //! The benchmark's clients as a library, to generate load on topics that the caller owns.
 //!
-//! Unlike [`crate::run()`], a load may write to several topics that already have records. It reads them back only on
-//! request, because the caller may first restart the broker or let it delete records. Out of scope: progress, timelines
-//! and reports. Dropping a running load stops its clients.
+//! Unlike [`crate::run()`], a load may write to several topics, and those topics may already have records. A load reads
+//! its records back only on request, because the caller may first restart the broker or let the broker delete records.
+//! Dropping a running load stops its clients.
+//!
+//! Out of scope: progress, timelines and reports.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -66,7 +68,7 @@ pub struct Checker<'a> {
 /// The result of reading a load's records.
 #[derive(Clone, Copy, Debug)]
 pub struct Checked {
-    /// What was acknowledged, read and lost.
+    /// The numbers of acknowledged, read and lost records.
     pub counts: ReadBack,
     /// The number of records that were read after a later record of the same producer and partition.
     pub reordered: u64,
@@ -107,7 +109,7 @@ impl Load {
                 let id = producers.len() as u32;
                 producers.push(Producer::connect(Arc::clone(&context), id).await?);
             }
-            // This also waits until the leaders of a new topic accept records.
+            // `high_watermarks` also waits until the leaders of a new topic accept records.
             let ends = high_watermarks(&context.target).await?;
             if options.workload.consumes_while_producing() {
                 let mut following = connect_consumers(&context).await?;
@@ -139,8 +141,8 @@ impl Load {
         self
     }
 
-    /// Produces up to the limit. Fails if a client fails, or if the consumers do not read exactly what
-    /// was acknowledged.
+    /// Produces until the limit in the options is reached. Fails if a client fails, or if the consumers do not read
+    /// exactly the acknowledged records.
     pub async fn run(self) -> Result<Written, String> {
         let clock = Arc::clone(&self.topics[0]);
         let begin_ns = clock.now_ns();
@@ -232,8 +234,8 @@ impl Checked {
     }
 }
 
-/// Creates one meter for all topics. Gaps are tracked by partition index, so partitions with the same index count as
-/// one.
+/// Creates one meter for all topics. The meter tracks gaps in progress by partition index, so it treats the partitions
+/// that have the same index in different topics as one partition.
 fn meter(topics: &[Arc<Context>], now_ns: u64, warmup: Duration) -> Arc<Meter> {
     let widest = topics.iter().max_by_key(|topic| topic.target.partitions);
     widest.expect("a load has a topic").meter(now_ns, warmup)

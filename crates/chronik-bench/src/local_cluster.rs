@@ -28,7 +28,7 @@ pub struct LocalCluster {
     bootstrap: Vec<String>,
     nodes: BTreeMap<NodeId, KillOnDrop>,
     directory: PathBuf,
-    /// Keeps the kernel from assigning the nodes' ports to other sockets.
+    /// Bound sockets that keep the kernel from assigning the nodes' ports to other sockets.
     reserved: Vec<TcpSocket>,
 }
 
@@ -58,8 +58,8 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Returns a client that knows all nodes. This may take retries, because a ready node may not have learned of the
-    /// last node yet.
+    /// Returns a client whose metadata lists all nodes. Connecting may take several attempts, because a node can be
+    /// ready before it knows about the last node that joined.
     pub async fn connect(&self, options: ClientOptions) -> Result<Client, String> {
         let deadline = Instant::now() + options.patience;
         while Instant::now() < deadline {
@@ -100,7 +100,8 @@ impl LocalCluster {
                 ])
                 .args(["--listen", &address, "--http", "127.0.0.1:0", "--data-dir"])
                 .arg(self.directory.join(format!("node-{id}")))
-                // The environment is cleared, because the user's variables may be meant for a real node.
+                // The environment is cleared, because the user's variables may be meant for a node outside this
+                // benchmark.
                 .env_clear()
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
@@ -112,7 +113,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Binds a port without listening. SO_REUSEADDR, set afterwards, lets the node listen on it.
+    /// Reserves a free port by binding a socket that does not listen. SO_REUSEADDR is set after the bind, so that the
+    /// node can still listen on the port.
     fn reserve_port(&mut self) -> io::Result<SocketAddr> {
         let socket = TcpSocket::new_v4()?;
         socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
@@ -153,7 +155,8 @@ impl LocalCluster {
 impl Drop for LocalCluster {
     fn drop(&mut self) {
         self.nodes.clear();
-        // A failure is ignored, because the name of a leftover directory shows where it came from.
+        // A failure to remove the directory is ignored. If the directory remains, its name shows that the benchmark
+        // created it.
         let _ = std::fs::remove_dir_all(&self.directory);
     }
 }

@@ -1,7 +1,8 @@
-//! Throughput, latency and gaps of the producers or of the consumers of a run.
+//! Measures the throughput, the latency and the gaps in progress of either the producers or the consumers of a run.
 //!
 //! A record belongs to the measurement if its intended send time (its due time) is after the warm-up. The timeline
-//! shows all records, in the interval in which they completed. Times are nanoseconds on the run's clock.
+//! shows every record, in the interval in which the record was acknowledged or read. Times are nanoseconds on the run's
+//! clock.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use histogram::Histogram;
 
 use crate::report::{Latency, Measurement, Sample};
 
-/// A histogram bucket is at most 1/128 of its value wide, and the histogram's range exceeds any timeout.
+/// The precision and range of the latency histogram. A bucket's width is at most 1/128 (2^-7) of the values in it. The
+/// largest value is about 2^42 microseconds, which exceeds any timeout.
 const GROUPING_POWER: u8 = 7;
 const MICROS_MAX_POWER: u8 = 42;
 
@@ -56,7 +58,7 @@ struct State {
     interval: Latencies,
     interval_start_ns: u64,
     timeline: Vec<Sample>,
-    /// When each partition last completed a record.
+    /// For each partition, the last time that one of its records was acknowledged or read.
     last_ns: Vec<Option<u64>>,
     longest_gap_ns: u64,
 }

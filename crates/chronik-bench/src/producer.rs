@@ -1,9 +1,11 @@
 //! One producer: a task that creates the records that are due, batches them and pipelines requests.
 //!
-//! The producer batches as Kafka's Java client does: a request has one batch for each partition that the broker leads,
-//! and a batch takes records until it is full, or until its linger time is over and it can be sent. Records without a
-//! key stay on one partition for a batch. Retriable errors are retried until `--timeout`. Out of scope: recovery from
-//! other errors, which end the run.
+//! The producer batches as Kafka's Java client does. A request has one batch for each partition that the broker leads.
+//! A batch accepts records until it is full, or until its linger time is over and it can be sent. Records without a key
+//! go to the same partition until that partition's batch is complete (sticky partitioning). Retriable errors are
+//! retried until `--timeout` expires.
+//!
+//! Out of scope: recovery from other errors, which end the run.
 
 mod partition;
 mod request;
@@ -32,7 +34,8 @@ const BUFFER_BYTES: usize = 32 << 20;
 const ROUND_BYTES: usize = 1 << 20;
 /// The maximum number of bytes that a record takes in a batch beyond its key and value.
 const RECORD_OVERHEAD: usize = 16;
-/// At a high rate a producer creates records in rounds this far apart, not one by one.
+/// The minimum time that a producer sleeps until its next record is due. At a high rate, the producer therefore creates
+/// several records at a time instead of waking up for each record.
 const ROUND_INTERVAL_NS: u64 = 100_000;
 
 /// The results of one or more producers.
@@ -118,7 +121,7 @@ impl Producer {
         })
     }
 
-    /// Produces until its schedule ends and everything is acknowledged, or until an error.
+    /// Produces until the schedule ends and every record is acknowledged, or until an error occurs.
     pub(crate) async fn run(mut self, begin_ns: u64, meter: Arc<Meter>) -> Produced {
         let mut schedule =
             Schedule::new(&self.context.options, self.id, begin_ns, meter.start_ns());
@@ -148,7 +151,8 @@ impl Producer {
             if next == Next::Done && self.buffered == 0 {
                 break;
             }
-            // Once the schedule has ended, no batch can get more records, so none needs to linger.
+            // Once the schedule has ended, no more records arrive, so open batches are sent without waiting for their
+            // linger time.
             let lingered_ns = if next == Next::Done {
                 Some(u64::MAX)
             } else {
@@ -165,7 +169,7 @@ impl Producer {
                     Some(results) => self.handle_results(results, meter)?,
                     None => self.check_progress()?,
                 },
-                // Lets the connections write what was just sent.
+                // Yielding lets the connections write the requests that were just queued.
                 () = tokio::task::yield_now(), if has_more => {}
                 () = self.alarm.wait(deadline), if !has_more => {}
             }
@@ -183,8 +187,9 @@ impl Producer {
         (bytes / options.record_size).max(options.max_in_flight) as u64
     }
 
-    /// Returns how many more records the producer may create now. Without a fixed rate, only the next request's batches
-    /// may wait in the producer, so that the latency measures the broker and not a long client queue.
+    /// Returns how many more records the producer may create now. Without a fixed rate, the producer holds at most one
+    /// unsent batch's worth of records per partition. The latency then measures the broker, and not time in a long
+    /// client queue.
     fn buffer_space(&self) -> u64 {
         let options = &self.context.options;
         let space = self.buffer_records().saturating_sub(self.buffered);
@@ -340,8 +345,8 @@ impl Producer {
         fatal.map_or(Ok(()), Err)
     }
 
-    /// Fails if a partition has been failing for longer than `--timeout`. Runs after each leader look-up, and every
-    /// failure triggers a look-up.
+    /// Fails if a partition has been failing for longer than `--timeout`. It is enough to call this after each leader
+    /// look-up, because every failure triggers a look-up.
     fn check_progress(&self) -> Result<(), String> {
         let timeout = self.context.options.timeout;
         let limit_ns = self.context.now_ns().saturating_sub(nanos(timeout));

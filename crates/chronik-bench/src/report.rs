@@ -103,7 +103,7 @@ pub struct Measurement {
     pub records_per_second: f64,
     pub mb_per_second: f64,
     pub latency_ms: Latency,
-    /// The longest time in which a partition had records due and completed none.
+    /// The longest time in which a partition had records due, but none of its records was acknowledged or read.
     pub longest_gap_ms: f64,
     pub timeline: Vec<Sample>,
 }
@@ -125,7 +125,7 @@ pub struct Sample {
     pub seconds: f64,
     pub records_per_second: f64,
     pub mb_per_second: f64,
-    /// `None` if no record completed.
+    /// `None` if no record was acknowledged or read in the interval.
     pub latency_ms: Option<Latency>,
 }
 
@@ -233,7 +233,8 @@ impl Report {
                 .push("no record was measured: raise --duration or --rate".to_owned());
         }
         self.passed = self.errors.is_empty();
-        // Aborted records count towards the rate, but not towards the throughput.
+        // The configured rate includes aborted records but the measured throughput does not, so the expected throughput
+        // is reduced by the percentage of aborts.
         let aborted = self.transactions.as_ref().map_or(0, |t| t.abort_percent);
         let expected = RATE_REACHED * (1.0 - f64::from(aborted) / 100.0);
         if let (true, Some(rate), Some(produce)) = (self.passed, self.client.rate, &self.produce)

@@ -1,8 +1,8 @@
 //! One client's connections to the leaders of the topic, and its requests in flight.
 //!
-//! Invariants: the responses of a connection are returned in the order of its requests; a partition changes its
-//! connection only after the caller has invalidated it. Leaders are looked up in the background, so a broker that is
-//! down does not delay the partitions of other brokers.
+//! Invariants: the responses of a connection are returned in the order of its requests. A partition moves to another
+//! connection only after the caller has invalidated the partition's leader. Leaders are looked up in the background, so
+//! a broker that is down does not delay the partitions of other brokers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

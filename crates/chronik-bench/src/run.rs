@@ -31,8 +31,8 @@ use crate::{Fault, Limit, Options, TransactionLoad, Workload, environment, share
 const SAMPLES: u32 = 100;
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// With acks=0 or 1, how long to wait for high watermarks that have stopped advancing before they cover all sent
-/// records.
+/// With acks=0 or 1, the run waits for the high watermarks to cover all sent records. It stops waiting when they have
+/// not advanced for this long.
 const REPLICATION_WAIT: Duration = Duration::from_secs(15);
 
 /// The state of a run, reported after every sample.
@@ -287,7 +287,8 @@ impl Run<'_> {
             aborted: transacted.aborted_transactions,
             aborted_records_read: 0,
         });
-        // The transaction of a failed producer stays open, and would block the read-back.
+        // The run ends here if a producer failed, because that producer's transaction stays open and would block the
+        // read-back.
         transacted.error.map_or(Ok(()), Err)?;
         let (tally, aborted) = transactions::read_back(&context).await?;
         figures.aborted_records_read = aborted;
@@ -372,7 +373,8 @@ impl Run<'_> {
         Ok(tally)
     }
 
-    /// There is no warm-up pass, because a share group delivers each record once.
+    /// Reads the topic through a share group. There is no warm-up pass, because a share group delivers each record only
+    /// once.
     async fn read_as_share_group(&mut self, records: u64) -> Result<Tally, String> {
         let members = share::join(&self.context).await?;
         let meter = self.context.meter(self.context.now_ns(), Duration::ZERO);
@@ -490,8 +492,8 @@ pub(crate) async fn join_consumers(
     Ok(all)
 }
 
-/// Takes the higher of each anomaly count, so that an anomaly counts whether the final pass or the consumers during the
-/// run found it.
+/// Merges the counts of the final read-back (`last`) with those of the consumers that ran alongside the producers
+/// (`during`). Each anomaly count is the higher of the two, so an anomaly is reported if either pass found it.
 fn worst_of(last: ReadBack, during: ReadBack) -> ReadBack {
     ReadBack {
         lost: last.lost.max(during.lost),

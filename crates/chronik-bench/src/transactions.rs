@@ -99,7 +99,8 @@ impl Writer {
         let start_ns = meters.records.start_ns();
         let records = u64::from(self.load.records);
         let producers = u64::from(options.producers);
-        // At a fixed rate the producers take turns.
+        // The time between two transactions at a fixed rate, over all producers. The producers take turns to start
+        // them.
         let period_ns = options.rate.map(|rate| records as f64 * 1e9 / rate as f64);
         let (end_ns, mut remaining) = match options.limit {
             Limit::Duration(duration) => (start_ns + nanos(duration), u64::MAX),
@@ -223,7 +224,7 @@ impl Writer {
     }
 }
 
-/// Runs all producers up to the limit.
+/// Runs all producers until the run's duration or record limit is reached.
 pub(crate) async fn transact(
     writers: Vec<Writer>,
     begin_ns: u64,

@@ -1,7 +1,7 @@
 //! The history checker: a pure function from the operations that clients observed to the guarantees that were violated.
 //!
-//! The rules rely only on certain outcomes. A send or a commit with an unknown outcome may or may not have taken
-//! effect, so neither case is an anomaly.
+//! The rules rely only on outcomes that are known for certain. A send or a commit with an unknown outcome may or may
+//! not have taken effect, and the checker accepts both possibilities.
 //!
 //! | rule | invariant | anomaly |
 //! |---|---|---|
@@ -16,12 +16,15 @@
 //! | owners | I10 | a partition with two owners in a generation, or a generation that goes back |
 //! | live groups | I10 | an undisturbed group that does not become stable |
 //! | assignments | I10 | two members of the consumer protocol that commit one partition in the same period |
-//! | deliveries | | a record that a share group acquires after it accepted it |
+//! | deliveries | | a record that a share group acquires again after accepting it |
 //! | transactions | I8, I9 | see `transactions` |
 //!
-//! The checker makes three assumptions. Every producer is idempotent or keeps one request in flight, because only then
-//! is the order of its sends guaranteed. Records are deleted only where the history says so. A send with acks=1 to a
-//! replicated partition is recorded as unknown, because it is not guaranteed to survive a failover.
+//! The checker makes three assumptions:
+//! - Every producer is idempotent or keeps one request in flight, because only then is the order of its sends
+//!   guaranteed.
+//! - Records are deleted only from partitions for which the history records that cleanup is enabled.
+//! - A send with acks=1 to a replicated partition is recorded as unknown, because it is not guaranteed to survive a
+//!   failover.
 //!
 //! Out of scope: detecting dependency cycles between transactions, I/O and clocks.
 
@@ -91,7 +94,8 @@ struct HistoryIndex<'a> {
     /// The partitions whose records compaction or retention may delete.
     cleaned: BTreeMap<&'a TopicPartition, Cleanup>,
     polls: Vec<Poll<'a>>,
-    /// The polls that went back. `gather_polls` finds them, and `check_polls` reports them.
+    /// The polls that returned an offset below the expected one. `gather_polls` finds them, and `check_polls` reports
+    /// them.
     went_back: Vec<Anomaly>,
     /// All acknowledgements followed by all reads, each in the history's order.
     observations: Vec<Observation>,
@@ -289,7 +293,8 @@ fn check_polls(facts: &HistoryIndex<'_>, found: &mut Vec<Anomaly>) {
         };
         for (offset, observation) in contents.range(poll.covered.clone()) {
             let known = &facts.observations[*observation];
-            // A value that no poll read is reported once, as lost, and not once per poll.
+            // A value that no poll read is ignored here. It is reported once as lost, instead of once for each poll
+            // that skipped it.
             if !poll.offsets.contains(offset)
                 && facts.read.contains(&known.value)
                 && facts.must_be_visible(known.value, poll.isolation)

@@ -11,7 +11,7 @@ use chronik_types::Timestamp;
 /// The number of bytes before the filler, which is also the minimum size of a value.
 pub const HEADER_BYTES: usize = 12;
 
-/// The value with this number in this stream, `bytes` long.
+/// Returns the value of record `number` in `stream`. The value is `bytes` long, but at least [`HEADER_BYTES`].
 pub fn content(stream: u32, number: u64, bytes: usize) -> Vec<u8> {
     let bytes = bytes.max(HEADER_BYTES);
     let mut value = Vec::with_capacity(bytes + 8);
@@ -25,7 +25,8 @@ pub fn content(stream: u32, number: u64, bytes: usize) -> Vec<u8> {
     value
 }
 
-/// The timestamp for a record that is written now. It is the real time, because retention uses it.
+/// Returns the timestamp for a record that is being written. This is the real wall-clock time, because retention
+/// depends on the timestamp.
 pub fn now() -> Timestamp {
     Clock::real().wall()
 }
@@ -48,7 +49,7 @@ fn seed(stream: u32, number: u64) -> u64 {
     number ^ (u64::from(stream) << 40) ^ 0x5bd1_e995_9d1b_54a5
 }
 
-/// SplitMix64. Adjacent seeds give unrelated output, and no codec can compress it.
+/// The SplitMix64 random number generator. Adjacent seeds give unrelated output, and no codec can compress the output.
 fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mut mixed = *state;

@@ -1,9 +1,10 @@
-//! Members of a consumer group that join, commit and carry on through coordinator failovers.
+//! Members of a consumer group that join, commit and keep working through coordinator failovers.
 //!
-//! A member either consumes a [`Workload`] and records its reads and commits, or only counts. A counting member
-//! increments and commits its position in each partition without reading. A [`Processor`] is a member that commits in
-//! transactions. Upholds invariant I9: a member fails if it does not find the last acknowledged commit of a newly
-//! assigned partition.
+//! There are three kinds of member. A consuming member reads a [`Workload`], and records its reads and commits. A
+//! counting member reads nothing, and only increments and commits its position in each partition. A [`Processor`]
+//! commits its offsets in transactions.
+//!
+//! Upholds invariant I9: a member fails if it does not find the last acknowledged commit of a newly assigned partition.
 
 mod membership;
 mod processor;
@@ -180,7 +181,7 @@ pub struct Consumer {
     pub client: Client,
     /// The group's topic and its history.
     pub workload: Workload,
-    /// The member's process in the history.
+    /// The member's process number in the history.
     pub process: u32,
 }
 

@@ -1,19 +1,21 @@
 //! The history of client operations and their results, in a form that can be stored and loaded.
 //!
 //! The history has one [`Entry`] per operation, stored as JSON lines. Values are unique across the history, so a value
-//! identifies its send, and the checker can distinguish a duplicate from a second send. Times are nanoseconds of one
-//! clock. An operation took effect between `invoked` and `returned`, if at all.
+//! identifies its send, and the checker can distinguish a duplicate from a second send. All times are nanoseconds on
+//! the same clock. An operation took effect between `invoked` and `returned`, if at all.
 //!
-//! Invariants of a well-formed history: Each value is sent once. A process's operations of one kind are ordered by
-//! `invoked`; its sends may overlap, but its polls may not. A send with acks=0 is recorded as [`Outcome::Unknown`],
-//! because it is never acknowledged. A member commits no offset below the one that it found committed in its
-//! generation, unless it records a reset. A producer commits a transaction only after all of its sends were
-//! acknowledged.
+//! Invariants of a well-formed history:
+//! - Each value is sent once.
+//! - A process's operations of the same kind are ordered by `invoked`. Its sends may overlap, but its polls may not.
+//! - A send with acks=0 is recorded as [`Outcome::Unknown`], because it is never acknowledged.
+//! - Unless a member records a reset, it never commits an offset below the committed offset that it fetched in its
+//!   generation.
+//! - A producer commits a transaction only after all sends of the transaction were acknowledged.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A record's content, standing for key, value and headers together.
+/// A number that identifies a record's content: its key, value and headers together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Value(pub u64);
@@ -24,7 +26,7 @@ pub struct Value(pub u64);
 pub struct Process(pub u32);
 
 impl Process {
-    /// The process that reads all records again at the end of `chronik verify` and of a transactional workload.
+    /// The process that reads all records again when `chronik verify` or a transactional workload ends.
     pub const FINAL_READER: Self = Self(0);
 }
 
@@ -132,7 +134,8 @@ pub enum Operation {
         at: TopicPartition,
         /// `None` if nothing is committed.
         offset: Option<u64>,
-        /// The request had `require_stable` and went to a coordinator that was current after `invoked`.
+        /// Whether the request set `require_stable` and reached a node that was the group's current coordinator at some
+        /// time after `invoked`.
         stable: bool,
     },
     /// A wait for the last stable offset to reach an earlier high watermark. The wait gives up only after all
@@ -169,8 +172,8 @@ pub enum Operation {
         /// The committed offset, or `None` if nothing is committed.
         offset: Option<u64>,
     },
-    /// A member's partitions in one generation. The member began to join at `invoked`, and knew its partitions from
-    /// `from_ns` on. At `returned` it gave them up, or learned that it had to.
+    /// A member's partitions in one generation. The member began to join at `invoked`, and received its assignment at
+    /// `from_ns`. At `returned`, it released the partitions or learned that it had to release them.
     Own {
         group: String,
         generation: u32,
@@ -178,8 +181,9 @@ pub enum Operation {
         from_ns: u64,
         partitions: Vec<TopicPartition>,
     },
-    /// A member of the consumer protocol (KIP-848) was assigned a partition. The member owns the partition at least
-    /// until the last commit that it sends before its next `Assign` entry for that partition.
+    /// A member of the consumer protocol (KIP-848) was assigned a partition. The member's commits for the partition
+    /// belong to this assignment until its next `Assign` entry for the partition. The member owns the partition at
+    /// least until the last of those commits.
     Assign {
         group: String,
         at: TopicPartition,
@@ -197,7 +201,7 @@ pub enum Operation {
         at: TopicPartition,
         offsets: Vec<u64>,
     },
-    /// A period, from `invoked` to `returned`, in which nothing disturbed a group whose live members subscribe to these
+    /// From `invoked` to `returned`, nothing disturbed the group, and it had live members that subscribed to these
     /// partitions. The period was long enough for the group to become stable.
     GroupLives {
         group: String,

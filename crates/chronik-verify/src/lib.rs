@@ -5,9 +5,9 @@
 //! depend only on Kafka's rules and not on Chronik, so the same checker works for simulated nodes, real processes and
 //! other broker implementations.
 //!
-//! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`], the members
-//! of a [`group`] and the clients of [`transactions`] feed it. [`run`] puts them together for
-//! `chronik verify`.
+//! A [`Recorder`] collects the history, on a real or a simulated clock. A [`Workload`], the members of a [`group`] and
+//! the clients of [`transactions`] report their operations to the recorder. [`run`] combines these clients for `chronik
+//! verify`.
 //!
 //! Out of scope: processes, files and faults. The caller starts the nodes and injects the faults.
 

@@ -93,8 +93,8 @@ impl Recorder {
         let is_acknowledgement = is_acknowledgement(&entry);
         (self.0.observe)(Observation::Operation(&entry));
         state.history.entries.push(entry);
-        // Waiters lock the state while they hold the channel's lock, so notifying them with the state locked could
-        // deadlock.
+        // The state is unlocked before the waiters are notified. A waiter locks the state while it holds the channel's
+        // lock, so taking the two locks in the opposite order here could deadlock.
         drop(state);
         if is_acknowledgement {
             self.0.acknowledged.send_modify(|count| *count += 1);

@@ -39,7 +39,8 @@ const VALUE_BYTES_MAX: u64 = 500;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(1000 / Options::COMMITS_PER_SECOND as u64);
 /// How often one member of each group leaves and joins again.
 const REBALANCE_INTERVAL: Duration = Duration::from_secs(10);
-/// Longer than a broker may hold a JoinGroup request, but short enough for a client to move on from a paused broker.
+/// The request timeout. It is longer than a broker may hold a JoinGroup request, but short enough for a client to give
+/// up on a paused broker and try another.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a run does.
@@ -59,7 +60,7 @@ pub struct Options {
     pub share_groups: u32,
     /// The number of members in each group, at least 1.
     pub consumers: u32,
-    /// How long each step after the duration may take.
+    /// How long each step may take after the producers have stopped writing.
     pub recovery_timeout: Duration,
     /// The TLS and login settings of every connection.
     pub security: Security,
@@ -204,7 +205,8 @@ impl Run {
         Client::connect_with(&self.addresses, self.client_options()).await
     }
 
-    /// Fails early if the broker lacks the request versions of the group members, which would otherwise retry forever.
+    /// Fails early if the broker does not support the request versions that the group members need. Without this check,
+    /// the members would retry forever.
     async fn check_api_versions(&self, client: &Client) -> Result<(), ClientError> {
         client.topic(&self.workload.topic, IfMissing::Fail).await?;
         if self.groups.is_empty() {
@@ -226,8 +228,8 @@ impl Run {
         Ok(())
     }
 
-    /// Fails early if access to a group is denied, because the member's failure would otherwise count as an anomaly of
-    /// the cluster.
+    /// Fails early if access to a group is denied. Without this check, the group's members would fail, and their
+    /// failures would count as anomalies of the cluster.
     async fn check_group_access(&self, client: &Client) -> Result<(), ClientError> {
         let is_secured = self.options.security.protocol() != SecurityProtocol::Plaintext;
         for group in self.groups.iter().filter(|_| is_secured) {
@@ -240,7 +242,8 @@ impl Run {
         &self,
         stop: &watch::Sender<bool>,
     ) -> Result<JoinSet<Option<String>>, ClientError> {
-        // All producers connect before any of them writes, because a fault may follow the first record.
+        // All producers connect before any of them writes, because the user may inject a fault as soon as the first
+        // record is written.
         let mut producers = Vec::new();
         for _ in 0..self.options.producers {
             let options = ProducerOptions {
@@ -293,7 +296,8 @@ impl Run {
         Ok(members)
     }
 
-    /// Connects the members of one group. Returns each with the time after which it leaves and joins again.
+    /// Connects the members of one group. Returns each member with its lifetime, after which it leaves the group and
+    /// joins again.
     async fn connect_members(
         &self,
         processes: &mut RangeFrom<u32>,
@@ -421,7 +425,7 @@ impl Run {
     }
 }
 
-/// Keeps one member in its group until `stop`; it leaves and joins again after each `lifetime`.
+/// Runs one group member until `stop` is true. The member leaves the group and joins again after each `lifetime`.
 async fn run_member(
     group: Arc<Group>,
     addresses: Vec<String>,

@@ -1,7 +1,8 @@
 //! Members of a share group (KIP-932) that accept the records of a [`Workload`].
 //!
-//! Some records are released once, and must be delivered again. Each poll is acknowledged before the
-//! next begins, so no fetch is older than the poll that returns its records.
+//! The members release some records once, and the broker must deliver those records again. A member acknowledges the
+//! records of each poll before it begins the next poll. A fetch therefore never begins before the poll that returns its
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,8 +47,8 @@ impl Progress {
         }
     }
 
-    /// Returns whether to release this record. A record is released at most once, because its delivery count is
-    /// limited.
+    /// Returns whether to release this record. A record is released at most once, because the broker limits how often a
+    /// record is delivered.
     fn release(&mut self, offset: i64) -> bool {
         let is_selected = offset % RELEASE_EVERY == 0 && self.last_released < Some(offset);
         if is_selected {
@@ -67,7 +68,7 @@ impl ShareGroup {
         &self.name
     }
 
-    /// Creates the group at offset 0. By default it would begin at the end of each partition.
+    /// Creates the group with a start offset of 0. By default, a share group starts at the end of each partition.
     pub(crate) async fn create(
         &self,
         client: &Client,
@@ -90,7 +91,7 @@ impl ShareGroup {
         let _ = self.progress.subscribe().wait_for(has_reached).await;
     }
 
-    /// Keeps one member in the group until `stop`; it leaves and joins again after each `lifetime`.
+    /// Runs one group member until `stop` is true. The member leaves the group and joins again after each `lifetime`.
     pub(crate) async fn run_member(
         &self,
         consumer: Consumer,
@@ -119,8 +120,8 @@ impl ShareGroup {
                     }
                 }
             }
-            // The result can be ignored, because every acceptance has been sent and the session of a member that cannot
-            // leave expires.
+            // A failure to close can be ignored. Every acceptance has already been sent, and if the member cannot
+            // leave, its session expires.
             let _ = member.close(CLOSE_TIMEOUT).await;
         }
     }

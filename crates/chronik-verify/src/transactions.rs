@@ -134,8 +134,8 @@ pub async fn read_to_the_end(
     within(limit, &failure, read).await?
 }
 
-/// Waits for the last stable offsets to reach the current high watermarks, and returns the high watermarks. Returns
-/// `None` if that takes longer than `limit`, which is recorded as an anomaly.
+/// Waits for the last stable offsets to reach the current high watermarks, and returns the high watermarks. If the wait
+/// takes longer than `limit`, records an anomaly and returns `None`.
 pub async fn await_stable(
     client: &Client,
     workload: &Workload,

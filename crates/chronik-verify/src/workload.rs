@@ -140,7 +140,7 @@ impl Workload {
         errors
     }
 
-    /// Queues one record. The returned future records and returns its result.
+    /// Queues one record. The returned future adds the result of the send to the history, and returns that result.
     pub async fn send(
         &self,
         producer: &Producer,
@@ -187,7 +187,7 @@ impl Workload {
     }
 }
 
-/// Returns the value that identifies a process's record with this sequence number in the history.
+/// Returns the [`Value`] that identifies record `number` of `process` in the history.
 pub fn value(process: u32, number: u64) -> Value {
     Value(u64::from(process) << 40 | number)
 }

@@ -72,7 +72,8 @@ fn with_length_and_crc(mut batch: Vec<u8>) -> Bytes {
     batch.into()
 }
 
-/// Checks that no reader panics, and that a batch that a node would accept is still valid after recompression.
+/// Checks that no function that reads a batch panics. If a node would accept the batch, also checks that the batch is
+/// still valid after recompression.
 fn check(batch: &Bytes) {
     if validate(batch).is_err() {
         return;

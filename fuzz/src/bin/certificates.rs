@@ -1,5 +1,5 @@
-//! Fuzzes X.509 certificates, which any peer can send, their certification paths and signatures, and PEM, PKCS#12 and
-//! JKS stores.
+//! Fuzzes X.509 certificates, including their certification paths and signatures, because any peer can send them. Also
+//! fuzzes PEM, PKCS#12 and JKS stores.
 //!
 //! The private modules of `chronik-tls` are included by path. That crate's test stores are the initial corpus.
 

@@ -6,7 +6,8 @@
 #![no_main]
 #![allow(dead_code, reason = "only the handshake is fuzzed")]
 
-// This crate stands in for these two crates, and provides the few items that the included modules need from them.
+// The included modules import a few items from `chronik_raft` and `chronik_settings`. This crate takes both names and
+// provides those items itself.
 extern crate self as chronik_raft;
 extern crate self as chronik_settings;
 
@@ -51,8 +52,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let rng = Rng::seeded(1);
     RUNTIME.block_on(async {
         let mut stream = join(bytes, sink());
-        // The fuzzer can copy a valid proof from a comparison that it observes. So the first two cases may succeed, and
-        // only must not panic.
+        // The first two cases check only that the handshake does not panic. The handshake may succeed, because
+        // libFuzzer observes comparisons and can copy a valid authentication proof from them.
         match choice % 4 {
             0 => drop(welcome(&mut stream, identity(2), &theirs, &rng).await),
             1 => drop(

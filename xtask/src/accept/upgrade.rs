@@ -16,7 +16,8 @@ const OLD_COMMITS: [&str; 7] = [
     "d1b7925991c529dea5e11bcfcdc2cc6f4912a60a",
 ];
 
-/// Returns the part of the upgrade run to use for this old binary. Only the preview lacks the `user` command.
+/// Returns the name of the part of the upgrade run that suits this old binary. The preview of 0.1.0 has its own part,
+/// and is recognised as the only binary without the `user` command.
 pub(super) fn part_for(binary: &Path) -> &'static str {
     if succeeds(command(binary).args(["user", "--help"])) {
         "secured"
@@ -65,8 +66,8 @@ fn old_binary(
     let mut archive = command("git");
     archive.args(["archive", commit, "-o"]).arg(&tarball);
     let mut extract = command("tar");
-    // The files get the current time. With the commit's time, cargo would consider them older than the previous
-    // commit's build, and not recompile them.
+    // `--touch` gives the extracted files the current time. If they kept the commit's time, cargo would consider them
+    // older than the previous commit's build, and would not recompile them.
     extract
         .args(["--touch", "-xf"])
         .arg(&tarball)
@@ -80,7 +81,7 @@ fn old_binary(
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "0")
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
         .env("CARGO_INCREMENTAL", "0")
-        // Otherwise `--version` would show the commit of the surrounding checkout.
+        // This keeps git from finding the surrounding checkout, whose commit would otherwise appear in `--version`.
         .env("GIT_CEILING_DIRECTORIES", folder);
     for mut step in [archive, extract, build] {
         run_logged(&mut step, log, deadline)?;

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use super::rust::{condition, default_value, ident, is_default, not, rust_type, show, snake, zero};
 use super::schema::{Field, Kind, Message, Struct, Type};
 
-/// The module file and the folder next to it.
+/// The names of the generated module's root file, and of the folder next to it that holds the submodules.
 pub(super) const ROOT: &str = "generated.rs";
 pub(super) const DIR: &str = "generated";
 

@@ -2,7 +2,8 @@
 
 use super::schema::{Field, Message, Type, Versions};
 
-/// A condition on `v` that holds exactly in `versions`, given that `v` is within `within`.
+/// Returns a Rust condition that is true exactly when the version `v` is in `versions`. The condition assumes that `v`
+/// is in the range `within`.
 pub(super) fn condition(versions: &Versions, within: &Versions) -> String {
     let first = *versions.start();
     let last = *versions.end();

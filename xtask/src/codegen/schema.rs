@@ -11,7 +11,7 @@ pub(super) type Versions = RangeInclusive<i16>;
 pub(super) struct Message {
     pub(super) name: String,
     pub(super) kind: Kind,
-    /// API key, or the record type of a coordinator's key or value.
+    /// The API key of a request or response, or the record type of a coordinator record's key or value.
     pub(super) key: Option<i16>,
     pub(super) versions: Versions,
     /// First version in the compact encoding with tagged fields.

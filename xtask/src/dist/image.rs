@@ -20,7 +20,8 @@ const BUSYBOX: &str = "/bin/busybox";
 const ENTRYPOINT: &str = "/usr/bin/entrypoint";
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
-/// Files of `deploy/image/shell`, and the paths at which Testcontainers and compose files for Kafka run them.
+/// The scripts in `deploy/image/shell`, each with its path in the image. Testcontainers and compose files written for
+/// Kafka expect the scripts at these paths.
 const SCRIPTS: [(&str, &str); 8] = [
     ("entrypoint", ENTRYPOINT),
     ("bash", "/bin/bash"),
@@ -180,8 +181,8 @@ fn configuration(release: &Release, diff_id: &str, variant: Variant) -> Value {
             "User": format!("{USER}:{USER}"),
             "Entrypoint": [entrypoint],
             "Cmd": ["start"],
-            // The defaults are in a file, because environment variables would override the user's own configuration
-            // file.
+            // The image's default settings are in a configuration file. If they were environment variables, they would
+            // override the user's own configuration file.
             "Env": ["PATH=/usr/bin:/bin", "CHRONIK_CONFIG=/etc/chronik/chronik.toml"],
             "WorkingDir": format!("/{VOLUME}"),
             "Volumes": { format!("/{VOLUME}"): {} },

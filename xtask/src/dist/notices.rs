@@ -98,8 +98,8 @@ fn linked_crates() -> Result<BTreeMap<String, Value>, String> {
     Ok(named.collect())
 }
 
-/// Finds the licence files in `dir` and in its subdirectories, where they belong to bundled code. Hidden directories
-/// are skipped.
+/// Finds the licence files in `dir` and in its subdirectories, which hold the licences of bundled code. Hidden
+/// directories are skipped.
 fn licence_files(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for entry in dir.read_dir().map_err(failed("read", dir))? {

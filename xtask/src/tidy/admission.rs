@@ -1,4 +1,4 @@
-//! Handlers look up topics only through the resolver, which applies the ACLs.
+//! Checks that request handlers look up topics only through `api/access.rs`, which applies the ACLs.
 
 use super::code::product_code;
 use super::{Finding, SourceFile};
@@ -27,7 +27,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
             continue;
         }
         let code = product_code(&file.text);
-        // A permission on the whole cluster covers the topics in the response.
+        // A handler that checks a permission on the whole cluster is exempt, because that permission covers all topics
+        // in its response.
         if code.contains("Access::cluster(") {
             continue;
         }

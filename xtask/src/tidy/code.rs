@@ -77,8 +77,8 @@ impl Lexer {
         self.chars.get(self.at + ahead).copied().unwrap_or('\0')
     }
 
-    /// Whether the current `r` continues an identifier, as in `for"`, so that it starts no raw string. The `b` of
-    /// `br""` does not count as an identifier.
+    /// Whether the current `r` is the end of an identifier, as in `for"`, and therefore does not start a raw string.
+    /// The `b` of `br""` does not count as an identifier.
     fn in_word(&self) -> bool {
         let before = |back: usize| self.at.checked_sub(back).map(|at| self.chars[at]);
         match before(1) {
@@ -146,7 +146,7 @@ impl Lexer {
             .take_while(|c| **c == '#')
             .count();
         if self.peek(1 + hashes) != '"' {
-            // A raw identifier.
+            // No quote follows, so this is an identifier such as `r#type`, and not a raw string.
             return self.keep();
         }
         (0..hashes + 2).for_each(|_| self.keep());

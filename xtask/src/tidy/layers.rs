@@ -154,7 +154,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-client",
         ],
     ),
-    // This crate must not depend on the server, because it reaches a node only through request admission.
+    // This crate must not depend on the server, because all its requests must pass through a node's request admission.
     (
         "chronik-console",
         &[
@@ -253,7 +253,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-cli",
         ],
     ),
-    // This crate tests a node from outside, so that its measurements do not depend on the crates that it links.
+    // This crate tests a node from outside and links none of the server's crates, so that its measurements do not
+    // depend on those crates.
     (
         "chronik-accept",
         &[
@@ -336,8 +337,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// Only the simulator's manifest may enable the broken variants. Every other manifest must name their crate in a form
-/// that enables no feature, and that crate must have no default feature.
+/// Checks that only the simulator enables the deliberate bugs in `chronik-variants`. Every other manifest must refer to
+/// `chronik-variants` without enabling a feature, and `chronik-variants` must have no default feature.
 fn check_variants_are_off(file: &SourceFile) -> Vec<Finding> {
     const PLAIN: &[&str] = &[
         "chronik-variants.workspace = true",

@@ -177,8 +177,8 @@ fn check_file(file: &SourceFile) -> Vec<Finding> {
     findings
 }
 
-/// Returns the first segment of every path that starts at the crate root, with its position. A prefix of `depth` times
-/// `super::` also reaches the root.
+/// Returns the first segment of every path that starts at the crate root, with the path's position. A path starts at
+/// the root if it begins with `crate::`, or with `super::` repeated `depth` times.
 fn imports(code: &str, depth: usize) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     for root in ["crate::".to_owned(), "super::".repeat(depth)] {

@@ -377,7 +377,7 @@ impl Check<'_> {
         }
         let code = product_code(&self.file.text);
         for text in ENVIRONMENT {
-            // `env::vars` begins with `env::var`, so a line can match several patterns. One finding per line is enough.
+            // A line with `env::var_os` matches once for every pattern. `dedup` below leaves one finding for it.
             let read = |line: &str| has_word(line, text) || line.contains("env::var_os");
             self.find_lines(
                 &code,

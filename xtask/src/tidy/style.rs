@@ -1,12 +1,12 @@
-//! The rules that keep hand-written Rust ordinary and its comments plain, where rustfmt and clippy have none.
+//! Style rules for hand-written Rust and its comments that rustfmt and clippy do not check.
 
 use super::code::code_only;
 use super::{Finding, SourceFile};
 
 const COLUMNS_MAX: usize = 120;
-/// Names for a closure's parameter that do not say what it is.
+/// Closure parameter names that do not describe the parameter.
 const VAGUE_PARAMETERS: &[&str] = &["it", "one"];
-/// The words of the style guide's vocabulary that have no proper use in a comment, each with its replacement.
+/// The words that the style guide bans from comments, each with its replacement.
 const VAGUE_WORDS: &[(&str, &str)] = &[
     ("whoever", "the leader, the client or the caller"),
     ("somebody", "the leader, the client or the caller"),
@@ -39,7 +39,8 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     findings
 }
 
-/// Raw strings are exempt, because they hold samples and expected output, and cannot be continued on another line.
+/// Finds the lines that are too long. Raw strings are exempt, because they hold samples and expected output, and cannot
+/// be continued on another line.
 fn long_lines(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut is_in_raw_string = false;
@@ -54,7 +55,8 @@ fn long_lines(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// Words in backticks are exempt, because they name settings, events or code.
+/// Finds the words of `VAGUE_WORDS` in comments. Words in backticks are exempt, because they name settings, events or
+/// code.
 fn vague_words(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let comments = (1..)
@@ -73,7 +75,8 @@ fn vague_words(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// Relies on rustfmt, which puts no space inside the bars around a closure's parameters.
+/// Finds closure parameters with a name from `VAGUE_PARAMETERS`. The search relies on rustfmt, which puts no space
+/// inside the bars around a closure's parameters.
 fn vague_parameters(code: &str) -> Vec<(usize, String)> {
     let is_name = |c: char| c.is_alphanumeric() || c == '_';
     let mut found = Vec::new();

@@ -54,7 +54,7 @@ impl Changed {
         Ok(Self::among(&metadata, &files))
     }
 
-    /// `files` has one path on each line, relative to the repository.
+    /// Finds the packages that contain one of `files`, which has one path on each line, relative to the repository.
     fn among(metadata: &Value, files: &str) -> Self {
         let mut changed = Self::default();
         for package in metadata["packages"].as_array().into_iter().flatten() {
@@ -101,8 +101,8 @@ fn test_option(target: &Value) -> Option<String> {
     })
 }
 
-/// The files that differ from `since`, one on each line. By default these are the uncommitted ones,
-/// or in a clean checkout those of the last commit.
+/// Returns the files that differ from the commit `since`, one on each line. Without `since`, returns the files with
+/// uncommitted changes or, in a clean checkout, the files that the last commit changed.
 fn changed_files(since: Option<&str>) -> Result<String, String> {
     let diff = |commit: &str| {
         output(command("git").args(["diff", "--name-only", "--no-renames", commit, "--"]))

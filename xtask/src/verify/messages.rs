@@ -1,8 +1,8 @@
 //! Checks cargo's JSON messages about a build: that the build has no warnings, and that other commands reuse its
 //! artifacts.
 //!
-//! Cargo stores each crate's diagnostics and prints them again when the crate is up to date, so reading
-//! the messages compiles nothing. They include clippy's (see [`crate::process::with_clippy`]).
+//! Cargo stores each crate's diagnostics and prints them again when the crate is up to date, so reading the messages
+//! compiles nothing. The messages include clippy's diagnostics (see [`crate::process::with_clippy`]).
 
 use super::stages::{Run, append};
 use crate::process::{output, show};

@@ -51,11 +51,15 @@ pub(super) const BUILD_MINUTES_MAX: u64 = 45;
 /// applies instead.
 const CLIENTS_MINUTES_MAX: u64 = 20;
 
-/// The stages of `verify`. Downloads overlap the builds. No build runs at the same time as the process tests, because
-/// they use session timeouts of two seconds, and a sync that queues behind a linker's writes can take longer. The
-/// simulation writes little, so it runs at low priority on the CPU time that those tests leave. The client suites run
-/// next. The chaos run follows them, because on two cores its clients can starve the controller of another cluster.
-/// Timed runs come last, on an otherwise idle machine.
+/// The stages of `verify`. They are ordered as follows:
+/// - Downloads run at the same time as the builds.
+/// - No build runs at the same time as the process tests. Those tests use session timeouts of two seconds, and an fsync
+///   that queues behind a linker's writes can take longer than that.
+/// - The simulation writes little to disk, so it runs alongside the process tests at low priority.
+/// - The client suites run next.
+/// - The chaos run follows the client suites, because on two cores its clients can starve the controller of another
+///   cluster of CPU time.
+/// - Timed runs come last, on an otherwise idle machine.
 pub(super) const STAGES: &[Stage] = &[
     Stage {
         name: "setup",
@@ -258,7 +262,8 @@ pub(super) const STAGES: &[Stage] = &[
             "console",
         ],
         is_long: true,
-        // Five of the nine parts of `compare` take nine minutes on two slow cores.
+        // The deadline is long, because five of the nine parts of `compare` already take nine minutes on two slow
+        // cores.
         minutes_max: 40,
         run: |run| accept::run_short(&run.log, run.deadline),
     },
@@ -454,8 +459,8 @@ fn rdkafka_build() -> Result<Command, String> {
     rdkafka_tests("--no-run")
 }
 
-/// Returns a command that can compile while the tests run. Cargo locks the folder that it builds in, so the command
-/// uses the simulator's profile instead of the tests' folder.
+/// Returns a cargo command that can compile while the tests run. Cargo locks the folder that it builds in, so the
+/// command uses the simulator's profile, which has a different folder from the tests.
 fn beside_tests(subcommand: &str, packages: &[&str]) -> Command {
     let mut command = cargo_in_background([subcommand, "--locked", "--profile", "sim"]);
     command.args(packages);
@@ -488,8 +493,8 @@ fn soak(run: &Run, args: &[&str]) -> Result<(), String> {
     run.cargo(simulator)
 }
 
-/// Fails on any warning. The builds have already run clippy, except on the code that the simulator's feature adds to
-/// other crates.
+/// Fails on any clippy or compiler warning. The builds have already run clippy on most code. Only the code that the
+/// `sim` feature adds to other crates needs a separate clippy run.
 fn clippy(run: &Run) -> Result<(), String> {
     let mut featured = beside_tests("clippy", &["-p", "chronik-io", "-p", "chronik-variants"]);
     featured.args(["--features=sim", "--all-targets", "--", "-D", "warnings"]);
@@ -650,7 +655,8 @@ fn measure(run: &Run) -> Result<(), String> {
     }))
 }
 
-/// Runs the tests that depend on the filesystem, with their own volumes and their temporary directories on XFS.
+/// Mounts an XFS image, and runs the tests that depend on the filesystem. Their temporary directories are on that
+/// image, and the volumes that they create also use XFS.
 fn xfs(run: &Run) -> Result<(), String> {
     const TESTS: [&str; 10] = [
         "disk::",
@@ -692,7 +698,7 @@ fn clients(run: &Run, cluster: bool, tier: Tier) -> Result<(), String> {
         broker: Broker::started(run.against_kafka, cluster),
         only: Vec::new(),
         record: false,
-        // The other tests have just run against three nodes.
+        // Without `--full`, the single-node run leaves out the tests that have just run against three nodes.
         single_node_only: !cluster && !run.is_full,
         is_short: !run.is_full,
         tier,

@@ -5,9 +5,9 @@
 //!                                            ▲           └─► failed
 //!                                            └─ nothing in flight ─┘
 //! ```
-//! Invariants: a batch keeps its sequence number through retries, and failed batches are sent again
-//! in order, before any newer batch. Until the first acknowledgement only one batch is in flight,
-//! because a broker without state for the producer would accept the second after rejecting the first.
+//! Invariants: a batch keeps its sequence number through retries, and failed batches are sent again in order, before
+//! any newer batch. Until the first acknowledgement, only one batch is in flight. The reason is that a broker without
+//! state for the producer could reject the first batch and then accept the second.
 
 use std::collections::VecDeque;
 use std::ops::Range;

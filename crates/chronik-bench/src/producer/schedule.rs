@@ -90,7 +90,7 @@ impl Schedule {
             .div_ceil(self.producers)
     }
 
-    /// How many records of all producers are due before the next record's burst.
+    /// Returns how many records, over all producers, are due before the burst that contains the next record.
     fn burst_position(&self) -> u64 {
         if self.burst == 1 {
             // This fast path saves three divisions for each record.
@@ -117,7 +117,8 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// The second of two producers at 1,000 records per second, after 4 ms of warm-up.
+    /// Returns the schedule of the second of two producers, at a total of 1,000 records per second and with 4 ms of
+    /// warm-up.
     fn schedule(end_ns: u64, records_left: u64) -> Schedule {
         Schedule {
             rate: Some(1000),

@@ -1,6 +1,7 @@
 //! The kinds of anomaly in a history, each with its evidence.
 //!
-//! `entry` numbers count the history's entries from 0: line `entry + 1` of its JSON lines form.
+//! An `entry` number is an index into the history, counted from 0. In the history's JSON lines file, that entry is on
+//! line `entry + 1`.
 
 use super::TransactionAnomaly;
 use crate::history::{Process, TopicPartition, Value};
@@ -71,13 +72,14 @@ pub enum Anomaly {
         later: usize,
         later_offset: u64,
     },
-    /// The latest offset did not cover a record known before the query began.
+    /// A query returned a latest offset that was not above the offset of a record known before the query began.
     LogEndTooLow {
         query: usize,
         log_end: u64,
         known: Observation,
     },
-    /// A fetch of a group's committed offset returned less than was known to be committed, without a reset.
+    /// An offset fetch returned a lower offset than the group was known to have committed, although the offset was not
+    /// reset.
     CommitWentBack {
         group: String,
         at: TopicPartition,
@@ -112,7 +114,7 @@ pub enum Anomaly {
         first: usize,
         second: usize,
     },
-    /// A member joined after another member already knew some generation, and received an older generation.
+    /// A joining member received an older generation than another member had received before that join began.
     GenerationWentBack {
         group: String,
         earlier: usize,
@@ -120,7 +122,8 @@ pub enum Anomaly {
         later: usize,
         later_generation: u32,
     },
-    /// During a period in which a live group was undisturbed, no generation had an owner for every partition.
+    /// A group with live members did not become stable during a period without disturbances: no generation had an owner
+    /// for every partition.
     StalledGroup { group: String, entry: usize },
     /// A share group acquired a record after the broker had confirmed its acceptance.
     Redelivered {

@@ -67,8 +67,8 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
 mod tests {
     use super::*;
 
-    /// Returns the evidence of each anomaly. A step is a member with either `None` for an assignment, or the outcome of
-    /// a commit.
+    /// Builds a history from `steps`, and returns the evidence of each anomaly in it. Each step is a member's process
+    /// number and an event: `None` is an assignment, and `Some(outcome)` is a commit with that outcome.
     fn anomalies(steps: &[(u32, Option<Outcome>)]) -> Vec<Vec<usize>> {
         let entry = |(step, (process, commit)): (u64, &(u32, Option<Outcome>))| {
             let group = "g".to_owned();

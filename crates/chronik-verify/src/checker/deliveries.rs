@@ -42,7 +42,8 @@ mod tests {
     use super::*;
     use crate::history::Process;
 
-    /// Counts the anomalies if group `g` has accepted offset 7 by 20 ns, and a fetch of that offset ends afterwards.
+    /// Counts the anomalies in a history of two operations on offset 7. Group `g` accepts the record with `outcome`,
+    /// and gets the response at 20 ns. `fetching_group` acquires the record in a fetch from `fetched_ns` to 40 ns.
     fn anomalies(outcome: Outcome, fetching_group: &str, fetched_ns: u64) -> usize {
         let topic = "t".to_owned();
         let at = TopicPartition {

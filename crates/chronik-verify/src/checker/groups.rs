@@ -1,7 +1,8 @@
 //! The rules of groups: committed offsets (I9), owners and generations, and stability (I10).
 //!
-//! A commit with an unknown outcome may take effect at any later time until a later generation exists, because the
-//! coordinator rejects it from then on. Every fetched offset is compared with all commits of its group and partition.
+//! A commit with an unknown outcome may still take effect at any time until the group has a newer generation. From then
+//! on, the coordinator rejects the commit. Every fetched offset is compared with all commits of its group and
+//! partition.
 
 use super::Anomaly;
 use crate::history::{Entry, Operation, Outcome, TopicPartition};
@@ -215,8 +216,9 @@ fn check_committed_offsets(key: GroupPartition<'_>, offsets: &Offsets, found: &m
     }
 }
 
-/// The lowest offset that `fetch` may return if `known` was committed before. Only the commits in `lowering`, which are
-/// resets or have an unknown outcome, can lower that offset.
+/// Returns the lowest offset that `fetch` may return, given that `known` was committed before the fetch. The result is
+/// below the offset of `known` only if a commit in `lowering` allows that. `lowering` holds the resets and the commits
+/// with an unknown outcome.
 fn least_since(lowering: &[&OffsetEvent], known: &OffsetEvent, fetch: &OffsetEvent) -> Option<u64> {
     let lowered = lowering.iter().filter(|commit| {
         let late_enough = !commit.certain || commit.returned_ns >= known.invoked_ns;
@@ -241,9 +243,9 @@ impl OffsetEvent {
     }
 }
 
-/// Splits a group's history at each point where the coordinator deleted the group, as Kafka does with an empty group
-/// without offsets. The group's generations then restart, with new members. Such a deletion is possible only before the
-/// first acknowledged commit.
+/// Splits a group's history at each point where the coordinator deleted the group. Kafka deletes a group that has
+/// neither members nor offsets, so a deletion is possible only before the first acknowledged commit. After a deletion,
+/// the group has new members and its generation numbers start again.
 fn incarnations<'a>(owned: &[Owned<'a>], first_commit_ns: Option<u64>) -> Vec<Vec<Owned<'a>>> {
     let mut by_request = owned.to_vec();
     by_request.sort_by_key(|owner| owner.join_began_ns);

@@ -123,8 +123,8 @@ impl<'a> Rules<'a> {
         Some(&self.facts.observations[*first])
     }
 
-    /// Whether a commit of the transaction may have taken effect before this time. An incomplete
-    /// history lacks the requests that were still pending.
+    /// Whether a commit of the transaction may have taken effect before `before_ns`. In an incomplete history, this is
+    /// also true of a transaction without a decision, because requests that were still pending are not recorded.
     fn may_be_committed(&self, transaction: Transaction, before_ns: u64) -> bool {
         match self.facts.decisions.get(&transaction) {
             Some(decision) => decision
@@ -155,7 +155,8 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Whether read_committed consumers have passed an acknowledged record without returning it.
+    /// Whether read_committed consumers have read past the offset of an acknowledged record without returning the
+    /// record.
     fn is_missing(&self, value: Value, send: &Send<'_>) -> bool {
         let facts = self.facts;
         let is_passed = |offset| {

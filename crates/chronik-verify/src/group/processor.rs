@@ -1,8 +1,9 @@
-//! A member that consumes, transforms and produces: each input gives one output, and a transaction
-//! commits the outputs together with the offsets (KIP-447).
+//! A member that consumes, transforms and produces: each input gives one output, and a transaction commits the outputs
+//! together with the offsets (KIP-447).
 //!
-//! After any failure, the processor joins as a new member and fetches the offsets again. A new generation requires a
-//! write, so a deposed coordinator with stale offsets cannot admit the new member.
+//! After any failure, the processor joins as a new member and fetches the offsets again. Joining starts a new
+//! generation, which the coordinator must write to its log. A deposed coordinator cannot write, so it cannot admit the
+//! new member and give it stale offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -26,8 +27,8 @@ use crate::{Reader, Recorder};
 const INPUTS_PER_TRANSACTION_MAX: usize = 500;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
-/// The pause between leaving the group and continuing the transaction. It is long enough for another member to take
-/// over the partitions.
+/// How long a processor that has left its group in the middle of a transaction waits before it continues that
+/// transaction as a zombie. This is long enough for another member to take over the partitions.
 const ZOMBIE_PAUSE: Duration = Duration::from_millis(400);
 
 /// How a processor behaves.
@@ -54,7 +55,7 @@ pub struct Processor {
     rng: Rng,
 }
 
-/// The step of a transaction before which the member leaves its group.
+/// The point in a transaction at which the member leaves its group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Departure {
     BeforeOffsets,
@@ -122,7 +123,8 @@ impl Processor {
 
     /// Runs one membership, from FindCoordinator to LeaveGroup.
     async fn serve(&mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Interrupt> {
-        // This also ends the member's own transaction, whose pending offsets would block the fetch.
+        // InitProducerId also ends any transaction that this member left open. The pending offsets of such a
+        // transaction would block the offset fetch.
         let initialised = self.producer.initialise().await;
         initialised.map_err(|error| Interrupt::from(error.cause))?;
         let coordinator = self.membership.find().await?;
@@ -304,8 +306,8 @@ async fn send_heartbeats(
     }
 }
 
-/// Waits for one record, and returns it with the other records that have already arrived. Never returns for a member
-/// without partitions, or after a failure that the reader has recorded.
+/// Waits for one record, and returns it with the other records that have already arrived. Never returns if the member
+/// has no partitions, or if the reader has failed. The reader records its own failure.
 async fn poll(reader: &mut Reader) -> Vec<FetchedRecord> {
     let Some(first) = reader.next().await else {
         return std::future::pending().await;

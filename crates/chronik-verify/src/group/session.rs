@@ -59,13 +59,15 @@ impl Session {
                     | ErrorCode::FencedMemberEpoch
                     | ErrorCode::GroupIdNotFound,
                 )) if protocol == Protocol::Consumer => reconciled = Reconciled::default(),
-                // The next heartbeat returns the current epoch, or fences the member.
+                // The member keeps its state and retries. The response to its next heartbeat either has the current
+                // epoch or fences the member.
                 Err(Interrupt::Code(ErrorCode::StaleMemberEpoch))
                     if protocol == Protocol::Consumer => {}
                 Err(Interrupt::Code(ErrorCode::UnknownMemberId)) => {
                     self.membership.forget_member_id()
                 }
-                // The coordinator is recovering or moving, so the member retries.
+                // The member retries after these errors, because the group is rebalancing, or the coordinator is
+                // recovering or moving.
                 Err(
                     Interrupt::Disconnected
                     | Interrupt::Code(
@@ -105,8 +107,8 @@ impl Session {
                 generation,
                 partitions,
             });
-            // The reader runs for the whole generation, because a fetcher that is interrupted for each round of commits
-            // may never finish connecting to a new leader.
+            // The reader runs for the whole generation. If each round of commits interrupted it, it might never finish
+            // connecting to a new leader.
             let ended = tokio::select! {
                 biased;
                 ended = self.commit_until_stopped(&coordinator, generation, &positions) => ended,
@@ -209,8 +211,8 @@ impl Session {
             .membership
             .commit(coordinator, generation, partition, position);
         let result = commit.await;
-        // A failed commit has an unknown outcome, because a coordinator that loses its partition returns an error for a
-        // commit that may still survive.
+        // A failed commit is recorded with an unknown outcome. A coordinator that loses the leadership of its partition
+        // returns an error, although the commit may survive on the new leader.
         let outcome = result.as_ref().map_or(Outcome::Unknown, |()| Outcome::Ok);
         self.record(invoked, outcome, partition, |at| Operation::CommitOffset {
             group: self.group.name.clone(),

@@ -19,7 +19,8 @@ use crate::group::{Processor, ProcessorOptions, SESSION_TIMEOUT};
 use crate::transactions::{RecordedProducer, TransactionWorkload};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Covers the transaction timeout, the 10 s between Kafka's checks for expired transactions, and a margin.
+/// The minimum timeout of the wait for open transactions to end. It covers the transaction timeout, the 10 s between
+/// Kafka's checks for expired transactions, and a margin.
 const STABLE_WAIT_MIN: Duration = Duration::from_secs(30);
 const PROCESSOR_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -105,8 +106,8 @@ impl Run {
         Ok(members)
     }
 
-    /// Returns a producer that has its producer id. Its calls time out during a long outage, so that the run includes
-    /// unknown outcomes.
+    /// Returns a producer that has already obtained its producer id. The producer's calls time out during a long
+    /// outage, so that the run includes operations with unknown outcomes.
     async fn producer(
         &self,
         workload: &TransactionWorkload,
@@ -149,7 +150,7 @@ async fn write(
             transaction.end_at_random(&topics[0], &rng).await;
         }
     }
-    // InitProducerId aborts a transaction that the last step left open, which would otherwise delay the final read
-    // until it times out.
+    // InitProducerId aborts any transaction that the last step left open. An open transaction would delay the final
+    // read until the transaction times out.
     let _ = producer.initialise().await;
 }

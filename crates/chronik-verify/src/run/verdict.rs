@@ -103,11 +103,12 @@ impl Verdict {
     ) -> Self {
         let mut anomalies = check(history);
         if history.read_to_the_end {
-            // `lost_writes` reports these anomalies instead, and also finds the records that a consumer read before
-            // they were lost.
+            // These anomalies are dropped, because `lost_writes` reports the same records. It also finds records that a
+            // consumer read before they were lost.
             anomalies.retain(|a| !matches!(a, Anomaly::Lost { .. } | Anomaly::Unseen { .. }))
         } else {
-            // Sends that were still pending are not in the history, so their records would wrongly count as never sent.
+            // `NeverSent` anomalies are dropped. An incomplete history lacks the sends that were still pending, so
+            // their records would wrongly count as never sent.
             anomalies.retain(|a| !matches!(a, Anomaly::NeverSent { .. }))
         }
         anomalies.sort_by_key(Anomaly::entry);

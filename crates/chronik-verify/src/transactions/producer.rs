@@ -1,8 +1,8 @@
 //! A transactional producer that records its operations, and starts again after any failure.
 //!
 //! In version 1 of the transaction protocol, a delayed request can take effect in the producer's next transaction, and
-//! no broker can prevent that. The producer therefore gets a new epoch after every transaction that was slow enough for
-//! a request to have timed out.
+//! no broker can prevent that. If a transaction lasted as long as the request timeout, one of its requests may still be
+//! under way. The producer therefore gets a new epoch after such a transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,7 +23,8 @@ use crate::{Recorder, Workload};
 
 const VALUE_BYTES_MAX: u64 = 300;
 const RECORDS_PER_TRANSACTION_MAX: u64 = 6;
-/// EndTxn is repeated, or followed by an abort, until this many calls have failed.
+/// The maximum number of attempts to end a transaction. After a failed attempt, the producer repeats the request, or
+/// aborts if the error requires an abort.
 const END_CALLS_MAX: usize = 3;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -142,7 +143,7 @@ impl RecordedProducer {
 }
 
 impl OpenTransaction<'_> {
-    /// The client, for requests that are not part of the history.
+    /// Returns the underlying producer, for requests that are not recorded in the history.
     pub fn producer(&mut self) -> &mut TransactionalProducer {
         &mut self.producer
     }
@@ -246,8 +247,8 @@ impl OpenTransaction<'_> {
         None
     }
 
-    /// Ends the transaction in a random way, usually with a commit. Otherwise the producer aborts, crashes during the
-    /// commit, or continues as a zombie.
+    /// Ends the transaction in a random way. Usually the producer commits. In the other cases it aborts, crashes during
+    /// the commit, or is fenced and still tries to commit as a zombie.
     pub async fn end_at_random(mut self, workload: &Workload, rng: &Rng) {
         let result = match rng.below(20) {
             0 => {

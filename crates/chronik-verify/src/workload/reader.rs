@@ -1,7 +1,7 @@
-//! Reads partitions of a workload's topic and records every record.
+//! Reads partitions of a workload's topic, and adds every record that it reads to the history.
 //!
-//! The cluster always recovers from faults, so a failed read is a violation, unless retention deleted the records
-//! before the reader reached them.
+//! The cluster is expected to recover from every fault, so a failed read is a violation. The exception is a read that
+//! fails because retention deleted the records before the reader reached them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

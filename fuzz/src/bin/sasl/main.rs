@@ -78,7 +78,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     }
 });
 
-/// Runs a SCRAM exchange. It must always fail, because no password yields this stored key.
+/// Runs a SCRAM exchange. Authentication must always fail, because no password matches the stored key of the credential
+/// below.
 fn scram(first: &[u8], last: &[u8]) {
     let credential = ScramCredential {
         salt: SecretBytes(vec![1; 16]),

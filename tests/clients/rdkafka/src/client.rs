@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// The timeout for operations that should complete at once.
+/// The timeout for operations that normally complete without delay.
 pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn text(error: KafkaError) -> String {

@@ -1,9 +1,11 @@
 //! A consumer group member that reads the records of `steady` until it has seen an expected number of them.
 //!
 //! The member starts reading at once. The expected number arrives as a line on standard input when the producers have
-//! finished. The command prints `reading` at its first record, and ends with a line of JSON: the distinct records, the
-//! polled records (some are redelivered after a rejoin), the errors that an application would have to handle, and the
-//! number of lost connections.
+//! finished. The command prints `reading` at its first record, and ends with a line of JSON that reports:
+//! - the number of distinct records
+//! - the number of polled records, which includes records that were redelivered after a rejoin
+//! - the errors that an application would have to handle
+//! - the number of lost connections
 
 use crate::args::Args;
 use crate::client::{config, text};

@@ -77,7 +77,8 @@ pub(crate) fn produce(mut args: Args) -> Result<(), String> {
         Ok(producer)
     };
     let connected: Vec<_> = (0..producers).map(connect).collect::<Result<_, String>>()?;
-    // librdkafka requests its producer id from a timer, up to 500 ms after it has connected.
+    // An idempotent producer waits here for its producer id. librdkafka requests the id from a timer, up to 500 ms
+    // after it has connected.
     if config.get("enable.idempotence") == Some("true") {
         std::thread::sleep(Duration::from_millis(600));
     }
@@ -131,8 +132,8 @@ impl ProducerShare<'_> {
     }
 }
 
-/// Handles pending delivery reports, and sleeps if there are none. `poll` is called without a timeout, because it would
-/// spin through the timeout's last millisecond, and twenty producers would then use two cores.
+/// Handles pending delivery reports, and sleeps if there are none. `poll` is called with a zero timeout, because it
+/// busy-waits during the last millisecond of any other timeout. With twenty producers, that would use two cores.
 fn serve_deliveries(producer: &BaseProducer<Deliveries>) {
     let before = producer.in_flight_count();
     producer.poll(Duration::ZERO);
@@ -185,7 +186,8 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     let settings = [
         ("statistics.interval.ms", "200"),
         ("enable.partition.eof", "true"),
-        // By default librdkafka stops fetching for a second whenever its queue is full.
+        // The backoff is shortened, because by default librdkafka stops fetching for a second whenever its queue is
+        // full.
         ("fetch.queue.backoff.ms", "5"),
     ];
     let mut config = consumer_config(&bootstrap, &settings);
@@ -204,7 +206,8 @@ pub(crate) fn consume(mut args: Args) -> Result<(), String> {
     let began = Instant::now();
     let mut bytes = 0;
     let mut seconds = 0.0;
-    // librdkafka reports the end of a partition again whenever it restarts its fetches.
+    // The unfinished partitions are kept in a set instead of being counted, because librdkafka reports the end of a
+    // partition again whenever it restarts its fetches.
     let mut unfinished: BTreeSet<i32> = (0..partitions).collect();
     // Every partition is read to its end, so that surplus records are detected as well as missing ones.
     while !unfinished.is_empty() {

@@ -2,8 +2,10 @@
 //!
 //! `roundtrip` is a client suite. `produce` and `consume` put load on a broker and print one line of JSON. `steady`,
 //! `paced` and `follow` show what a client sees while nodes stop and start. `cargo xtask clients`, `compare` and
-//! `accept` run this program. Partitions are assigned manually, so that only `follow` needs a group coordinator,
-//! although librdkafka always requires a group id.
+//! `accept` run this program.
+//!
+//! Only `follow` needs a group coordinator. The other consumers assign their partitions manually, and set a group id
+//! only because librdkafka requires one.
 
 mod args;
 mod client;

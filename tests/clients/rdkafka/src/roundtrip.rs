@@ -325,8 +325,8 @@ impl Suite {
             value: Some(vec![7; bytes]),
             ..sample(4)[3].clone()
         };
-        // The client's size limit is raised, so that the broker has to reject the large record. The record that fits
-        // must still be stored.
+        // The client's size limit is raised, so that the broker and not the client rejects the larger record. The
+        // smaller record is within the broker's limit and must be stored.
         let written = [record(900_000), record(1_100_000)];
         let settings = [("message.max.bytes", "4000000"), ("linger.ms", "0")];
         let small = self.produce_all(&topic, 0, &written[..1], &settings)?;

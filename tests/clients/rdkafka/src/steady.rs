@@ -31,7 +31,8 @@ pub(crate) struct Sent {
 }
 
 impl ClientContext for DeliveryPrinter {
-    /// Only logs the error. A lost connection fails no record, because librdkafka reconnects by itself.
+    /// Logs a client error and does nothing else. A lost connection does not make any record fail, because librdkafka
+    /// reconnects by itself.
     fn error(&self, error: KafkaError, reason: &str) {
         eprintln!(
             "{:.3} s: {error}: {reason}",

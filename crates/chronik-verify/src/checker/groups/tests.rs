@@ -4,8 +4,8 @@ use crate::checker::check;
 use crate::history::{Entry, History, Operation, Outcome, Process, TopicPartition};
 use expect_test::{Expect, expect};
 
-/// Builds a history of group `g`; every operation takes one nanosecond, one after another, ten
-/// nanoseconds apart.
+/// Builds a history of group `g`. The operations run one after another, ten nanoseconds apart, and each takes one
+/// nanosecond.
 #[derive(Default)]
 struct Script {
     history: History,

@@ -1,7 +1,8 @@
 //! A member's loop in the consumer protocol (KIP-848).
 //!
-//! The member stops reading and committing a partition before its heartbeat confirms the revocation. It keeps its epoch
-//! and partitions through a failover of the coordinator, and drops both when it is fenced.
+//! When a partition is revoked, the member stops reading and committing it, and only then confirms the revocation in a
+//! heartbeat. The member keeps its epoch and partitions through a failover of the coordinator, and drops both when it
+//! is fenced.
 
 use std::collections::BTreeSet;
 
