@@ -1,9 +1,9 @@
 //! The simulated clients: writers, readers, a client that polls the log end offsets, and the final check that reads
 //! everything.
 //!
-//! Values are unique and determine their record's bytes, so that a reader can detect corruption. A writer is either
-//! idempotent and retries, or plain and never retries, because a plain writer that retries may write a duplicate, as in
-//! Kafka. Out of scope: the evaluation of the history, which the checker does.
+//! Each value is a unique number from which the record's bytes are derived, so that a reader can detect corruption.
+//! Only idempotent writers retry. A plain (non-idempotent) writer never retries, because its retry could write a
+//! duplicate, as in Kafka. Out of scope: the evaluation of the history, which the checker does.
 
 mod auto_create;
 mod backup;
@@ -207,7 +207,8 @@ impl Clients {
         let rng = self.rng(process);
         let mut sent = 0;
         let large = self.large_record(process, &rng);
-        // A retry after the producer has expired is a duplicate, in Kafka too.
+        // The writer does not retry if its producer state can expire, because a retry after the expiry would write a
+        // duplicate, as in Kafka.
         let retries = idempotent && self.settings.producer_expiration_ms.is_none();
         while !self.is_stopping() {
             let options = ProducerOptions {
@@ -231,7 +232,7 @@ impl Clients {
                     continue;
                 }
             };
-            // The writer waits for the results of all these records before it continues with a new producer.
+            // The writer collects the results of all sends with this producer before it creates the next producer.
             let mut results = JoinSet::new();
             for _ in 0..20 + rng.below(200) {
                 if self.is_stopping() {
@@ -254,8 +255,8 @@ impl Clients {
         }
     }
 
-    /// Returns the sequence number of a writer's single large record and the size of its filler. The first writer's
-    /// record fills a batch of the maximum size.
+    /// Chooses the single large record that a writer sends. Returns its position among the writer's records, counted
+    /// from 1, and the size of its filler. The first writer's large record fills a batch of the maximum size.
     fn large_record(&self, process: u32, rng: &Rng) -> Option<(u64, u64)> {
         let largest = self.settings.batch_bytes_max? - BATCH_OVERHEAD;
         let size = match process {
@@ -387,8 +388,8 @@ impl Clients {
 
     fn read_failed(&self, process: u32, error: &ClientError) {
         match error.root() {
-            // These errors are violations, because no record is ever deleted, and a consumer must not read records that
-            // can still be truncated.
+            // These errors are violations. An offset can never be out of range here, because no record is ever deleted
+            // and a consumer must not read records that can still be truncated. A batch must never be corrupt.
             ClientError::OffsetOutOfRange { .. } | ClientError::Batch { .. } => {
                 self.recorder.violation(format_args!("{process}: {error}"));
             }
@@ -444,8 +445,8 @@ impl Clients {
         for (partition, listed) in found {
             let listed = listed?;
             ends.insert(partition, listed);
-            // With several nodes, a deposed leader may return a stale offset until it learns of its successor. So the
-            // history then records offsets only once the clients are stopping.
+            // In a cluster of several nodes, the offset is recorded in the history only once the clients are stopping.
+            // Before that, a deposed leader may return a stale offset until it learns of its successor.
             if self.addresses.len() == 1 || self.is_stopping() {
                 let operation = Operation::LogEnd {
                     at: at(partition),
@@ -531,7 +532,7 @@ impl Clients {
 }
 
 /// Whether the error reports a sequence gap or an unknown producer. A producer with one batch in flight must never get
-/// these errors, even if its state has expired.
+/// these errors, even if its producer state on the broker has expired.
 fn is_fatal_to_a_producer(error: &ClientError) -> bool {
     matches!(
         error.code(),

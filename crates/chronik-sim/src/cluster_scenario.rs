@@ -119,8 +119,8 @@ fn all(
     world.start("operators", clients.clone().churn_topic());
     world.start("askers", clients.clone().auto_create_topics());
     if only.is_none() {
-        // If a majority can form the cluster, the third node may not have joined yet. A fault that duplicates that node
-        // must wait, or the duplicate process would be the first to register.
+        // If this seed lets a majority form the cluster, the third node may not have joined yet. Wait for that node
+        // before injecting faults. A duplicate process with its node id could otherwise register first.
         world.until_ready()?;
     }
     make_faults(world)?;
@@ -150,7 +150,7 @@ fn inject_random_faults(world: &mut World<'_>, only: Option<Kind>) -> Result<(),
         }
     }
     world.note("no more trouble");
-    // A power cut may still be due.
+    // Keep running, because a scheduled power cut may not have happened yet.
     world.run_for(Duration::from_secs(1))
 }
 
@@ -201,9 +201,9 @@ fn replicas(world: &World<'_>) -> Vec<Vec<Replica>> {
     all.into_values().collect()
 }
 
-/// Whether all replicas have the same, fully committed log end. Log starts may differ, because retention deletes whole
-/// segments and segment boundaries can differ after restarts. A replica may have deleted more than its leader, but
-/// never less.
+/// Whether all replicas of each partition have the same log end offset, and all their records are committed. Log start
+/// offsets may differ, because retention deletes whole segments and segment boundaries can differ after restarts. A
+/// follower may have deleted more records than its leader, but never fewer.
 fn ends_are_equal(world: &World<'_>) -> bool {
     is_whole(world)
         && replicas(world).iter().all(|replicas| {

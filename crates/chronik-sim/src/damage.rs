@@ -1,14 +1,14 @@
 //! Damages one file of one node, and checks that no acknowledged record is lost or changed (I1, I13).
 //!
 //! Each seed is one cell of a matrix: the kind of file, the kind of damage, when the damage happens, and the node's
-//! role. The node repairs the damage, or exits with the advice to move its directory aside, which the run then does. A
-//! single node refuses to start or reports the damage.
+//! role. The node must repair the damage, or exit with the advice to move its data directory aside. The run then
+//! follows that advice. In a single-node cluster, the node may instead refuse to start or report the damage.
 //!
 //! - `files`: the kinds of file and of damage.
 //! - `records`: the records that a run writes and reads.
 //! - `lost_tail`: damage that a node cannot detect by itself.
-//! - `mistakes`: the matrix of operator mistakes. `acts` makes a mistake, and `advice` runs the
-//!   commands that the nodes then recommend.
+//! - `mistakes`: the matrix of operator mistakes. `acts` makes a mistake, and `advice` runs the commands that the nodes
+//!   then recommend.
 
 mod acts;
 mod advice;
@@ -35,7 +35,8 @@ const MOMENTS: [Moment; 3] = [Moment::AfterStop, Moment::AfterPowerCut, Moment::
 const ROLES: [Role; 3] = [Role::Leader, Role::Follower, Role::Alone];
 /// The seeds from 1 to this number cover the whole matrix. Higher seeds repeat it with other timings.
 pub const CELLS: u64 = (TARGETS.len() * DAMAGE_KINDS.len() * MOMENTS.len() * ROLES.len()) as u64;
-/// A prime above [`CELLS`], so that even a few consecutive seeds are spread over the whole matrix.
+/// The distance between the cells of two consecutive seeds. It is a prime above [`CELLS`], so that even a few
+/// consecutive seeds are spread over the whole matrix.
 const STRIDE: u64 = 5113;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,15 +128,15 @@ fn run_steps(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
             records.write(nodes, 1)?;
         }
         nodes.run_for(Duration::from_secs(1))?;
-        // Damage that the running node has not noticed is detected at its next start.
+        // Restart the node, so that it also detects any damage that it did not notice while running.
         nodes.kill(victim);
         order = vec![victim];
     }
     if cell.role == Role::Alone {
         return restart_alone(nodes, &records, since);
     }
-    // The first two nodes to start form a majority. In half of the runs, the second of them has missed the latest
-    // metadata.
+    // The first two nodes to start form a majority. In half of the runs, the start order is changed so that this
+    // majority includes the node that stopped first, which has missed the latest metadata.
     if order.len() == 3 && nodes.draw(2) == 0 {
         order.swap(1, 2);
     }
@@ -152,7 +153,8 @@ fn run_steps(nodes: &mut Nodes<'_, '_>, cell: Cell) -> Result<(), Stuck> {
     records.check(nodes)
 }
 
-/// Gives each node every kind of file, an obsolete journal file, and records that only its journal has.
+/// Writes records and restarts nodes until each node has every kind of file, an obsolete journal file, and records that
+/// exist only in its journal.
 fn fill(nodes: &mut Nodes<'_, '_>) -> Result<Records, Stuck> {
     nodes.set("transaction.state.log.num.partitions", "1");
     nodes.start_all()?;
@@ -165,7 +167,8 @@ fn fill(nodes: &mut Nodes<'_, '_>) -> Result<Records, Stuck> {
         nodes.until_healthy()?;
     }
     records.write(nodes, 1)?;
-    // Wait until the sync marks cover all records. `lost_tail` tests the time before they do.
+    // Wait until the sync marks (the files that record how far the journal is synced) cover all records. `lost_tail`
+    // tests data loss before that point.
     nodes.run_for(Duration::from_millis(1200))?;
     Ok(records)
 }

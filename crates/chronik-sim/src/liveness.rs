@@ -30,19 +30,19 @@ use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::world::Stuck;
 
-/// The longest time that a job may go without a success. After this time, a constant fault must no longer slow the job
-/// down.
+/// The longest time that a client job may go without a success. This is also the time that the cluster has to recover
+/// from a constant fault: afterwards the fault must not slow a job down.
 const BOUND: Duration = Duration::from_secs(15);
-/// The time after which an intermittent fault must no longer slow a job down.
+/// The time that the cluster has to recover from an intermittent fault. Afterwards the fault must not slow a job down.
 const INTERMITTENT_BOUND: Duration = Duration::from_secs(60);
 const OBSERVATION: Duration = Duration::from_secs(30);
-/// A longer gap between two successes counts as a delay. Recurring faults may cause delays for a quarter of the
-/// observation period.
+/// A gap between two successes of a job counts as a delay if it is longer than this. Because faults can recur, a job's
+/// delays may add up to a quarter of the observation period.
 const DELAY_THRESHOLD: Duration = Duration::from_millis(1400);
 /// The cluster status must report a problem once a write has waited this long.
 const STATUS_BOUND: Duration = Duration::from_secs(5);
-/// The most elections for each partition and for the controller during the observation period: one when the faulty node
-/// returns, and one when it fails again.
+/// The maximum number of elections for each partition and for the controller during the observation period: one when
+/// the faulty node returns, and one when it fails again.
 const ELECTIONS_MAX: i64 = 2;
 const ELECTIONS_PER_HOUR_MAX: i64 = 10;
 /// The key of the controller's Raft term in the map of leader epochs.
@@ -334,8 +334,8 @@ impl<'n, 'w, 's> Run<'n, 'w, 's> {
         Ok(())
     }
 
-    /// Checks that a controller that no other node can reach has handed over leadership. A controller whose existing
-    /// connections still work may remain.
+    /// Checks that the controller has handed over leadership if no other node can reach it. If only new connections
+    /// fail and its existing connections still work, it may remain the controller.
     fn check_controller(&self, node_faults: &[NodeFault]) -> Result<(), Stuck> {
         let leaderships = inspectors(self.nodes.world)
             .into_iter()
@@ -426,7 +426,9 @@ fn check_progress(
                 format!("{job:?} made no progress from {from:?} to {to:?}")
             })?;
             delayed += to.saturating_sub(from.max(end - OBSERVATION));
-            // Allow some slack, because a client needs a moment to notice that its partition works again.
+            // Look for a status check that reported a healthy cluster during this gap. Checks in the last
+            // `DELAY_THRESHOLD` of the gap are ignored, because a client needs a moment to notice that its partition
+            // works again.
             let healthy = observed.healthy.iter().find(|(check_began, check_ended)| {
                 *check_began > from + STATUS_BOUND && *check_ended + DELAY_THRESHOLD < to
             });
@@ -482,7 +484,8 @@ fn check_status(
             format!("the status lacks {}{reason}: {problems:?}", link(from, to))
         })?;
     }
-    // If a single link is faulty, the node at either end may step aside.
+    // If a single link is faulty, the status may also blame the healthy node on that link, because the node at either
+    // end may step aside (give up its leaderships).
     let is_blamed = |node| has(format!("node {node} "), "") && node_fault.peers != [node];
     require(!healthy().any(is_blamed), || {
         format!("the status blames a healthy node: {problems:?}")

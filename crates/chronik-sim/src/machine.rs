@@ -168,13 +168,13 @@ pub(crate) struct Machine {
     pub(crate) starts: u64,
     /// If the node is down, the time at which it starts again.
     pub(crate) restart_at: Option<Duration>,
-    /// Whether the node may exit or refuse to start, because its disk is failing or was failing at the node's last
-    /// write.
+    /// Whether the node may exit or refuse to start. This is allowed while its disk is failing, or if the disk was
+    /// failing when the node last wrote to it.
     pub(crate) may_exit: bool,
     /// Whether a second process has used this node's id. If that happened while the node was starting, one of the two
     /// processes must exit.
     pub(crate) had_duplicate_process: bool,
-    /// The removal of its node was requested, so the node may exit for that reason.
+    /// Whether the removal of this machine's node was requested, in which case the node may exit.
     pub(crate) may_be_removed: bool,
     /// How many times the disk was replaced or lost data.
     pub(crate) disk_changes: u64,
@@ -286,8 +286,8 @@ struct State {
     incarnation: u64,
     /// Whether the machine runs without a node.
     is_off: bool,
-    /// The index of the machine whose node id this process uses. That is its own index, except on the [`DOUBLE`]
-    /// machine.
+    /// The index of the machine whose node id this process uses. This is the index of the process's own machine, except
+    /// on the [`DOUBLE`] machine.
     claimed_index: usize,
     entry: Entry,
     /// The skew of the machine's wall clock.
@@ -575,7 +575,8 @@ impl Host {
                     config.join = others.map(|other| other.address).collect();
                 }
             }
-            // Only at the first start, so that nodes that lose their disks later cannot form a second cluster.
+            // A majority may form the cluster only at a node's first start. Nodes that lose their disks later could
+            // otherwise form a second cluster.
             let is_first = *at < plan.founders && self.state().incarnation == 1;
             config.form_with_majority = is_first && plan.forms_with_majority();
         }

@@ -12,8 +12,8 @@ use crate::machine::DATA_DIR;
 pub(crate) enum MachineFault {
     /// The power is cut, and unsynced writes are kept, lost or torn.
     PowerCut,
-    /// The power is cut after `first` disk operations, and optionally once more after `again` operations following the
-    /// restart.
+    /// The power is cut after `first` disk operations. If `again` is set, the power is cut a second time, that many
+    /// operations after the restart.
     PowerCutAtOperation { first: u64, again: Option<u64> },
     /// The process is killed, and the page cache survives.
     Kill,

@@ -39,8 +39,8 @@ pub fn run(seed: u64, variant: Variant, level: Level) -> Report {
         initial_level: ChronikVersion::NEWEST,
         settings: match variant {
             Variant::Honest => Settings::draw(seed),
-            // Use one large journal file. A second file would let the node detect the loss in the first, but this
-            // variant is meant to test the checker.
+            // Use one large journal file. With a second file, the node itself would detect the data loss in the first
+            // file, but this variant tests that the checker detects the loss.
             Variant::LyingJournal => Settings::FIXED.with_journal_file_bytes(32 << 20),
         },
     };

@@ -1,7 +1,8 @@
-//! The cluster operations that a run requests, and which of them must be in effect at its end.
+//! The cluster operations that a run requests, and which of them must be in effect at the end of the run.
 //!
-//! A request that timed out may still be executed later, for example by a node that was frozen. An accepted operation
-//! therefore has to be in effect only if no conflicting operation can have been executed after it.
+//! A request that timed out may still be executed later, for example by a node that was frozen. Such a late request may
+//! undo an operation that was accepted in the meantime. An accepted operation therefore has to be in effect only if it
+//! is certain that no conflicting operation ran after it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -64,7 +65,7 @@ impl Operation {
         }
     }
 
-    /// Whether the operation continues to change the cluster after its response.
+    /// Whether the operation continues to change the cluster after the cluster has responded to the request.
     fn is_lasting(&self) -> bool {
         matches!(
             self,
@@ -240,7 +241,8 @@ mod tests {
 
     const NODE: NodeId = NodeId::new(2);
 
-    /// Returns the binding operations of consecutive attempts. The bool says whether an attempt is in doubt.
+    /// Returns the result of `Operations::binding` for these attempts, made one after the other. The `bool` says
+    /// whether an attempt is in doubt.
     fn binding(attempts: &[(Operation, Response, bool)]) -> Vec<Operation> {
         let operations = Operations::default();
         for (begun_ns, (operation, response, is_in_doubt)) in (0..).step_by(2).zip(attempts) {

@@ -1,7 +1,7 @@
 //! The limits that a seed draws for its nodes, machines and network.
 //!
-//! Each limit is tight in a minority of the seeds, independently of the others, so that every pair
-//! occurs in a few hundred seeds while most runs stay short.
+//! Each limit gets a restrictive value in a minority of the seeds, independently of the other limits. Every pair of
+//! restrictive limits then occurs within a few hundred seeds, while most runs stay short.
 
 use std::fmt;
 
@@ -10,8 +10,8 @@ use chronik_io::Rng;
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
 
-/// Longer than the maximum clock skew between two nodes plus the length of a run, so that any expired offset is a
-/// violation.
+/// The retention time of committed offsets. It exceeds the maximum clock skew between two nodes plus the length of a
+/// run, so any offset that expires is a violation.
 const OFFSETS_RETENTION_MINUTES: u64 = 10;
 
 /// The limits of one run. `None` leaves a limit at the node's default, or unlimited.
@@ -43,7 +43,7 @@ impl Settings {
     /// The limits for scripted scenarios. None depends on the machine that runs the simulation.
     pub(crate) const FIXED: Self = Self {
         batch_bytes_max: None,
-        // Small, so that files fill, roll and are checkpointed within seconds.
+        // The journal files are small, so that they fill, roll and are checkpointed within seconds.
         journal_file_bytes: Some(MIB),
         journal_files_max: None,
         journal_bypass_bytes: None,
@@ -63,7 +63,8 @@ impl Settings {
     pub(crate) fn draw(seed: u64) -> Self {
         let rng = Rng::seeded(seed ^ 0x5e77_1265);
         let disk_bytes = sometimes(&rng, 3, &[64 * MIB, 128 * MIB]);
-        // On a small disk the default journal size has to adapt to the volume.
+        // Half of the runs with a small disk keep the default journal size, which the node must adapt to the disk's
+        // size.
         let has_default_journal = rng.below(2) == 0 && disk_bytes.is_some();
         // The largest of these sizes exceeds both a journal file and a replica fetch.
         let batch_bytes_max = sometimes(&rng, 3, &[128 * KIB, MIB + 12, MIB + 12, 5 * MIB]);

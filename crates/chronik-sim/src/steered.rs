@@ -46,8 +46,8 @@ pub fn run(
     run_with_spares(seed, machines, machines, level, steps)
 }
 
-/// Maps a seed to one whose nodes have the default session timeout, replica lag limit and `min.insync.replicas`, and
-/// take metadata snapshots early.
+/// Maps any seed to a seed with these properties: the nodes use the default session timeout, replica lag limit and
+/// `min.insync.replicas`, and they take metadata snapshots early.
 #[must_use]
 pub const fn with_defaults(seed: u64) -> u64 {
     seed * 420 + 11

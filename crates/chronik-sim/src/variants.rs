@@ -1,9 +1,9 @@
 //! Proves that the simulation detects bugs: each broken variant of the node must be found within a stated number of
 //! ordinary seeds.
 //!
-//! A finding is an anomaly from the history checker, or else the violation of a numbered invariant, on a seed that
-//! passes without the variant. A run that only hangs, or panics for another reason, does not count. Out of scope: the
-//! bugs themselves (`chronik-variants`).
+//! A *finding* is an anomaly from the history checker or the violation of a numbered invariant. It counts only if the
+//! same seed passes without the variant. A run that only hangs, or that panics without naming an invariant, is not a
+//! finding. Out of scope: the bugs themselves (`chronik-variants`).
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -24,9 +24,9 @@ pub struct Case {
     pub variant: BrokenVariant,
     /// The scenario that must find the bug.
     pub scenario: Scenario,
-    /// One of the seeds from 1 to this number must find the bug. Any change to the node changes what a seed does, so
-    /// this is several times the number of seeds that a search usually needs. In the damage scenario each seed is a
-    /// fixed cell of the matrix, so only this seed is run.
+    /// One of the seeds from 1 to this number must find the bug. The limit is several times the number of seeds that a
+    /// search usually needs, because any change to the node changes how each seed runs. In the damage scenario, each
+    /// seed is a fixed cell of the matrix, so only the seed with exactly this number is run.
     pub seeds: u64,
 }
 
@@ -163,7 +163,8 @@ pub struct Finding {
 /// Searches for variants, from any number of threads.
 #[derive(Debug, Default)]
 pub struct Search {
-    /// The seeds that are known to pass without a variant, so that this check need not be repeated.
+    /// The seeds that are known to pass without a variant. They are cached, so that each is run without a variant only
+    /// once.
     clean: Mutex<BTreeSet<(Scenario, u64)>>,
 }
 

@@ -29,8 +29,8 @@ pub(crate) struct Watch {
     /// The last leader epoch, high watermark and number of rebuilds of each replica.
     high_watermarks: BTreeMap<(Incarnation, Partition), (LeaderEpoch, Offset, u64)>,
     images: BTreeMap<LogIndex, Arc<MetadataImage>>,
-    /// The newest image that any node has begun to apply. A node deletes a moved replica before it publishes the image
-    /// with that move.
+    /// The newest image that any node has begun to apply. The published images are not enough, because a node deletes a
+    /// moved replica before it publishes the image with that move.
     committed: Option<Arc<MetadataImage>>,
     applied: BTreeMap<Incarnation, LogIndex>,
     /// The offset up to which each partition was written with `quorum-memory`.
@@ -86,8 +86,9 @@ impl Watch {
             let Some(status) = leader.status.filter(|status| status.leads) else {
                 continue;
             };
-            // Skip records that were committed with `quorum-memory`, because a power cut may lose them. A node
-            // publishes an image only after applying it, so check the log's durability too.
+            // Skip records that were committed with `quorum-memory`, because a power cut may lose them. The durability
+            // is read from both the published image and the log, because a node applies a change to the log before it
+            // publishes the image.
             let name = &leader.log.key().topic;
             let configured = published_image(&machines[*at]).map(|image| image.durability(name));
             let in_memory = self.in_memory.entry(*partition).or_default();
@@ -100,8 +101,9 @@ impl Watch {
             }
             let topic = image.topic_by_id(partition.0);
             let state = topic.and_then(|topic| topic.partition(partition.1));
-            // Compare only if the image matches the leader's view. A deposed leader does not know the current ISR yet,
-            // and a leader that has just got the controller's response knows it before all other nodes.
+            // Check the ISR only if the image has the leader's epoch and at least the leader's partition epoch. The
+            // leader and the image can disagree in two ways: a deposed leader does not know the current ISR yet, and a
+            // leader learns of an ISR change from the controller's response before any image has it.
             let is_known = |state: &&PartitionRegistration| {
                 state.leader_epoch == status.leader_epoch
                     && Some(state.partition_epoch) >= status.partition_epoch
@@ -113,7 +115,8 @@ impl Watch {
                 let Some(replica) = replicas.get(&(*partition, machine_index(*node))) else {
                     continue;
                 };
-                // A node whose disk has lost data remains in the ISR until its new registration is published.
+                // Skip a node that is restarting after its disk lost data. It remains in the ISR until its new
+                // registration is published.
                 let machine = &machines[machine_index(*node)];
                 if machine.disk_changes > 0 && !machine.is_ready() {
                     continue;

@@ -176,8 +176,9 @@ impl World<'_> {
         self.start_node_after(at, Duration::ZERO);
     }
 
-    /// Allows the node to exit as removed from now on. The founders switch to listing all machines as voters, because a
-    /// founder with an empty disk might otherwise find no other founder left.
+    /// From now on, allows the node to exit because it was removed. The nodes that formed the cluster also switch to a
+    /// `--voters` list of all machines. With the original list, such a node could restart with an empty disk and find
+    /// that all other listed nodes were removed.
     pub(crate) fn expect_removal(&mut self, node: NodeId) {
         self.machines[machine_index(node)].may_be_removed = true;
         let hosts = self.nodes().iter().map(|machine| &machine.host);
@@ -435,8 +436,8 @@ impl World<'_> {
         ran
     }
 
-    /// Runs a second process with a node's id for a while. It has a copy of the node's settings, and runs on another
-    /// machine with an empty disk.
+    /// Runs a second process with a node's id for a while. The process has a copy of the node's settings, and runs on
+    /// another machine with an empty disk.
     pub(crate) fn double(&mut self, at: usize, lasts: Duration) -> Result<(), Stuck> {
         let double = self.plan.machines;
         self.machines[double].replace_disk();
@@ -618,7 +619,8 @@ impl World<'_> {
         let may_exit = machine.may_exit;
         let had_duplicate_process = machine.had_duplicate_process;
         let node_state = machine.host.node_state();
-        // A process that was replaced by a duplicate with the same node id exits with the same code as a removed node.
+        // The exit code `Replaced` is ambiguous: a process exits with it when its node was removed, and also when a
+        // duplicate process took over its node id. If there was a duplicate, check the metadata for a removal.
         let is_removed = || !had_duplicate_process || self.watch.was_removed(node_at(at));
         if let NodeState::Ended(ExitCode::Replaced, reason) = &node_state
             && machine.may_be_removed

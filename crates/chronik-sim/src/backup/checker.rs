@@ -1,12 +1,14 @@
-//! Checks I18 against the store each time a write lands (takes effect).
+//! Checks invariant I18 against the object store each time a write lands (takes effect).
 //!
-//! A manifest is *in force* while it has the highest version of all manifests that have landed for its partition.
+//! A manifest is *in force* while it has the highest version of all manifests that have landed for its partition. The
+//! *horizon* is the start of the restore window.
 //!
-//! - During the run, every object exists that is named by a manifest in force since the horizon (the start of the
-//!   restore window), and a restore to any time since the horizon finds its objects.
-//! - At the end, each manifest must match the committed records, the newest must match the log, and no other object may
-//!   be left.
-//! - I20: no replica of a tiered partition starts beyond the end of its newest manifest.
+//! - During the run: if a manifest was in force at any time since the horizon, all objects that it names must exist. A
+//!   restore to any time since the horizon must find its objects.
+//! - At the end: each manifest must match the committed records, and the newest manifest must match the log. The
+//!   partition must have no objects except those that the newest manifest needs.
+//! - I20: the log start offset of a tiered partition's replica never exceeds the end offset of the partition's newest
+//!   manifest.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::pin::pin;
@@ -30,11 +32,12 @@ use crate::recorder::Recorder;
 use crate::watch::Watch;
 
 const RESTORE_INTERVAL: Duration = Duration::from_millis(300);
-/// How many versions from before the horizon a folder may keep: the version in force at the horizon, and the others
-/// that this version or a restore needs.
+/// How many object versions from before the horizon a folder may keep. The limit allows for the version that was in
+/// force at the horizon, and for older versions that this version or a restore still needs.
 const BEFORE_HORIZON_MAX: usize = 3;
 
-/// Returns the result of a future without waiting. The futures of the checker's view of the store are always ready.
+/// Returns the result of a future without waiting. The checker's view of the store has no delays, so its futures are
+/// always ready.
 fn expect_ready<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
@@ -45,7 +48,7 @@ fn expect_ready<T>(future: impl Future<Output = T>) -> T {
 /// A manifest that has been written to the store.
 struct StoredManifest {
     manifest: Manifest,
-    /// The manifest's chunks, including those that its pages list.
+    /// The manifest's chunks, including the chunks that are listed in the manifest's pages.
     chunks: Vec<Entry>,
     was_in_force: bool,
     /// The suffixes of all objects that a restore of this manifest reads.
@@ -58,8 +61,8 @@ struct Partition {
     manifests: BTreeMap<Version, StoredManifest>,
     /// The suffixes of the partition's objects in the store.
     stored: BTreeSet<u64>,
-    /// The highest log start offset of a replica that was not allowed to evict. The records below it were deleted
-    /// rather than evicted.
+    /// The highest log start offset seen on any replica that was not allowed to evict. The records below this offset
+    /// were deleted rather than evicted.
     deleted: Offset,
 }
 
@@ -69,7 +72,7 @@ pub(crate) struct Checker {
     rng: Rng,
     /// Two views of the backup: one without and one with the deleted objects. `None` until the cluster id is known.
     archives: Option<(Archive, Archive)>,
-    /// The latest time in any horizon mark, including marks whose write failed.
+    /// The start of the restore window: the latest time in any `horizon/` object, including objects whose write failed.
     horizon: Timestamp,
     /// Each topic's earliest deletion time in any catalog, including catalogs whose write failed.
     deleted: BTreeMap<TopicId, Timestamp>,
@@ -286,7 +289,8 @@ impl Checker {
                     newest.map(|landed| (landed.manifest.log_start, landed.manifest.end()));
                 let (start, end) = stored.unwrap_or_default();
                 if end > log.log_end {
-                    // The log has lost records, and nothing is deleted until it has new ones.
+                    // The log has lost records, so the backup ends after the log. The leader deletes nothing from the
+                    // backup until the log has new records.
                     continue;
                 }
                 let is_tiered = newest.is_some_and(|landed| landed.manifest.may_have_evicted);
@@ -322,8 +326,8 @@ impl Checker {
         Some(format!("{folder} has {count} expired versions"))
     }
 
-    /// Checks the contents of every manifest that was ever in force. The caller waits until [`Self::unfinished`]
-    /// returns `None`.
+    /// Checks the contents of every manifest that was ever in force. The caller must first wait until
+    /// [`Self::unfinished`] returns `None`.
     pub(crate) fn finish(&mut self, watch: &Watch, leaders: &BTreeMap<PartitionKey, Replica>) {
         let Some((_, all)) = self.archives.clone() else {
             return self.report(Err("the store is empty".to_owned()));
@@ -342,8 +346,8 @@ impl Checker {
         }
     }
 
-    /// Whether the newest manifest, or one of its earlier generations, has an entry with the same last leader epoch as
-    /// `last` that ends at or after `last`.
+    /// Whether the backup still covers the entry `last`. This is true if an entry has the same last leader epoch as
+    /// `last` and ends at the same offset or later. The newest manifest and its earlier generations are searched.
     pub(crate) fn has_history_of(&self, partition_key: PartitionKey, last: &Entry) -> bool {
         let Some((partition, newest)) = self
             .partitions
@@ -365,8 +369,9 @@ impl Checker {
 }
 
 impl Partition {
-    /// Returns a violation if the replica has evicted records that the newest manifest lacks. A manifest with earlier
-    /// generations is exempt, because after a loss of records a replica with the earlier history may have evicted more.
+    /// Returns a violation if the replica has evicted records that the newest manifest lacks. The check is skipped if
+    /// the manifest has earlier generations, which means that the partition has lost records. A replica that still has
+    /// the log from before the loss may have evicted records beyond the end of the newest manifest.
     fn find_premature_eviction(&mut self, replica: &Replica) -> Option<String> {
         let start = replica.log.offsets().log_start;
         if !replica.may_evict {
@@ -457,13 +462,14 @@ impl Partition {
         let compare = |version: &Version, landed: &StoredManifest, log: &[&Row], from: Offset| {
             let manifest = &landed.manifest;
             let parts = landed.chunks.iter().map(|entry| &chunks[&entry.suffix]);
-            // A new generation may have cut a chunk short.
+            // Each chunk is paired with its manifest entry, because after the start of a new generation the entry may
+            // end before the chunk's last record.
             let parts = parts.zip(&landed.chunks);
             let rows = parts.clone().flat_map(|(chunk, entry)| {
                 chunk.rows.iter().filter(|row| row.offset < entry.end.get())
             });
-            // A transaction that is open at the manifest's end gets the outcome that a restore gives it: the one
-            // recorded in the chunk of the producer's last record.
+            // A transaction may still be open at the end of the manifest. Like a restore, this check then takes the
+            // transaction's outcome from the chunk that holds the producer's last record.
             let is_aborted = |producer| {
                 let last = parts.clone().rev().find_map(|(chunk, entry)| {
                     let mut rows = chunk.rows.iter().filter(|row| row.offset < entry.end.get());

@@ -59,8 +59,8 @@ pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>,
     let mut from = from.max(log.offsets().log_start);
     while from < upto
         && let Ok(read) = log.read(from, 1 << 20, upto, true)
-        // No CRC covers a batch's leader epoch. Without this check, the checker would keep a corrupted epoch even after
-        // the replica is repaired.
+        // Stop at a batch that looks damaged, because no CRC covers a batch's leader epoch. The checker would otherwise
+        // remember a corrupted epoch even after the replica is repaired.
         && log.looks_intact(from, &read)
         && let (rows, Some(end)) = rows(&read.batches)
     {
@@ -70,8 +70,8 @@ pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>,
     (all, from)
 }
 
-/// Returns the rows that a `read_committed` consumer gets. `is_aborted` decides the outcome for a producer without a
-/// later marker.
+/// Returns the rows that a `read_committed` consumer gets. If a transaction has no marker in `rows`, `is_aborted` is
+/// called with its producer id to decide the outcome.
 pub(super) fn visible<'a>(
     rows: impl DoubleEndedIterator<Item = &'a Row>,
     is_aborted: impl Fn(i64) -> bool,
@@ -94,8 +94,8 @@ pub(super) fn visible<'a>(
     kept
 }
 
-/// Returns the offsets and epochs to compare within a manifest's range: those of all records or, for a compacted topic,
-/// those of each key's last value.
+/// Returns the offset and epoch of each record to compare within the manifest's offset range. For a compacted topic,
+/// only the last value of each key is compared. For other topics, all records are compared.
 pub(super) fn state(visible: &[&Row], manifest: &Manifest, is_compacted: bool) -> Vec<(i64, i32)> {
     let range = manifest.log_start.get()..manifest.end().get();
     let rows = visible
@@ -126,7 +126,7 @@ pub(super) fn difference(stored: &[(i64, i32)], log: &[(i64, i32)]) -> Result<()
     }
 }
 
-/// A chunk as it was read.
+/// The decoded contents of a chunk that was read from the store.
 #[derive(Default)]
 pub(super) struct Chunk {
     pub(super) rows: Vec<Row>,
@@ -147,9 +147,10 @@ impl Chunk {
 /// Everything that any leader of a partition has committed.
 #[derive(Default)]
 pub(super) struct Committed {
-    /// The rows by offset and epoch, because after an unclean election an offset can have several rows.
+    /// The rows by offset and leader epoch. The epoch is part of the key because after an unclean election an offset
+    /// can have several rows.
     rows: BTreeMap<(i64, i32), Row>,
-    /// The offset up to which the checker has read the leader of each epoch.
+    /// For each leader epoch, the offset up to which the checker has read the leader's log.
     cursors: BTreeMap<LeaderEpoch, Offset>,
     pub(super) was_compacted: bool,
 }
@@ -175,8 +176,8 @@ impl Committed {
         visible(self.rows.values(), |_| true)
     }
 
-    /// Checks that each record of the chunk was committed, and that the footer lists it as aborted exactly if it is not
-    /// in `visible`.
+    /// Checks that each record of the chunk was committed. If `visible` is given, also checks that the chunk's footer
+    /// lists a record as aborted if and only if the record is missing from `visible`.
     pub(super) fn check(&self, chunk: &Chunk, visible: Option<&[&Row]>) -> Result<(), String> {
         for row in &chunk.rows {
             let offset = row.offset;

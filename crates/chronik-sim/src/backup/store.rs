@@ -61,8 +61,9 @@ struct State {
     writes: u64,
     /// The writes that have landed and that the checker has not yet taken.
     landed: Vec<Write>,
-    /// The keys of horizon marks and catalogs whose write failed and may never land, until the checker takes them. The
-    /// checker needs them because a node also deletes objects based on them.
+    /// The keys of `horizon/` and `catalog/` objects whose write failed and may never land. The keys stay here until
+    /// the checker takes them. The checker needs them because a node may delete objects based on a horizon or a catalog
+    /// even if its write failed.
     unconfirmed: Vec<String>,
     /// Each machine's current period, and the time at which the period ends.
     periods: BTreeMap<usize, (Period, Duration)>,
@@ -95,7 +96,7 @@ pub(crate) struct SimStore {
     recorder: Recorder,
     interval: Duration,
     pub(super) window: Duration,
-    /// The restore window, formatted as the value of its setting.
+    /// The restore window, as a value for `chronik.remote.restore.window.ms`.
     pub(crate) window_ms: &'static str,
     sizes: (u64, usize),
     /// The minimum one-way latency of a request.
@@ -103,8 +104,8 @@ pub(crate) struct SimStore {
 }
 
 impl SimStore {
-    /// Creates a store with random settings. The nodes' settings are so small that chunks fill, merge and move to pages
-    /// within seconds.
+    /// Creates a store with random backup settings for the nodes. The size limits are so small that, within seconds,
+    /// chunks fill up, are merged and are listed in pages.
     pub(crate) fn draw(seed: u64, recorder: &Recorder) -> Self {
         let rng = Rng::seeded(seed ^ 0x0057_04e5);
         let choose = |values: &[u64]| pick(&rng, values).unwrap_or_default();
@@ -265,7 +266,8 @@ impl SimStore {
             && let Some(rest) = key.strip_prefix(&prefix)
         {
             let name = rest.split('/').next().unwrap_or(rest);
-            // The search continues after this name. `0` is the character after `/`, so a folder's contents are skipped.
+            // Continue the search after this name. For a folder, appending `0` skips all keys inside the folder,
+            // because `0` follows `/` in ASCII.
             from = if name == rest {
                 format!("{key}\0")
             } else {
@@ -292,8 +294,8 @@ impl Remote {
     fn fate(&self, now: Duration, is_put: bool) -> RequestOutcome {
         let period = self.store.period(self.machine, now);
         let rng = &self.store.rng;
-        // The clients get no minimum latency during the faults. The restore window is so short that a slow restore
-        // would hardly ever finish before the nodes delete its objects.
+        // While the store's faults are on, the clients' requests have no minimum latency. The restore window is so
+        // short that a slow restore would hardly ever finish before the nodes delete the objects that it reads.
         let is_near = self.machine == CLIENTS && !self.store.lock().is_healed;
         let distance = self.store.distance * u32::from(!is_near);
         let leg = || distance + millis(rng, 0, if period == Period::Slow { 400 } else { 3 });

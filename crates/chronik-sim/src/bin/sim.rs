@@ -121,9 +121,9 @@ fn probe(args: impl Iterator<Item = String>) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Probes a seed in a child process, because a broken node can abort the process (see the library's `panics` module). A
-/// seed that aborts does not count as a finding, like a seed that panics without naming an invariant, and the search
-/// continues.
+/// Probes a seed in a child process, because a broken node can abort the process (see the library's `panics` module).
+/// If the child aborts, the seed does not count as a finding and the search continues. The same applies to a seed that
+/// panics without naming an invariant.
 fn probe_in_child(case: &Case, seed: u64) -> Result<Option<String>, String> {
     let output = std::env::current_exe().and_then(|program| {
         Command::new(program)

@@ -168,7 +168,7 @@ impl Clients {
         if names.is_empty() {
             return;
         }
-        // One second after the last change, all nodes must report the same metadata.
+        // Wait one second for the last metadata change to propagate. All nodes must then report the same metadata.
         sleep(Duration::from_secs(1)).await;
         for name in &names {
             for at in self.roster.machines() {

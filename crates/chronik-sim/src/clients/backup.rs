@@ -1,5 +1,5 @@
-//! The clients that the `backup` scenario adds. One repeatedly restores the writers' topic under another name. The
-//! others write to the topics that will lose records or their leader.
+//! The clients that the `backup` scenario adds. One client repeatedly restores the writers' topic under another name.
+//! Two more clients write to [`LOSSY`], which loses records, and to [`DEPOSED`], whose leader is cut off.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -169,7 +169,8 @@ impl BackupClients {
                 ..Selection::default()
             },
             rename: Some(RESTORED.to_owned()),
-            // The schedule destroys disks only while all topics have several replicas.
+            // The restored topic gets two replicas, because the fault schedule destroys disks only while all topics
+            // have several replicas.
             replication_factor: Some(2),
             ..RestoreOptions::default()
         };

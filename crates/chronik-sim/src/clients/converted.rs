@@ -29,7 +29,8 @@ const COMPACTED: [(&str, &str); 6] = [
 ];
 const DELETED: (&str, &str) = ("cleanup.policy", "delete");
 
-/// A value is erased after this many later ones, so that it reaches the backup before compaction removes it.
+/// A value gets its tombstone only after this many later values were written, so that the value reaches the backup
+/// before compaction removes it.
 const LIVE_VALUES: usize = 3;
 
 /// The offsets of a value and of its tombstone.
@@ -155,7 +156,8 @@ impl Clients {
             ));
             model.gone.clear();
         }
-        // Values below the log start offset do not count as gone, because they may reappear with a new leader.
+        // A missing value below the log start offset is not added to `gone`, because a new leader may still have that
+        // value.
         let listed = client
             .list_offsets(CONVERTED, &[(PARTITION, OffsetSpec::Earliest)])
             .await?;

@@ -1,7 +1,7 @@
-//! Checks I3 as a client sees it: a leader refuses a request that names another leader epoch.
+//! Checks I3 as a client sees it: a leader refuses a request whose leader epoch differs from its own.
 //!
-//! Other clients send the epoch of their metadata, and get a correct response even if the leader
-//! ignores it, so the history does not show a missing check.
+//! The history cannot reveal a leader that skips this check. The other clients send the leader epoch from their
+//! metadata, and get a correct response even if the leader ignores the epoch.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ const NO_EPOCH: i32 = -1;
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Clients {
-    /// Sends each leader an older and a future epoch.
+    /// Sends each leader requests with an older and with a future leader epoch.
     pub(super) async fn check_epoch_fencing(&self) {
         for address in &self.addresses {
-            // An error is only logged, because the machine of a removed node is off.
+            // An error is only logged, because the address may belong to a removed node, whose machine is off.
             if let Err(error) = self.check_epoch_fencing_at(address).await {
                 let text = format!("cannot check the epoch fencing of {address}: {error}");
                 self.recorder.note(text);

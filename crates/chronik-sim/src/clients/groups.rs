@@ -46,7 +46,7 @@ const GROUP_RESOURCE: i8 = 32;
 pub(crate) struct Observed {
     /// While set, members of the share group acquire nothing, so that a backlog builds up.
     pub(crate) is_paused: bool,
-    /// While set, a coordinator may have been replaced without knowing it.
+    /// Set during a network fault, when a coordinator may have been replaced without knowing it.
     pub(crate) may_be_partitioned: bool,
     /// The machine that last responded to a heartbeat of the share group.
     pub(crate) share_coordinator: Option<usize>,
@@ -185,8 +185,8 @@ impl GroupClients {
         GroupWire::connect(&addresses[..1], protocol.group()).await
     }
 
-    /// Checks that the group becomes stable, and becomes stable again after one more member has joined. Returns that
-    /// member's task.
+    /// Checks that the group becomes stable, and becomes stable again after one more member has joined. Returns the
+    /// task that runs the added member.
     async fn check_stability(self, protocol: Protocol, process: u32) -> JoinSet<()> {
         while !self.clients.is_stopping() {
             sleep(HEARTBEAT_INTERVAL).await;

@@ -1,8 +1,8 @@
 //! A client that writes new versions and tombstones of a few keys to a compacted topic.
 //!
-//! Compaction removes all but the last record of a key. That record must be the last acknowledged one or a later one,
-//! so this module keeps the acknowledgements for the final check of the replicas. Out of scope: a consumer of the
-//! topic.
+//! Compaction removes all but the last record of a key. The remaining record must be the key's last acknowledged record
+//! or a later record. This module therefore keeps the acknowledgements for the final check of the replicas. Out of
+//! scope: a consumer of the topic.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,8 +22,9 @@ const KEYS: u64 = 10;
 /// The size of the filler after a version's number. It is large, so that segments fill and there is something to
 /// compact.
 const FILLER: u64 = 12 << 10;
-/// The filler produces about 330 kB/s. On a link that is slower than this rate, the filler shrinks in proportion,
-/// because a follower catches up only if its link is much faster than the inflow of all topics.
+/// The link bandwidth below which the filler shrinks in proportion to the bandwidth. At its full size, the filler
+/// produces about 330 kB/s. A follower catches up only if its link is much faster than the combined write rate of all
+/// topics.
 const LINK_BYTES_PER_SECOND: u64 = 2_000_000;
 
 /// A record of a key. A record without a version is a tombstone.

@@ -1,8 +1,9 @@
 //! The client that the `migration` scenario adds. It copies the source cluster's topics, promotes them, and compares
 //! the two clusters.
 //!
-//! I19: a promoted topic has the source's records and its groups' offsets, and a second run rewinds no group. After a
-//! forced promotion, the topic has a prefix of the records, no open transaction, and no group offset beyond its end.
+//! I19: a promoted topic has the source's records and committed group offsets, and running the promotion again does not
+//! rewind any group's offsets. After a forced promotion, the topic has a prefix of the source's records, no open
+//! transaction, and no committed group offset beyond its log end.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -50,8 +51,9 @@ struct Progress {
     has_source_ended: AtomicBool,
     /// A progress counter. It increases with each run of a command, after the promotion and after the comparison.
     runs: AtomicU64,
-    /// Whether the copy skipped too few deleted offsets to hold an abort marker for each transaction that may have been
-    /// open.
+    /// Whether the copy may lack an abort marker. The copy needs one skipped offset for the marker of each open
+    /// transaction. The flag is set if the source deleted a range before it was copied, and the range has fewer offsets
+    /// than there are writers.
     may_lack_marker: AtomicBool,
     is_promoted: AtomicBool,
     is_done: AtomicBool,
@@ -94,7 +96,8 @@ fn selection() -> Selection {
     }
 }
 
-/// Simulates a crash by dropping the command once it has been woken `steps` times, each time by a response or a timer.
+/// Simulates a crash by dropping the command's future after `steps` wake-ups. Each response or timer causes one
+/// wake-up.
 async fn crash_after<T>(mut steps: u64, command: impl Future<Output = T>) -> Option<T> {
     let mut command = pin!(command);
     poll_fn(|context| match command.as_mut().poll(context) {
@@ -209,7 +212,7 @@ impl MigrationClients {
                 sleep(PAUSE).await;
             }
             if is_forced || coin(&rng) {
-                // The copy ends early, and may lack records and offsets.
+                // Stop copying while the source is still in use, so that the copy may lack records and offsets.
                 return sleep(millis(&rng, 1_000, 6_000)).await;
             }
             self.until_source_ends().await;
@@ -271,8 +274,8 @@ impl MigrationClients {
         }
     }
 
-    /// Runs the promotion repeatedly, and crashes each run a little later than the previous one. Once the topics are
-    /// promoted, the crash point restarts at the first step.
+    /// Runs the promotion repeatedly, and crashes each run a few steps later than the previous run. Once a topic is
+    /// promoted, the crashes start again from the first step.
     async fn promote_with_crashes(&self, rng: &Rng, is_forced: bool) {
         let stride_max = if coin(rng) { 1 } else { 8 };
         let mut steps = 0;
@@ -349,8 +352,8 @@ impl MigrationClients {
         }
     }
 
-    /// Simulates an application that moves to the target as soon as its topics accept writes. Returns the higher
-    /// offsets that the application commits there.
+    /// Simulates an application that moves to the target cluster as soon as the topics there accept writes. The
+    /// application commits offsets that are one higher than the source's. Returns those offsets.
     async fn move_application(&self) -> Commits {
         let mut commits = group_offsets(&self.source).await;
         let copied = group_offsets(&self.target).await;

@@ -74,8 +74,8 @@ impl Clients {
                 match rng.below(12) {
                     0 => self.reconfigure(&rng).await,
                     1 => self.reassign(&rng, partition).await,
-                    // This partition stays mostly idle, because a new record would mask an update that a node failed to
-                    // propagate.
+                    // This partition stays mostly idle. If a node fails to propagate a change, replicating a new record
+                    // would hide that failure.
                     _ if partition == IDLE && rng.below(30) > 0 => Ok(()),
                     _ => self.write_some(&rng, partition).await,
                 }

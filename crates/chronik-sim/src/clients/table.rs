@@ -1,4 +1,4 @@
-//! Transactional writers of a compacted topic, and the model of what it must hold in the end.
+//! Transactional writers of a compacted topic, and a model of the topic's expected final contents.
 //!
 //! Most keys are written once and deleted at most once, so that no later record hides a replica's mistake.
 //! Transactional ids and groups change often, so that the internal topics get tombstones too.
@@ -208,7 +208,8 @@ impl TableWriter {
         let number = self.transactions;
         let value = Some(Bytes::from(format!("value-{number}")));
         let mut writes = vec![(format!("often-{process}").into(), value.clone())];
-        // Some transactions have no write-once key, so that compaction leaves nothing of them but the marker.
+        // Some transactions write no `once-` key. Compaction can then remove all their records and leave only the
+        // transaction marker.
         if self.rng.below(4) > 0 {
             writes.push((format!("once-{process}-{number}").into(), value));
         }

@@ -109,7 +109,8 @@ impl TieringClients {
                 .await?
                 .remove(&id)
                 .flatten();
-            // The search may return an earlier offset, because a marker or an aborted record can be the first match.
+            // The lookup by timestamp may return an offset before this record, because a marker or an aborted record
+            // can be the first match. Only a later offset is a violation.
             if found.is_some_and(|found| found.offset > record.offset) {
                 self.violation(id, &format!("a search skips offset {}", record.offset));
             }

@@ -36,7 +36,7 @@ pub(super) const OUTPUT: &str = "output";
 pub(super) const OUTPUT_PARTITIONS: i32 = 2;
 pub(super) const WRITERS: u32 = 3;
 const FIRST: PartitionId = PartitionId::new(0);
-/// There are so many keys that the last record of most keys is in a compacted segment.
+/// The number of keys. It is large enough that most keys have their last record in a segment that is already compacted.
 const KEYS: u64 = 24;
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit for each step after the faults.
@@ -58,7 +58,7 @@ pub(crate) struct TransactionClients {
     /// The stop signal. Each client holds a receiver until it has ended.
     stop: watch::Sender<bool>,
     stop_processors: watch::Sender<bool>,
-    /// Whether writers mostly let an abort race with their first record.
+    /// While set, most of the writers' transactions send an abort that races with the transaction's first record.
     is_racing: Arc<AtomicBool>,
 }
 
@@ -104,7 +104,8 @@ impl TransactionClients {
         Ok(())
     }
 
-    /// Connects a client that retries for longer than any fault lasts, so that an error of its readers is a violation.
+    /// Connects a client that retries for longer than any fault lasts. Any error that a reader gets from this client is
+    /// therefore a violation.
     async fn connect_patiently(&self) -> Client {
         loop {
             let options = ClientOptions {
@@ -144,7 +145,8 @@ impl TransactionClients {
                 Box::pin(writer.run(stop)).await;
             });
         }
-        // A retry after the producer has expired is a duplicate, in Kafka too.
+        // The non-transactional writer runs only if its producer state cannot expire, because a retry after the expiry
+        // would write a duplicate, as in Kafka.
         if self.clients.settings.producer_expiration_ms.is_none() {
             let stop = self.stop.subscribe();
             let client = self.connect_patiently().await;

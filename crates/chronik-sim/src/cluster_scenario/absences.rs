@@ -5,8 +5,9 @@
 //! form ─► writers at work ─► a node leaves, and the clocks may jump by eight days ─► it returns
 //!      ─► a fault while it catches up ─► (again) ─► all faults end ─► each replica is read
 //! ```
-//! Checked: a `read_committed` read of each replica returns what the writers committed (I8, I11), and returns the
-//! same on all replicas of `__consumer_offsets` and `__transaction_state` (I2).
+//! The scenario checks that a `read_committed` read of each replica returns the records that the writers committed (I8,
+//! I11). For `__consumer_offsets` and `__transaction_state`, it checks that such a read returns the same records on all
+//! replicas (I2).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -279,7 +280,7 @@ fn read_committed(log: &Arc<PartitionLog>) -> Result<Contents, String> {
     let start = offsets.log_start;
     let end = offsets.log_end;
     let read = || log.read_aborted(start..end, log.stable_view(end));
-    // The first read of a corrupt index rebuilds it.
+    // Read again if the first read returns nothing, because the first read of a corrupt index only rebuilds the index.
     let aborted = read().and_then(|first| first.map_or_else(read, |found| Ok(Some(found))));
     let aborted = aborted.map_err(|error| error.to_string())?;
     let aborted = aborted.ok_or("its aborted transactions cannot be read")?;

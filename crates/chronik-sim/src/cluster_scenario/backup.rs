@@ -1,14 +1,15 @@
-//! The `cluster` scenario (odd seeds) or the `transactions` scenario (even seeds), with a backup to a store
-//! that has faults of its own, a restore window of seconds, and restores meanwhile. In two of three seeds, topics
-//! are tiered, a client reads their evicted records, and another topic changes between compaction and tiering.
+//! Adds a backup to the `cluster` scenario (odd seeds) or the `transactions` scenario (even seeds). The object store
+//! has its own faults, the restore window lasts only seconds, and restores run during the faults. In two of three
+//! seeds, topics are also tiered: a client reads their evicted records, and one more topic switches between compaction
+//! and tiering.
 //!
 //! ```text
-//! the other scenario ─► a leader that is cut off still reaches the store ─► an unclean election loses
+//! the base scenario ─► a leader that is cut off still reaches the store ─► an unclean election loses
 //!      backed-up records ─► the store's faults end
 //!      ─► the clocks jump beyond all windows ─► uploads and sweeps end ─► a last restore ─► the checker
 //! ```
-//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Out of scope: quorum recoveries, and the restore of groups and
-//! users.
+//! Checked: I18 and I20 (`crate::backup`, `TieringClients`). Out of scope: quorum recoveries, and the restore of groups
+//! and users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,8 +54,8 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
     run_scenario(plan, level, &load, |world, clients| {
         let store = SimStore::draw(seed, &world.recorder);
         world.backup = Some(Checker::new(&store, &world.recorder, seed));
-        // Most seeds use small clock skews. The usual skews exceed the restore window, so a node's sweep would leave
-        // only the newest objects.
+        // Most seeds use small clock skews. The skews of the other scenarios exceed the restore window, so a node with
+        // a fast clock would delete all but the newest objects from the store.
         let has_close_clocks = world.rng.below(4) > 0;
         for machine in &world.machines {
             machine.host.set_store(store.clone());

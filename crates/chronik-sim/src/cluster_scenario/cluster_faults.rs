@@ -201,8 +201,8 @@ impl Fault {
                 lasts: millis(&world.rng, 500, 6_000),
             },
             Kind::Unauthenticated => {
-                // Half of these faults target a leader that is waiting for its followers, because a false follower
-                // could mislead that leader.
+                // Half of these faults target a leader and cut it off from its followers. The leader then waits for
+                // their fetches, so a peer that poses as a follower could mislead it.
                 let (at, links) = if coin(&world.rng) {
                     let at = leader(world);
                     (at, links_of(world, at))
@@ -315,8 +315,8 @@ impl Fault {
                 if world.plan.keeps_two_copies() {
                     return Ok(());
                 }
-                // The scenario waits, because the last good replica must not fail while the replica on the lost disk
-                // still counts as in sync.
+                // Wait until the nodes notice the lost disk. The last intact replica must not fail while the replica on
+                // the lost disk still counts as in sync.
                 world.until("a lost disk is not noticed", |world| {
                     is_disk_loss_known(world, at)
                 })
@@ -335,7 +335,8 @@ pub(super) fn links_of(world: &World<'_>, at: usize) -> Vec<Link> {
     both.collect()
 }
 
-/// Whether the other machines have all acknowledged records and metadata, so that this machine may lose its disk.
+/// Whether this machine may lose its disk. That requires that all acknowledged records and all metadata also exist on
+/// the other machines.
 fn may_lose_disk(world: &World<'_>, at: usize) -> bool {
     let others_have_all = |image: &MetadataImage| {
         let mut partitions = image

@@ -1,10 +1,13 @@
 //! Compares the replicas of a compacted partition record by record, because each replica is compacted on its own
 //! schedule.
 //!
-//! I2: no two replicas hold different records at the same offset. I1 and I11: a replica may lack a record that was
-//! acknowledged or that another replica holds in only two cases. Either it has a later record of the same key, or the
-//! record is a tombstone that was removed together with all earlier records of its key. After an unclean election, any
-//! record may be missing.
+//! I2: no two replicas hold different records at the same offset.
+//!
+//! I1 and I11: if a record was acknowledged or exists on any replica, every replica must have it, with these
+//! exceptions:
+//! - The replica has a later record with the same key.
+//! - The record is a tombstone, and the replica has removed it together with all earlier records of its key.
+//! - The partition had an unclean election, after which any record may be missing.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
 //! Checks that every accepted cluster operation completes once the faults have stopped.
 //!
-//! No planned move is left, a drained node has no replicas, a removed node is gone, the voters match the nodes'
-//! intents, and the internal topics' replication factor matches the cluster's size. After a rebalance, the replica
-//! counts of a topic differ by at most one between nodes.
+//! At that point:
+//! - No planned replica move is left, a drained node has no replicas, and a removed node is gone.
+//! - The set of voters matches the nodes' intents (the state that the operator requested for each node).
+//! - The replication factor of the internal topics matches the cluster's size.
+//! - After a rebalance, the replica counts of a topic differ by at most one between nodes.
 
 use chronik_controller::{Drain, MetadataImage, TopicImage};
 use chronik_server::Inspector;
@@ -17,8 +19,9 @@ use crate::world::World;
 /// The value of `offsets.topic.replication.factor`.
 const OFFSETS_REPLICAS: usize = 3;
 
-/// Whether all voters have registered directories, and each node is a voter exactly if its intent requires it. A node
-/// without an intent is a voter if it was one of the founders.
+/// Whether the set of voters is as requested. Each voter's directory id must match its broker registration. A node
+/// whose voting role was set by an operation must have that role. Any other node must be a voter if and only if it is
+/// one of the nodes that formed the cluster, unless its removal was requested.
 pub(super) fn voters_match(world: &World<'_>, node: &Inspector, image: &MetadataImage) -> bool {
     let voters = node.voters();
     let are_registered = voters.iter().all(|voter| {
@@ -86,7 +89,8 @@ fn unfinished_on(world: &World<'_>, image: &MetadataImage, at: usize) -> Option<
         let held = inspector.as_ref().map(Inspector::replicas);
         image.replica_count(node) > 0 || held.is_some_and(|held| !held.is_empty())
     };
-    // A single voter waits for a third node, because two voters would be less available than one.
+    // A cluster with a single voter adds voters only once it has three nodes, because two voters would be less
+    // available than one.
     let waits_for_third_voter = || {
         let voters = inspector.as_ref().map(Inspector::voters);
         voters.is_some_and(|voters| voters.len() == 1) && image.brokers().count() < 3
@@ -124,7 +128,8 @@ fn is_in_effect(world: &World<'_>, image: &MetadataImage, operation: &Operation)
         }
         Operation::Drain(node) => image.node_intent(*node).drain == Drain::Draining,
         Operation::Undrain(node) => image.node_intent(*node).drain == Drain::Off,
-        // The check uses the removal history, because a node with an empty directory may have reused the id since.
+        // Check whether the node was ever removed, because a new node with an empty directory may have reused its id
+        // after the removal.
         Operation::RemoveNode(node) => world.watch.was_removed(*node),
         Operation::SetReplicationFactor(names, factor) => {
             let topics = stable_topics(image).filter(|t| names.contains(&t.name.to_string()));
@@ -144,7 +149,7 @@ fn is_in_effect(world: &World<'_>, image: &MetadataImage, operation: &Operation)
     }
 }
 
-/// Whether a node leads a partition that a node outside of maintenance could lead.
+/// Whether the node leads a partition although another node, which is not in maintenance, could take over.
 fn leads_needlessly(image: &MetadataImage, node: NodeId) -> bool {
     let could_lead = |other: &NodeId| {
         let has_space = image.broker(*other).is_some_and(|b| !b.disk_full);

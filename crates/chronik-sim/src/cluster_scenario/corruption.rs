@@ -1,4 +1,4 @@
-//! Corrupt files in the partitions of one node: derived files, and bytes of segments.
+//! Corrupts files in the partition directories of one node: the segments, and the files that are derived from them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -89,8 +89,9 @@ pub(super) fn flip_bytes(disk: &SimDisk, rng: &Rng) -> String {
             let Some((start, header)) = batches.get(below(rng, batches.len().max(1))) else {
                 return;
             };
-            // No CRC covers the base offset and the leader epoch, and some small changes to them are undetectable
-            // (decision 0016). Such flips are moved to the field's highest byte.
+            // No CRC covers the base offset (bytes 0 to 7) or the leader epoch (bytes 12 to 15), and a node cannot
+            // detect some small changes to them (decision 0016). A flip in the leader epoch, or in the base offset of a
+            // compacted topic's batch, is therefore moved to the field's most significant byte.
             let byte = match below(rng, header.size().min(100)) {
                 1..8 if is_compacted => 0,
                 13..16 => 12,

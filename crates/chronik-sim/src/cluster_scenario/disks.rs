@@ -1,8 +1,9 @@
 //! Disk faults: an old copy of a disk, an unreadable end or middle part, and the loss of two of three disks.
 //!
-//! A node cannot distinguish a disk that silently lost its latest writes from one that never had them, so the other
-//! nodes stay up during these faults. Each fault begins and ends with a healthy cluster. A node may refuse to start on
-//! its disk if its error says what to do, and then gets an empty disk.
+//! The other nodes stay up during these faults, because a node cannot tell whether its disk silently lost the latest
+//! writes or never received them. Each fault begins and ends with a healthy cluster. A node may refuse to start on a
+//! damaged disk, provided that its error message tells the operator what to do. The scenario then gives the node an
+//! empty disk.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -186,7 +187,8 @@ fn spoil_journal(disk: &SimDisk, rng: &Rng, is_tail: bool) -> String {
             frames.len()
         );
         for at in &frames[spoilt] {
-            // The magic stays intact, because a frame left from an earlier use of the file has it too.
+            // Leave the frame's magic number intact, because a stale frame from an earlier use of the file would also
+            // have a valid magic number.
             bytes[at + 16..at + 64].fill(0xa5);
         }
     });

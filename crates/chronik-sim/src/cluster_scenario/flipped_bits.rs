@@ -1,4 +1,5 @@
-//! The clients and checks of the cluster scenario, while links between the nodes flip bits under valid TCP checksums.
+//! Runs the clients and checks of the `cluster` scenario while the links between the nodes flip bits that TCP checksums
+//! do not detect.
 //!
 //! Half of the seeds add the cluster scenario's faults, so that elections, truncations and catch-ups also use the
 //! faulty links.
@@ -41,8 +42,8 @@ fn flip_bits(world: &mut World<'_>) -> Result<(), Stuck> {
         .map(|machine| world.sim.lookup(machine.name))
         .collect();
     let has_other_faults = coin(&world.rng);
-    // Flips are rarer when there are other faults, because those wait for repairs and restarts, which need links that
-    // mostly work.
+    // Bit flips are rarer in a run with other faults. After those faults the scenario waits for repairs and restarts,
+    // which need links that mostly work.
     let one_in = if has_other_faults { 100 } else { 10 } * (1 + world.rng.below(4));
     let mut links = Vec::new();
     for from in &hosts {

@@ -150,8 +150,9 @@ fn third_leader(world: &World<'_>, coordinator: usize) -> Option<usize> {
     leaders.find(|at| others[0] != others[1] && !others.contains(at))
 }
 
-/// Cuts a leader off from the controller only, so that it and its successor both reach the share group's
-/// coordinator. The members pause until the successor leads, so both have the same records to deliver.
+/// Cuts a leader off from the controller only, so that both the old and the new leader can reach the share group's
+/// coordinator. The members pause until the new leader has taken over, so that both leaders have the same records to
+/// deliver.
 fn replace_leader_unnoticed(
     world: &mut World<'_>,
     groups: &GroupClients,
@@ -175,7 +176,8 @@ fn finish(world: &mut World<'_>, clients: &Clients, groups: &GroupClients) -> Re
     // The cluster must be healthy first, because a deposed leader whose connection to the controller still hangs would
     // report a stale log end offset.
     world.until("not all partitions are in sync again", is_whole)?;
-    // Records that members abandon from now on are redelivered only when their locks expire.
+    // Let the members work for a while without faults. No leader changes any more, so a record that a member abandons
+    // is redelivered only when its acquisition lock expires.
     until_records_flow(world, groups)?;
     clients.stopping.store(true, Ordering::Relaxed);
     world.until_clients_end("the clients do not end")?;

@@ -1,7 +1,7 @@
 //! Checks the last record of each key on every replica of the compacted topic.
 //!
-//! I11: a replica has the last acknowledged record of a key or a later one, never only an older one. I2: the last
-//! record of a key is the same on all replicas, although each replica is compacted on its own schedule.
+//! I11: on each replica, the last record of a key is the last acknowledged record of that key or a later record. I2:
+//! the last record of a key is the same on all replicas, although each replica is compacted on its own schedule.
 
 use std::collections::BTreeMap;
 

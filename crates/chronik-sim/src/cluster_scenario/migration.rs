@@ -1,12 +1,12 @@
-//! The `transactions` scenario, whose topics are copied to a second cluster meanwhile, and then promoted.
+//! Runs the `transactions` scenario while its topics are copied to a second cluster, and then promotes the copies.
 //!
 //! ```text
-//! the other scenario, and a copy that crashes ─┬─ the clients end ─► promote ─┬─► both clusters are compared
-//!                                              └─ at any time ─────► force ───┘
+//! the base scenario, and a copy that crashes ─┬─ the clients end ─► promote ─┬─► both clusters are compared
+//!                                             └─ at any time ─────► force ───┘
 //! ```
-//! A promotion crashes after its first step, is run again and crashes after its second, and so on. Every third seed
-//! forces the promotion. Checked: I19 (`crate::clients::MigrationClients`). Out of scope: cluster operations, and `migrate
-//! back`.
+//! The promotion is crashed after its first step, run again and crashed after its second step, and so on. Every third
+//! seed forces the promotion. Checked: I19 (`crate::clients::MigrationClients`). Out of scope: cluster operations, and
+//! `migrate back`.
 
 use tracing::Level;
 

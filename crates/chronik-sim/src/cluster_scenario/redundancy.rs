@@ -1,8 +1,8 @@
 //! Decides which faults and operations the cluster must survive, as its size changes.
 //!
-//! A machine is *impaired* while it is permanently down, or while the metadata does not yet have its new directory. At
-//! most one machine is impaired at a time, and only while two other nodes are certain to remain voters. A disk loses
-//! data only while every partition has two replicas or more.
+//! A machine is *impaired* while it is permanently down, or while the metadata does not yet list its new data
+//! directory. The scenario impairs at most one machine at a time, and only while two other nodes are certain to remain
+//! voters. It destroys data on a disk only while every partition has two replicas or more.
 
 use std::collections::BTreeSet;
 

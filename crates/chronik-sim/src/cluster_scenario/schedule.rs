@@ -4,9 +4,9 @@
 //! for each fault: must the cluster survive it? ─► operations are queued with a delay ─► the fault is injected
 //! at the end:     upgrade ─► all operations complete ─► rebalance ─► topics are even
 //! ```
-//! If an operation stalls by design, the schedule follows the documentation's advice for operators: it starts a dead
-//! node that has the only complete replica, and cancels a drain for which too few nodes remain.
-//! Out of scope: two versions of the program; a cluster at level 1 runs the same code.
+//! Some operations stall by design until an operator acts. The schedule then follows the documentation's advice: it
+//! restarts a dead node that has the only complete replica, and cancels a drain if too few other nodes remain. Out of
+//! scope: running two versions of the program. A cluster at feature level 1 runs the same code as at any other level.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +26,12 @@ use crate::world::{Stuck, World};
 
 const RATE: &str = "chronik.moves.bytes.per.second";
 const CONCURRENCY: &str = "chronik.moves.concurrent.max";
-/// The move rates with which nodes start. The lowest is below the writers' rate, so moves do not finish until it is
-/// raised.
+/// The initial throttle rates for replica moves, in bytes per second. The lowest rate is below the writers' rate, so
+/// with it moves do not finish until the throttle is raised.
 const RATES: [&str; 4] = ["131072", "1048576", "4194304", "52428800"];
 const CONCURRENCIES: [&str; 3] = ["1", "2", "32"];
-/// The settings that may change at run time. None of them is slow enough to keep a move from completing, because a
-/// change may take effect late.
+/// The setting changes that an operation may request at run time. No value throttles moves so much that they cannot
+/// complete, because a change may take effect late.
 const CHANGES: [(&str, &str); 4] = [
     (RATE, "0"),
     (RATE, "8388608"),
@@ -155,7 +155,7 @@ impl Schedule {
         self.draw(world, allowed);
         match fault {
             Some(fault) if allowed != Allowed::Everything => fault.inject(world),
-            // The fault comes before the operations, or in the middle of their work.
+            // After a random delay, the fault begins either before the queued operations start or while they run.
             Some(fault) => {
                 world.run_for(millis(&world.rng, 0, 400))?;
                 fault.inject(world)
@@ -264,8 +264,8 @@ impl Schedule {
         Operation::Reassign(topic, partition, nodes)
     }
 
-    /// Returns a job for the operation. The job often starts by removing the reasons for a refusal: it speeds up other
-    /// moves and lowers replication factors.
+    /// Returns a job (a list of operations) that ends with `operation`. The job often begins with steps that keep the
+    /// cluster from refusing `operation`: it speeds up other replica moves and lowers replication factors.
     fn with_preparation(&self, world: &World<'_>, operation: Operation) -> Vec<Operation> {
         let image = newest(world);
         let remaining = taking_replicas(&image).filter(|node| Some(*node) != operation.node());
@@ -328,7 +328,8 @@ impl Schedule {
             self.require(world, Operation::Upgrade)?;
         }
         self.complete(world)?;
-        // A node that `complete` has just started takes no replicas until it is unfenced.
+        // Wait for all nodes, because `complete` may have just started a node, which gets no replicas until it is
+        // unfenced.
         world.until_ready()?;
         let uneven = completion::uneven_topics(&newest(world));
         if uneven.is_empty() || self.require(world, Operation::Rebalance)? != Response::Accepted {

@@ -31,7 +31,8 @@ use crate::run::{Load, Report, run as run_scenario};
 use crate::settings::Settings;
 use crate::world::{Stuck, World};
 
-/// With this first epoch, a producer id runs out of epochs after two transactions of protocol 2.
+/// An initial producer epoch close to the maximum. With transaction protocol 2, the producer id then runs out of epochs
+/// after two transactions.
 const LATE_EPOCH: ProducerEpoch = ProducerEpoch::new(32765);
 /// How long a replica may keep a transaction open after the clients have ended.
 const OPEN_TRANSACTION_MAX: Duration = Duration::from_secs(10);
@@ -115,7 +116,8 @@ fn configure(world: &World<'_>) {
     }
 }
 
-/// Starts the nodes and the clients. The clients' hosts have the names that `MachineFault::Unreachable` draws from.
+/// Starts the nodes and the clients. The client hosts must have the names from which `MachineFault::Unreachable` picks
+/// a host.
 fn start(world: &mut World<'_>, clients: &Clients) -> Result<TransactionClients, Stuck> {
     let session = u64::try_from(world.plan.session().as_millis()).unwrap_or(0);
     world.outage_max = session * 3 / 2;
@@ -200,12 +202,13 @@ fn compare(replicas: &[Replica]) -> Result<(), String> {
         let records = replicas
             .iter()
             .map(|replica| compacted::records(&replica.log, start));
-        // Each replica removes aborted records on its own schedule, so a missing record is allowed and only differing
-        // records count.
+        // Each replica removes aborted records on its own schedule, so a replica may lack a record. Only different
+        // records at the same offset are a violation.
         return compacted::evaluate(&records.collect::<Result<Vec<_>, _>>()?, &[], true);
     }
     by_bytes(replicas, start)?;
-    // A replica whose log starts in the middle of a transaction does not know that transaction's first offset.
+    // Compare the aborted transactions only if all logs start at offset 0. A replica whose log starts in the middle of
+    // a transaction does not know that transaction's first offset.
     if start > Offset::ZERO {
         return Ok(());
     }
@@ -216,7 +219,8 @@ fn compare(replicas: &[Replica]) -> Result<(), String> {
                 .log
                 .read_aborted(start..end, replica.log.stable_view(end))
         };
-        // The first read of a corrupt index rebuilds it.
+        // Read again if the first read returns nothing, because the first read of a corrupt index only rebuilds the
+        // index.
         let aborted = read().and_then(|first| first.map_or_else(read, |found| Ok(Some(found))));
         aborted.map_err(|error| error.to_string())
     });

@@ -1,9 +1,9 @@
 //! Unauthenticated peers, which connect to the internal listener or claim to be a broker on the client listener.
 //!
-//! Like an eavesdropper, such a peer knows the cluster's metadata but not its secret. Its requests must have no effect.
-//! The checks in `watch` detect whether it has changed a high watermark, an ISR or a follower. This module reports a
-//! violation if the peer gets a response that it must not get. Out of scope: a node of another cluster that has the
-//! same secret.
+//! Like an eavesdropper, such a peer knows the cluster's metadata but not the cluster secret. The peer's requests must
+//! have no effect. The checks in `watch` detect whether the peer has changed a high watermark, an ISR or a follower.
+//! This module reports a violation if a node responds to a request that it must reject. Out of scope: a node of another
+//! cluster that has the same secret.
 
 mod claims;
 
@@ -144,8 +144,8 @@ impl UnauthenticatedPeer {
         }
     }
 
-    /// Sends a handshake as a node. The peer cannot compute a proof without the secret, so it echoes the node's own
-    /// proof.
+    /// Sends a handshake that claims to come from `broker`. The peer cannot compute an authentication proof without the
+    /// cluster secret, so it sends back the proof that it received from the node.
     async fn claim_to_be(&self, broker: &BrokerRegistration) {
         let Some(mut socket) = self.connect().await else {
             return;

@@ -16,8 +16,8 @@ pub(super) enum OperatorAction {
     OldFilesDeleted,
     /// Old files are deleted from the partition directories of all nodes.
     OldFilesDeletedEverywhere,
-    /// One bit is flipped in every replica. This is no operator's mistake, but it is the case that the nodes' advice is
-    /// meant for.
+    /// One bit is flipped in every replica. This is not an operator's mistake. It is included because the advice that
+    /// the nodes give is meant for this case.
     CorruptEverywhere,
     /// Every replica loses its newest records, so that its log goes offline.
     CutEverywhere,
@@ -61,7 +61,7 @@ impl OperatorAction {
         matches!(self, Self::CutEverywhere | Self::CutOnOthers)
     }
 
-    /// Whether the action affects a node. `is_chosen` says whether that is the node that the cell selects.
+    /// Whether the action affects a node. `is_chosen` is true for the node that the matrix cell selects.
     pub(super) const fn affects(self, is_chosen: bool) -> bool {
         match self {
             Self::CutOnOthers => !is_chosen,
@@ -85,7 +85,8 @@ impl OperatorAction {
                 let mut gone = Vec::new();
                 for topic in [PLAIN, KEYED] {
                     let (all, segments) = partition_files(&disk, topic);
-                    // The first segment is the oldest, unless compaction has just written it.
+                    // The first segment is sometimes spared, because its file is not old if compaction has just
+                    // rewritten it.
                     let old = segments
                         .get(random % 2..segments.len() / 2 + 1)
                         .unwrap_or_default();

@@ -139,7 +139,8 @@ fn may_be_absent(cell: Cell) -> bool {
     match cell.target.name {
         ".kafka_cleanshutdown" => cell.moment != Moment::AfterStop,
         "disk-probe" | "#-#.snapshot" => cell.role == Role::Alone,
-        // These files are written only some time after a node was down, or after all replicas have compacted.
+        // These files may not exist yet. `brokers-down` is written some time after a node was down, and
+        // `removal-offset` after all replicas have compacted.
         "brokers-down" | "removal-offset" => true,
         _ => false,
     }

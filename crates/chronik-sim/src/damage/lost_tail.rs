@@ -1,7 +1,8 @@
 //! All nodes lose power, and one disk loses its last synced writes without leaving a trace.
 //!
-//! Only the other replicas can reveal the loss: through their log end offsets in the election, or through the high
-//! watermarks that they knew. The seed modulo 3 selects which evidence they have.
+//! Only the other replicas can reveal the loss, either through the log end offsets that they report in the leader
+//! election, or through their checkpointed high watermarks. The seed modulo 3 selects which of this evidence is
+//! available.
 
 use std::time::Duration;
 

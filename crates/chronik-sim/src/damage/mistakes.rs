@@ -35,7 +35,8 @@ const LAYOUTS: [Layout; 7] = [
 const STOPS: [Stop; 3] = [Stop::OnlyThatNode, Stop::OneByOne, Stop::AllDie];
 /// The seeds from 1 to this number cover the whole matrix. Higher seeds repeat it with other files and timings.
 pub const CELLS: u64 = (OPERATOR_ACTIONS.len() * LAYOUTS.len() * STOPS.len() * 3) as u64;
-/// A prime, so that even a few consecutive seeds are spread over the whole matrix.
+/// The distance between the cells of two consecutive seeds. It is a prime, so that even a few consecutive seeds are
+/// spread over the whole matrix.
 const STRIDE: u64 = 211;
 const FORKED: &str = "differs from that of the controller";
 /// Time for the scrub to run, and for elections that wait for log end offsets.
@@ -48,7 +49,7 @@ enum Layout {
     Memory,
     TwoReplicas,
     OneReplica,
-    /// One replica, and a backup in an object store that has all its records.
+    /// One replica, and a backup of all its records in an object store.
     BackedUp,
     SingleNode,
 }
@@ -115,7 +116,8 @@ impl Cell {
         )
     }
 
-    /// Whether the lost records must be restored from the object store, because the rest of the log still exists.
+    /// Whether the lost records must be restored from the object store. This applies if the topic has a backup and only
+    /// a part of its log was lost.
     fn is_repaired_from_store(self) -> bool {
         self.layout == Layout::BackedUp
             && (self.action == OperatorAction::OldFilesDeleted || self.action.is_on_several_nodes())

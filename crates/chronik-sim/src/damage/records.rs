@@ -1,5 +1,5 @@
-//! The records of a damage run: numbered values in a plain topic, mixed with aborted transactions, and in a compacted
-//! topic, mixed with superseded records.
+//! The records of a damage run. Numbered values are written to two topics. In the uncompacted topic they are mixed with
+//! aborted transactions, and in the compacted topic with records that compaction removes.
 
 use std::error::Error;
 use std::ops::Range;

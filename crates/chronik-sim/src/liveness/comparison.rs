@@ -1,15 +1,16 @@
 //! Runs one schedule of faults twice, with `chronik.step.aside.enable` on and off. The run with the setting on must
-//! never be worse, within these allowances (I23):
+//! never be worse, within these tolerances (I23):
 //!
-//! | measure | allowance |
+//! | measure | tolerance |
 //! |---|---|
-//! | each partition's longest time without an acknowledged write | the time of a handover |
-//! | the acknowledged writes | a tenth, for the handovers, and because lost packets differ between the runs |
-//! | the time in the last 15 s in which one more crash would take a partition offline | 5 s, because fencings differ |
+//! | each partition's longest time without an acknowledged write | the time allowed for a leadership handover |
+//! | the number of acknowledged writes | a tenth, because handovers take time and the runs lose different packets |
+//! | the time in the last 15 s in which one more crash would take a partition offline | 5 s, because fencing differs |
 //!
-//! A follower that stops a partition's writes leaves an ISR of two within seconds, as `min.insync.replicas=1` permits.
-//! Without stepping aside it leaves after `replica.lag.time.max.ms`, if at all. So the last measure does not apply to a
-//! partition whose writes were stalled in that run too, and none applies if its only replica was then lost.
+//! With the setting on, a follower that blocks a partition's writes is removed from an ISR of two within seconds, as
+//! `min.insync.replicas=1` permits. With the setting off, it is removed after `replica.lag.time.max.ms`, if at all. So
+//! the last measure is not applied if the partition's writes also stalled with the setting off. If, in addition, the
+//! only remaining in-sync replica was then lost, no measure is applied to the partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +26,7 @@ use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::world::Stuck;
 
-/// The seeds up to this one are known cases.
+/// The seeds from 1 to this number run fixed, known fault schedules.
 pub const KNOWN_CASES: u64 = schedule::KNOWN_CASES;
 /// The ISRs are compared over this final period of a run, not at one instant, because they change as a fault comes and
 /// goes.
@@ -43,18 +44,18 @@ struct Outcome {
 
 #[derive(Clone, Debug, Default)]
 struct PartitionOutcome {
-    /// The start of the first time without an acknowledged write that was longer than [`STALL`].
+    /// The start of the first period longer than [`STALL`] in which no write was acknowledged.
     stalled_since: Option<Duration>,
     /// When the leader last became the only member of the ISR.
     alone_since: Option<Duration>,
-    /// `alone_since`, if that leader was then lost.
+    /// The value of `alone_since` if the leader was lost while it was the only member of the ISR.
     lost_alone_since: Option<Duration>,
     longest_outage: Duration,
     writes: usize,
     /// How long the partition had fewer than two replicas that could lead, during the final period.
     time_without_redundancy: Duration,
-    /// Whether the partition acknowledged a write during the final period. The ISR does not show that if there is no
-    /// controller.
+    /// Whether the partition acknowledged a write during the final period. This cannot be derived from the ISR, which
+    /// is not updated while there is no controller.
     is_online: bool,
 }
 
@@ -116,8 +117,8 @@ fn run_once(seed: u64, is_enabled: &'static str, level: Level) -> (Report, Outco
     let mut outcome = Outcome::default();
     let report = steered::run_long(steered::with_defaults(seed), layout.nodes, level, |nodes| {
         nodes.set("chronik.step.aside.enable", is_enabled);
-        // With the small journal files of the other scenarios, a node with a slow disk would mostly wait for
-        // checkpoints.
+        // Use large journal files. With the small files of the other scenarios, a node with a slow disk would spend
+        // most of its time waiting for checkpoints.
         nodes.set("chronik.journal.file.bytes", "16777216");
         nodes.set("chronik.checkpoint.max.bytes", "16777216");
         outcome = measure(nodes, seed, layout)?;

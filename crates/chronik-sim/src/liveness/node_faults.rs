@@ -70,7 +70,8 @@ impl NodeFault {
         }
     }
 
-    /// Whether the fault has an effect all the time, so that the shorter bound applies.
+    /// Whether the fault is constant rather than intermittent. The cluster must recover from a constant fault within
+    /// the shorter time limit (`BOUND`).
     pub(super) fn is_lasting(&self) -> bool {
         self.duty_cycle.is_none() && !matches!(self.kind, Kind::Links(LinkFault::Lossy(_), _))
     }

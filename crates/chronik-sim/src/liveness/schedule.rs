@@ -23,7 +23,8 @@ const FULL_LINK: Kind = Kind::Links(LinkFault::Slow(7_000), Direction::Outbound)
 const CUT: Kind = Kind::Links(LinkFault::Cut, Direction::Both);
 const PORT_CLOSED: Kind = Kind::Links(LinkFault::PortClosed, Direction::Inbound);
 
-/// A condition that a known case must meet with the setting on, in addition to being no worse than with it off.
+/// A condition that the run of a known case must meet with `chronik.step.aside.enable` on. That run must also be no
+/// worse than the run with the setting off.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expectation {
     /// The first partition changes its leader at most this many times.
@@ -35,7 +36,8 @@ pub(super) enum Expectation {
     TermsAtMost(i64),
     /// This many nodes notice that they are cut off.
     CutOff(usize),
-    /// The first node is in the ISR of each of its partitions that has no replica on the second node.
+    /// The first node stays in the ISR of all its partitions, except for partitions that also have a replica on the
+    /// second node.
     KeepsIsrsWithout(NodeId, NodeId),
     NoneAsideAtTheEnd,
     StepsAside,

@@ -24,7 +24,7 @@ const TRANSACTIONS_TOPIC: &str = "atomic";
 const PAUSE: Duration = Duration::from_millis(450);
 /// The size of a record, which is larger than a packet.
 const RECORD_BYTES: usize = 16_000;
-/// The pause per record after a replay, which limits replays to about 2 MB/s.
+/// After each replay, the client pauses this long for every record that it read. This limits replays to about 2 MB/s.
 const REPLAY_PAUSE: Duration = Duration::from_millis(4);
 
 type Failed = Box<dyn Error>;
@@ -60,7 +60,7 @@ pub(super) struct Observed {
     pub(super) healthy: Vec<(Duration, Duration)>,
     /// The problems that the last status check reported.
     pub(super) problems: Vec<String>,
-    /// The number in the record at each offset, as acknowledged or read.
+    /// For each partition and offset, the number of the record that was acknowledged or read there.
     records: BTreeMap<(PartitionId, Offset), u64>,
 }
 

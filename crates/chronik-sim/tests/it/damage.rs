@@ -1,4 +1,4 @@
-//! The matrix of damaged files, and the two defences against a lost tail.
+//! Tests the matrix of damaged files, and the two defences against a disk that silently loses the end of a log.
 
 use std::process::Command;
 
@@ -20,7 +20,8 @@ fn no_damaged_file_costs_a_record() {
     }
 }
 
-/// A new kind of file renumbers the cells. `cargo xtask sim matrix --variant NAME` finds a variant's new seed.
+/// Adding a kind of file renumbers the matrix cells, which can make this test fail. Run `cargo xtask sim matrix
+/// --variant NAME` to find a variant's new seed.
 #[test]
 fn each_broken_variant_names_a_cell_that_shows_it() {
     let cases = CASES

@@ -44,7 +44,8 @@ fn an_idle_follower_reconnects_when_its_requests_no_longer_arrive() {
     assert_eq!(report.violations, [""; 0]);
     let text = report.log.text();
     let (_, after) = text.split_once("the requests are lost").unwrap();
-    // Two fetchers wait, because the cut also drops the responses to the other node's fetches.
+    // Two replica fetchers log that they are waiting, because the one-way cut drops both the follower's fetch requests
+    // and its responses to the other node's fetches.
     assert_eq!(after.matches("replica_fetcher_waits").count(), 2, "{after}");
 }
 

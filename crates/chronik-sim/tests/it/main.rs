@@ -88,8 +88,9 @@ fn a_node_keeps_its_invariants_through_crashes_and_failing_disks_seeds_11_to_20(
     assert_nodes_clean(seeds(2, 11..=20));
 }
 
-/// Asserts that the first two seeds pass. A full run checks all seeds, and then further seeds until the rare events
-/// below have occurred, because any change of timing changes which seeds produce them.
+/// Asserts that the first two seeds pass. A full run checks all the given seeds, and then continues with further seeds
+/// until each of the rare events listed below has occurred. A fixed list of seeds would not do, because any timing
+/// change affects which seeds produce these events.
 fn assert_clusters_clean(seeds: std::ops::RangeInclusive<u64>) {
     if !is_full() {
         let run = |seed| assert_clean("cluster", seed, &cluster(seed));
@@ -158,8 +159,8 @@ fn three_nodes_keep_their_invariants_while_their_links_flip_bits() {
 /// Runs three nodes with one kind of fault, and asserts that the event log contains all these texts.
 fn assert_logs(kind: &str, all: &[&str]) {
     let kind = kind.parse().expect("it is a kind");
-    // Try several seeds, because the messages depend on which node has the fault: a controller with an old copy of its
-    // disk just catches up.
+    // Try several seeds, because the messages depend on which node has the fault. For example, a controller that
+    // returns with an old copy of its disk just catches up.
     let is_logged = (1..=3).any(|seed| {
         let report = cluster_scenario::run(seed, Some(kind), Level::INFO);
         assert!(report.violations.is_empty(), "{:#?}", report.violations);

@@ -161,7 +161,7 @@ async fn until_metadata_agrees(
     }
 }
 
-/// Whether the metadata lists this many brokers, and every partition has a leader and all of them in its ISR.
+/// Whether the metadata lists `nodes` brokers, and every partition has a leader and an ISR of all these brokers.
 fn are_in_sync(view: &ClusterMetadata, nodes: usize) -> bool {
     let partitions = view.topics.values().flat_map(|t| t.partitions.values());
     let mut partitions = partitions.map(|p| p.leader.is_some() && p.isr.len() == nodes);

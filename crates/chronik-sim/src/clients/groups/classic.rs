@@ -31,7 +31,8 @@ use crate::recorder::Recorder;
 const GROUPS: [&str; 2] = ["g-0", "g-1"];
 /// The members on each host, as pairs of a process id and a group index.
 const ON_HOST: [&[(u32, usize)]; 2] = [&[(41, 0), (42, 0), (43, 1)], &[(44, 0), (45, 1)]];
-/// The maximum size of a commit's metadata, in bytes. It is large, so that the offsets topic is soon compacted.
+/// The maximum size of a commit's metadata, in bytes. The size is large so that `__consumer_offsets` grows quickly and
+/// is soon compacted.
 const METADATA_MAX: u64 = 12_000;
 
 /// The state that the members share with the scenario driver.
@@ -65,8 +66,8 @@ impl Groups {
         self.calm.load(Ordering::Relaxed)
     }
 
-    /// Whether each group owns all partitions in one generation, according to the assignments confirmed after
-    /// `since_ns`.
+    /// Whether, in each group, all members are in the same generation and together own all partitions. Only assignments
+    /// confirmed after `since_ns` count.
     pub(crate) fn are_stable_since(&self, since_ns: u64) -> bool {
         let held = self.held();
         GROUPS.iter().all(|group| {
@@ -232,7 +233,8 @@ impl Member {
             self.commit_late(wire, generation).await?;
         }
         while let Some(own) = owned {
-            // The offsets are also read here if the connection was lost before the member could fetch them.
+            // Fetch the committed offsets if the member lacks them. This also covers a member that lost its connection
+            // between joining and fetching them.
             if !own.has_positions {
                 self.read_back(wire, own).await?;
             }
@@ -415,7 +417,8 @@ fn topic_partition(partition: i32) -> TopicPartition {
     at(PartitionId::new(partition))
 }
 
-/// Records an OffsetFetch in the history. `requester` is the group, and the generation in which the client is a member.
+/// Records an OffsetFetch in the history. `requester` holds the group id and, if the client is a member of the group,
+/// its generation.
 fn record_committed(
     recorder: &Recorder,
     process: u32,

@@ -1,8 +1,10 @@
-//! Checks I16 on what the members of the share group sent and received.
+//! Checks I16 against the requests and responses of the share group's members.
 //!
-//! A record whose acceptance or rejection was confirmed is not returned by a fetch that began later.
-//! A record is finished only if a member accepted or rejected it, or if it used up its delivery attempts.
-//! A fetch without a usable response may have been such an attempt for any record of its partitions.
+//! - Once the acceptance or rejection of a record is confirmed, no fetch that begins later may return the record.
+//! - The start offset may advance past a record only if a member accepted or rejected the record, or if the record used
+//!   up its delivery attempts. The record is then *finished*.
+//!
+//! If a fetch gets no usable response, it may have used a delivery attempt of any record in the fetched partitions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,9 +20,10 @@ pub(super) type Position = (i32, i64);
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries {
     records: BTreeMap<Position, History>,
-    /// When the start offset of each partition was first seen beyond each offset, from offset 0 on.
+    /// For each partition, a list indexed by offset: the time at which the start offset was first seen to have passed
+    /// that offset.
     finished_at: BTreeMap<i32, Vec<Duration>>,
-    /// The partition of each fetch with an unknown outcome, and when it may have acquired records.
+    /// For each fetch with an unknown outcome: its partition, and the period in which it may have acquired records.
     unknown_fetches: Vec<(i32, RangeInclusive<Duration>)>,
     confirmations: usize,
 }
@@ -42,7 +45,8 @@ impl Deliveries {
         self.confirmations
     }
 
-    /// Records that a fetch that began at `began` has returned a record. An error describes a violation.
+    /// Records the delivery of one record. `began` is the start time of the fetch that returned it. An error describes
+    /// a violation.
     pub(super) fn deliver(
         &mut self,
         at: Position,

@@ -1,7 +1,8 @@
 //! A member's heartbeats, in any of the three protocols.
 //!
-//! Until the scenario stops the clients, a member drops responses, repeats heartbeats, revokes slowly, and
-//! after a random time leaves or just stops. Its process then joins with a new member id.
+//! Until the scenario stops the clients, a member drops responses, repeats heartbeats and revokes partitions slowly.
+//! After a random time it leaves the group, or stops without leaving. The same client process then joins again with a
+//! new member id.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,8 +30,8 @@ pub(super) enum Role {
     Temporary,
 }
 
-/// The partitions that a member of the share group fetches from, or `None` once it has ended.
-/// The set only grows, so that members compete for records as they do with an outdated assignment.
+/// The partitions that a member of the share group fetches from, or `None` once the member has ended. Partitions are
+/// never removed from the set. Members therefore compete for records, like real members whose assignment is outdated.
 #[derive(Clone, Debug)]
 pub(super) struct Fetched(Arc<Mutex<Option<Partitions>>>);
 
@@ -128,7 +129,8 @@ impl Member {
         self.has_missed_response = response.is_none();
         let Some(response) = response else { return };
         self.apply(&beat, response, sent, may_be_stale);
-        // The coordinator can recognise a late duplicate only by its epoch.
+        // Sometimes resend the heartbeat as a late duplicate. This is done only if the member epoch has changed,
+        // because the coordinator can recognise a duplicate only by its outdated epoch.
         if beat.epoch != 0 && beat.epoch != self.epoch && self.misbehaves(3) {
             self.send(&beat).await;
             self.has_missed_response = true;

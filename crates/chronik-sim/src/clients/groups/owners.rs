@@ -1,8 +1,8 @@
 //! Checks I10 continuously: no member is assigned a partition that another member still uses.
 //!
-//! A member uses its partitions for at most one session timeout after it sent its last successful heartbeat. One
-//! overlap is allowed, as in Kafka: a replaced coordinator that is cut off still responds to heartbeats, while its
-//! successor removes those members.
+//! A member uses its partitions for at most one session timeout after it sent its last successful heartbeat. As in
+//! Kafka, two members may own the same partition in one case. A coordinator that is cut off and has been replaced still
+//! responds to its members' heartbeats, while the new coordinator removes those members and reassigns their partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

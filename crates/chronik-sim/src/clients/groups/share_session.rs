@@ -28,7 +28,8 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const FINAL_EPOCH: i32 = -1;
-/// Every offset that is a multiple of this is always released, so that it reaches the delivery limit.
+/// The member always releases a record whose offset is a multiple of this number, so that the record reaches the
+/// delivery count limit.
 const POISON_INTERVAL: i64 = 29;
 const BACKOFF: Duration = Duration::from_millis(100);
 const METADATA_AGE_MAX: Duration = Duration::from_millis(300);
@@ -46,7 +47,7 @@ pub(super) struct ShareSession {
     topic: Uuid,
     /// The share session epoch of the next request.
     epoch: i32,
-    /// The partitions that the node has in the session.
+    /// The partitions in the share session, as the node knows them.
     partitions: Partitions,
     pending: Acknowledgements,
 }

@@ -41,7 +41,7 @@ impl fmt::Display for Failed {
 }
 
 impl Failed {
-    /// The outcome in the history of a commit that failed in this way.
+    /// The outcome to record in the history for a commit that failed with this error.
     pub(super) fn outcome(&self) -> Outcome {
         match self {
             Self::Refused(

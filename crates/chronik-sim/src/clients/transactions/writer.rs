@@ -23,8 +23,8 @@ pub(super) struct TransactionWriter {
     shared: TransactionClients,
     client: Client,
     producer: RecordedProducer,
-    /// The producer for races with an abort. It always uses protocol 1, in which only the verification guard stops a
-    /// late record.
+    /// The producer whose records race with an abort. It always uses transaction protocol 1, in which only the
+    /// partition leader's verification guard rejects a record that arrives after the abort.
     racer: RecordedProducer,
     topics: Vec<Workload>,
     rng: Rng,
@@ -53,8 +53,8 @@ impl TransactionWriter {
             if self.shared.is_racing.load(Ordering::Relaxed) && self.rng.below(3) > 0 {
                 std::mem::swap(&mut self.producer, &mut self.racer);
                 Box::pin(self.race_with_abort()).await;
-                // The writer switches to a new id, because the next abort with this id would hide a transaction that a
-                // late record opened by ending it too.
+                // A late record may have opened a hanging transaction. The next abort with the same transactional id
+                // would end that transaction too and hide the bug, so the writer switches to a new id.
                 self.switch_id(TRANSACTION_TIMEOUT);
                 std::mem::swap(&mut self.producer, &mut self.racer);
                 continue;
@@ -135,8 +135,8 @@ impl TransactionWriter {
         Some(())
     }
 
-    /// Sends an abort on another connection, so that it can overtake the partitions' first records or their
-    /// verification.
+    /// Sends an abort on a second connection, so that the abort can overtake the transaction's first record in each
+    /// partition, or the verification of that record.
     async fn race_with_abort(&mut self) -> Option<()> {
         let other = self.connect_to_coordinator().await?;
         let input = &self.topics[0];

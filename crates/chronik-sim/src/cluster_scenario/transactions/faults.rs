@@ -127,7 +127,8 @@ fn prepares_commit(coordinator: &Replica, from: Offset) -> bool {
     values.any(|value| value.get(STATE_POSITION) == Some(&PREPARE_COMMIT))
 }
 
-/// Kills the machine that `victim` returns or cuts its power, immediately or a few milliseconds later.
+/// Waits until `victim` returns a machine. Then kills that machine's node or cuts its power, immediately or a few
+/// milliseconds later.
 fn stop_when(
     world: &mut World<'_>,
     mut stalls: Option<&mut Stalls>,

@@ -1,5 +1,6 @@
-//! Stalls single connections while the other connections of the same link continue, so that requests overtake each
-//! other. All links are held, and each step delivers only the messages of the connections that are not stalled.
+//! Stalls individual connections while the other connections between the same hosts continue, so that requests overtake
+//! each other. The simulated network holds back all messages, and each step releases only the messages of the
+//! connections that are not stalled.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ pub(super) struct Stalls {
     period_ms: u64,
     seed: u64,
     links: Vec<Link>,
-    /// The source and destination of each stream that was recognised as the target.
+    /// The source and destination address of each TCP stream that was found to carry the traffic that `target` selects.
     slow: BTreeSet<(SocketAddr, SocketAddr)>,
 }
 
@@ -77,7 +78,8 @@ impl Stalls {
         (from, to): (SocketAddr, SocketAddr),
         message: &Protocol,
     ) -> bool {
-        // Between nodes, only verifications and the coordinators' records name a transactional id.
+        // The streams to stall are recognised by a transactional id in their bytes. Between nodes, only verification
+        // requests and the coordinators' replicated records contain such an id.
         let stream = match self.target {
             Target::OneIn(count) => {
                 let ports = u64::from(from.port()) << 16 | u64::from(to.port());

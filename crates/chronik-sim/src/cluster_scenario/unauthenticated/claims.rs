@@ -115,8 +115,8 @@ impl UnauthenticatedPeer {
         }])
     }
 
-    /// Sends a request in the name of this broker: to shrink the ISR to that broker alone, to shut the broker down, or
-    /// for a Raft vote.
+    /// Sends one of three requests in the name of this broker: a request to shrink the ISR to that broker alone, a
+    /// request to shut the broker down, or a Raft vote request.
     pub(super) async fn send_broker_request_as(&self, broker: &BrokerRegistration) {
         let broker_id = broker.node.get();
         let broker_epoch = epoch(broker);

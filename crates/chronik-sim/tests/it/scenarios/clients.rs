@@ -135,7 +135,8 @@ fn s10_every_node_is_killed_in_turn_and_clients_go_on_without_it() {
             nodes.until_all_show("no other node becomes leader", |image| {
                 are_led_without(image, node)
             })?;
-            // Wait for more records than can have been in flight at the kill.
+            // Wait for 50 more acknowledgements, which is more than the number of records in flight when the node was
+            // killed.
             nodes.until_written(50)?;
             nodes.start(node);
             nodes.until_healthy()?;

@@ -54,7 +54,8 @@ fn distant_voters_form_a_cluster_and_fail_over_if_the_round_trip_is_configured()
     }
 }
 
-/// The round trip is longer than the timeout of the shared read barrier.
+/// `ROUND_TRIP` is longer than the timeout of the shared read barrier, with which a node confirms that its metadata is
+/// up to date.
 #[test]
 fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
     const ROUND_TRIP: Duration = Duration::from_millis(600);
@@ -68,7 +69,8 @@ fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
         nodes.run_client("the offsets are not committed", async move {
             let client = connect(&addresses).await;
             ensure_topic(&client, "input", 1).await;
-            // Only a cluster that has used transactions confirms its metadata for stable offsets.
+            // Create `__transaction_state`. An OffsetFetch with `require_stable` waits for a read barrier only if that
+            // topic exists.
             client.fence_producer("application").await.unwrap();
             for group in groups() {
                 client.set_group_offsets(&group, &offsets()).await.unwrap();

@@ -169,8 +169,8 @@ fn s04_each_step_of_an_entry_is_traced_on_all_nodes_and_a_restart_gives_the_same
     }
 }
 
-/// Finds the last entry in `before` for which the controller responded, and asserts that every node traced each of its
-/// steps.
+/// Finds the last metadata log entry for which `before` shows a response from the controller. Asserts that the nodes
+/// traced every step of processing that entry.
 fn assert_steps(before: &str, after: &str) {
     let is_answer = |line: &&str| line.contains("step=\"answer\"");
     let responded = before.lines().rfind(is_answer).unwrap();

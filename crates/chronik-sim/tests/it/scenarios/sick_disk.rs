@@ -1,4 +1,5 @@
-//! A node whose disk is slow or fails steps aside, and returns by itself.
+//! Tests that a node with a slow or failing disk steps aside (gives up its leaderships), and later returns without an
+//! operator.
 
 use std::time::Duration;
 
