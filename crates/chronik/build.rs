@@ -1,7 +1,7 @@
-//! Passes the commit to `chronik --version`.
+//! Passes the git commit to `chronik --version`.
 //!
-//! The script reruns only when the product's sources change, so that a documentation commit rebuilds nothing. The
-//! binary then reports an earlier commit, which has the same sources.
+//! The script reruns only when the product's sources change, so that a documentation commit rebuilds nothing. After
+//! such a commit, the binary reports an earlier commit that has the same sources.
 
 use std::process::Command;
 

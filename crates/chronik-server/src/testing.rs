@@ -1,5 +1,5 @@
-//! Shared helpers for this crate's tests: metadata images, built from records like real ones, and a node's replica
-//! manager with its dependencies.
+//! Shared helpers for this crate's tests. They build metadata images from records, in the same way as a real node, and
+//! create a node's replica manager with its dependencies.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use crate::replica::replication::Replication;
 use crate::replica::replication::fetcher::Fetchers;
 use crate::resources::disk_space::DiskSpace;
 
-/// An image with the unfenced brokers 1 and 2. Entry 2 registers them, so both have broker epoch 2.
+/// An image with the unfenced brokers 1 and 2. Both are registered by metadata log entry 2, so both have broker epoch
+/// 2.
 pub(crate) fn two_brokers() -> MetadataImage {
     let brokers = [1, 2].map(|node| MetadataRecord::BrokerRegistered(broker(NodeId::new(node))));
     let mut image = MetadataImage::default();
@@ -109,7 +110,8 @@ pub(crate) fn env() -> Env {
     }
 }
 
-/// The replica manager of a node that cannot reach any other. Its ids match the registration from [`broker`].
+/// Creates the replica manager of a node that cannot reach any other node. The node's ids match the registration that
+/// [`broker`] returns.
 pub(crate) async fn replica_manager(node: NodeId, env: &Env, dir: &Path) -> Arc<ReplicaManager> {
     replica_manager_with(node, env, dir, None).await
 }

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use crate::registry::BuiltIn;
 
 /// The longest time that the node delays its readiness while the files are being applied. The delay is limited because
-/// applying the files may need other nodes, which are started only once this node is ready.
+/// applying the files may need other nodes, and those nodes may not be started until this node is ready.
 const READINESS_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Applies the files to a running node, and notifies `ready` once the node may report that it is ready.

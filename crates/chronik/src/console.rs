@@ -23,8 +23,8 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
         "read-write" => Mode::ReadWrite,
         _ => Mode::Auto,
     };
-    // There is no need to check whether the listener authenticates. This flag affects only anonymous console users, and
-    // they exist only if no listener authenticates.
+    // There is no need to check whether the listener authenticates. `has_open_listener` affects only anonymous console
+    // users, and such users exist only if no listener authenticates.
     let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
     let options = Options {
         mode,

@@ -1,7 +1,7 @@
 //! Logs to standard error, one line per event, as text or JSON. Timestamps are RFC 3339 in UTC, with milliseconds.
 //!
-//! Log levels can be changed at runtime. A change overrides the startup level, which applies again once the change is
-//! removed.
+//! Log levels can be changed at runtime. A runtime level overrides the startup level. When the runtime level is
+//! removed, the startup level applies again.
 
 mod events;
 mod rate_limit;

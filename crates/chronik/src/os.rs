@@ -1,4 +1,5 @@
-//! The node's process: readiness and watchdog notifications for the service manager, and its limits.
+//! Process-level support: readiness and watchdog notifications for the service manager, and the resource limits of the
+//! process.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -47,7 +48,7 @@ impl Watchdog {
     }
 }
 
-/// Raises the soft limit of open files to the hard one, and logs a failure.
+/// Raises the soft limit on open files to the hard limit. A failure is logged.
 pub(crate) fn raise_open_files() {
     if let Err(error) = chronik_cli::os::raise_open_files() {
         tracing::warn!(event = "open_files_limited", %error, "cannot raise the open file limit (RLIMIT_NOFILE)");

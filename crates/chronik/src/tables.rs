@@ -23,8 +23,8 @@ use crate::registry::BuiltIn;
 /// Creates the table engine. Returns `None` if `chronik.table.url` is not set.
 pub(crate) fn of(env: &Env, config: &NodeConfig) -> Option<Arc<dyn TableEngine>> {
     let url = config.table_url.as_ref()?;
-    // The writer and the catalog each open their own store. A store's thread inherits the priority of its first caller,
-    // and the writer runs at a low priority.
+    // The writer and the catalog each open their own store, so that the catalog does not run at the writer's low
+    // priority. A store's thread inherits the priority of the store's first caller.
     let open = || chronik_cli::open_shared_store(url, config.remote_instance_credentials);
     let threads = config.table_writers;
     Some(Arc::new(Engine {

@@ -41,11 +41,11 @@ use crate::telemetry::health::Stage;
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// How long the controller may take for a step.
+/// How long the controller may take to respond to one request of this task.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A registration that still fails after this long is logged.
 const DELAY_WARNING: Duration = Duration::from_secs(10);
-/// How often the disk's status is polled, so that a change is reported even if it did not wake this task.
+/// The interval at which the disk's status is polled. Polling catches a status change that did not wake this task.
 const STATUS_CHECK: Duration = Duration::from_secs(2);
 /// The time limit for handing over leaderships during a shutdown.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
@@ -83,8 +83,8 @@ pub(crate) async fn run(
     tokio::join!(heartbeats::run(&node, raft, sessions, report), serve);
 }
 
-/// Waits until the broker is registered and unfenced. Returns its broker epoch, and the startup topics that wait for
-/// more brokers.
+/// Waits until the broker is registered and unfenced. Returns the broker epoch, and the startup topics that cannot be
+/// created until more brokers have joined.
 async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<CreatableTopic>) {
     let mut pause = RETRY_MIN;
     let mut logged_code = None;
@@ -100,7 +100,7 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
         duplicate.note(is_duplicate).await;
         match tried {
             Ok(started) => return started,
-            // The controller has a different broker epoch for this broker, or none.
+            // The controller has either a different broker epoch for this broker or no registration at all.
             Err(Failed::Refused(error)) if error.code == ErrorCode::StaleBrokerEpoch => {
                 end_as_replaced(&node.env.exit).await
             }
@@ -149,7 +149,7 @@ async fn start(node: &Broker, previous: &PreviousRun) -> (BrokerEpoch, Vec<Creat
     }
 }
 
-/// Waits for the cluster id and the quorum's leader, on which the rest of start-up depends, and logs each.
+/// Waits until the cluster id and the quorum's leader are known, and logs both. The rest of start-up depends on them.
 async fn log_first_steps(node: &Broker) {
     node.health.enter(Stage::Joining);
     let cluster_id = formed(node).await;
@@ -195,17 +195,17 @@ async fn begin(node: &Broker, previous: &PreviousRun) -> Result<BrokerEpoch, Fai
         index = %index,
         "broker registered with a new broker epoch"
     );
-    // Publish the broker epoch before waiting for the metadata. If another process replaces this one now, this node
-    // stops receiving the metadata log, and the wait never ends.
+    // Publish the broker epoch before waiting for the metadata, because that wait may never end. If another process
+    // takes over the registration at this point, this node stops receiving the metadata log.
     node.broker_epoch.send_replace(Some(broker_epoch));
     node.health.enter(Stage::CatchingUp);
     node.published(index).await;
     Ok(broker_epoch)
 }
 
-/// Keeps the broker's status at the controller up to date. Requests unfencing after missed heartbeats, unless the disk
-/// still hangs, and reports when the disk becomes full or has space again. Exits if another process has taken over the
-/// registration.
+/// Keeps the broker's status at the controller up to date. If the broker was fenced for missed heartbeats, this
+/// function requests unfencing, unless the disk still hangs. It also reports when the disk becomes full or has space
+/// again. The process exits if another process has taken over the registration.
 async fn keep_status(
     node: &Broker,
     broker_epoch: BrokerEpoch,
@@ -253,8 +253,8 @@ fn has_others(image: &MetadataImage, me: NodeId) -> bool {
     others.any(BrokerRegistration::is_active)
 }
 
-/// Returns the change of this node's disk status that the metadata does not show yet. A full disk is not reported if
-/// this is the only active broker, because no other broker could take over.
+/// Returns the disk status to report to the controller, if the metadata does not show that status yet. A full disk is
+/// not reported if this is the only active broker, because no other broker could take over.
 fn disk_status_change(node: &Broker, image: &MetadataImage) -> Option<WantedStatus> {
     let me = node.config.node_id;
     let known = image.broker(me)?.disk_full;
@@ -338,8 +338,8 @@ async fn submit<R: TypedRequest>(
     if let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, response).await {
         return response.map_err(Failed::Controller);
     }
-    // The request has timed out, so close the connection in case it is dead. Heartbeats would detect that too, but a
-    // broker sends none before it is registered.
+    // The request has timed out, so close the connection in case it is dead. Heartbeats would also detect a dead
+    // connection, but a broker sends no heartbeats before it is registered.
     let leader = node.controller.current_leader();
     if let Some(leader) = leader.filter(|leader| *leader != node.config.node_id) {
         node.peers.hang_up(leader, peer::Channel::Control);

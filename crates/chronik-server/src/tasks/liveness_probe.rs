@@ -1,8 +1,8 @@
 //! Finds out whether a broker's process is gone, without waiting for its session to end.
 //!
 //! The port of a dead process refuses connections at once. After a machine or network failure, the session times out as
-//! usual. Known limit: a running broker that has just moved to a new address can be fenced briefly. That happens if the
-//! controller changes while DNS still returns the old address, and that address refuses connections.
+//! usual. Known limit: a running broker that has just moved to a new address can be fenced briefly. This happens if the
+//! controller changes at a time when DNS still returns the broker's old address and that address refuses connections.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Applies metadata changes to this node's partitions, then publishes the new image to request handlers.
 //!
-//! The order matters: a request that sees a topic in the image finds its partition here. Upholds invariant I4: images
-//! are published in the order of the metadata log.
+//! This order ensures that a request that sees a topic in the image also finds the topic's local partitions. Upholds
+//! invariant I4: images are published in the order of the metadata log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
 
-/// The backoff after a log could not change its durability.
+/// The backoff after a failed attempt to apply a new durability setting to a log.
 const DURABILITY_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until the metadata log ends.

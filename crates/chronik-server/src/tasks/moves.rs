@@ -149,7 +149,8 @@ async fn rebalance(mut watch: Watch<'_>) {
         }
         let dead = nodes.iter().filter(|(_, is_active)| !**is_active);
         let dead: Vec<_> = dead.map(|(node, _)| *node).collect();
-        // While other moves run, the controller only replaces dead nodes.
+        // While other moves are running, a rebalance only moves replicas off dead nodes. If no node is dead, wait for
+        // the next change.
         let is_busy = image.planned_move_count() > 0;
         if is_busy && dead.is_empty() {
             watch.changed(None).await;

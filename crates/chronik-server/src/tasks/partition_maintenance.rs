@@ -1,9 +1,10 @@
-//! Automatic maintenance of partitions: leaderships move back to the preferred replicas, and the coordinators' topics
-//! get the replicas that they lack.
+//! Automatic maintenance of partitions: moves leaderships back to the preferred replicas, and adds missing replicas to
+//! the coordinators' topics.
 //!
-//! The node that leads the metadata log sends the requests to its controller. Each request makes only a small change,
-//! so it is repeated until nothing is left. A request to add replicas is repeated when the image changes, because the
-//! next replica can be added once the previous one is in sync. Out of scope: the rules, which are in the controller.
+//! The node that leads the metadata log sends the requests to its own controller. Each request makes only a small
+//! change, so the request is repeated until no work is left. A request to add replicas is repeated when the image
+//! changes, because the next replica can be added once the previous replica is in sync. Out of scope: the rules for
+//! these changes, which are in the controller.
 
 use std::sync::Arc;
 
@@ -29,8 +30,8 @@ pub(crate) async fn run(node: Arc<Broker>, health: Arc<ClusterHealth>, raft: Raf
     );
 }
 
-/// How long a broker that has failed twice must be stable before it gets its leaderships back, in leader balance
-/// intervals.
+/// The number of leader balance intervals for which a broker must be stable before it gets its leaderships back. This
+/// wait applies to a broker that has failed twice.
 const STABLE_INTERVALS: u32 = 3;
 
 /// Periodically moves leaderships back to the preferred replicas.
@@ -69,8 +70,8 @@ async fn balance(node: &Broker, health: &ClusterHealth, raft: &RaftNode) {
     }
 }
 
-/// Elects the preferred leaders of all partitions, except where the preferred leader is one of the `relapsing` brokers,
-/// which have failed repeatedly.
+/// Elects the preferred leader of every partition, unless that leader is in `relapsing`. `relapsing` lists the brokers
+/// that have failed repeatedly.
 async fn balance_except(node: &Broker, relapsing: &[NodeId]) {
     for broker in relapsing {
         tracing::info!(

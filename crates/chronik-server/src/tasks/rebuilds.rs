@@ -1,8 +1,9 @@
-//! Limits which replica rebuilds run at the same time on a node, so that they do not fill its volume (decision 0032).
+//! Limits which replica rebuilds run at the same time on a node, so that they do not fill the node's volume (decision
+//! 0032).
 //!
-//! A stale replica moves its old log to another directory at once, which needs no extra space, and then waits for its
-//! turn to fetch a new log. The new log is assumed to become as large as the old one. The rebuilds with the least left
-//! to write go first.
+//! A stale replica immediately moves its old log to another directory, which needs no extra space. The replica then
+//! waits for its turn to fetch a new log. The new log is assumed to become as large as the old log. The rebuilds with
+//! the fewest bytes left to write go first.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,8 +22,8 @@ const CONCURRENT_MAX: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A lack of space is reported once it has lasted this long.
 const SHORTAGE_MIN: Duration = Duration::from_secs(2);
-/// Growth of the free space by this much in one interval means that the deletion of an old log is still running. No
-/// lack of space is reported meanwhile.
+/// If the free space grows by this many bytes in one interval, an old log is assumed to be still being deleted. No lack
+/// of space is reported during that deletion.
 const FREEING_BYTES_MIN: u64 = 64 << 20;
 
 struct Rebuild {
@@ -56,8 +57,9 @@ impl Demand {
         }
     }
 
-    /// The sort key of the queue: the rebuild with the least left to write comes first. Among rebuilds whose new logs
-    /// already exceed their old ones, the largest comes first, so that a running rebuild keeps its turn.
+    /// The sort key of the queue: the rebuild with the fewest bytes left to write comes first. Once a new log has
+    /// outgrown its old log, the rebuild counts as having nothing left to write. Among such rebuilds, the largest new
+    /// log comes first, so that a running rebuild keeps its turn.
     const fn rank(self) -> (u64, Reverse<u64>) {
         (self.old.saturating_sub(self.new), Reverse(self.new))
     }

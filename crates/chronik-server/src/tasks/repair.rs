@@ -1,11 +1,13 @@
-//! Repairs corrupt ranges of this node's logs with batches from other replicas, or else from the store (decision 0016).
+//! Repairs corrupt ranges of this node's logs with batches from other replicas, or else from the object store (decision
+//! 0016).
 //!
-//! A leader that finds damage also hands over its leadership, but only once until the log is intact again. Upholds
-//! invariant I1: nothing is deleted. If neither a replica nor the store can supply a range, it stays as it is and the
-//! repair is retried. Out of scope: finding damage, which reads and the scrub do.
+//! A leader that finds damage also hands over its leadership. It does not hand over a second time until the log has
+//! been intact again. Upholds invariant I1: nothing is deleted. If neither a replica nor the store can supply a range,
+//! the range stays as it is and the repair is retried. Out of scope: finding damage, which is done by reads and by the
+//! scrub.
 //!
-//! The batches come through `replica/range_fetch.rs` or `remote/repair_source.rs`. If neither has the range,
-//! `api/salvage_logs.rs` drops it on request.
+//! The batches come from `replica/range_fetch.rs` or `remote/repair_source.rs`. If neither source has the range, an
+//! operator can drop the range through `api/salvage_logs.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,15 +30,15 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// How often a fetch checks that the other replica's broker is still live.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Responses are collected up to this size before they are written. Writes should be few, because each one may copy the
-/// whole segment and causes the rest of the range to be scanned again.
+/// Responses are collected up to this size before they are written. This keeps the number of writes low. Each write may
+/// copy the whole segment, and the rest of the range is scanned again after each write.
 const PIECE_BYTES: usize = 32 << 20;
 
 /// The repair state of a damaged partition since it was last intact.
 #[derive(Default)]
 struct Episode {
-    /// The leader epoch in which this node resigns because of the damage. It does not resign in later epochs, because
-    /// replicas that are all damaged would pass the leadership around for ever.
+    /// The leader epoch in which this node resigns because of the damage. The node does not resign in later epochs.
+    /// Otherwise, if all replicas were damaged, they would pass the leadership around for ever.
     resigned_in: Option<LeaderEpoch>,
     /// The reason that was last logged for each range.
     failures: BTreeMap<Offset, String>,
@@ -54,7 +56,8 @@ struct Round<'a> {
 enum Failure {
     /// The log has changed, or needs a checkpoint first.
     Busy,
-    /// Neither another replica with all committed records nor the store can supply the range, for this reason.
+    /// The range is available neither from the store nor from another replica that has all committed records. The
+    /// string gives the reason.
     Lost(&'static str),
     Other(String),
 }
@@ -127,7 +130,7 @@ async fn repair_partition(round: &mut Round<'_>, partition: &Partition, episode:
     }
 }
 
-/// Repairs a range piece by piece; `from` is moved to where the rest of it begins.
+/// Repairs a range piece by piece, and advances `from` to the first offset that is not repaired yet.
 async fn repair_range(
     round: &mut Round<'_>,
     partition: &Partition,
@@ -211,8 +214,8 @@ async fn repair_from_store(
     }
 }
 
-/// Requests the range up to `end` from the other replicas. Returns the replica that supplied its start, and the offset
-/// up to which it is repaired.
+/// Requests the corrupt range, up to `end`, from the other replicas. Returns the replica that supplied the first part
+/// of the range, and the offset up to which the range is repaired.
 async fn repair_piece(
     node: &Broker,
     partition: &Partition,
@@ -237,10 +240,11 @@ async fn repair_piece(
             Failure::Lost(reason)
         });
     }
-    // Prepare two requests that differ in their witness: the offset and leader epoch by which the other replica checks
-    // that both logs have the same history. The first uses the range's last offset. The second uses the offset after
-    // the range, which helps if recovery rebuilt this log's leader epochs without the corrupt batches. It is tried
-    // second because the other replica may not have that offset.
+    // Prepare two requests with different witnesses. A witness is an offset and its leader epoch, which the other
+    // replica uses to check that both logs have the same history. The first request uses the last offset of the range.
+    // The second request uses the offset after the range, which helps if recovery rebuilt this log's leader epochs
+    // without the corrupt batches. That request comes second because the other replica may not have the offset after
+    // the range.
     let requests = [Offset::new(end.get() - 1), end].map(|offset| RangeFetch {
         partition: key,
         offsets: damage.offsets.start..end,
@@ -250,8 +254,8 @@ async fn repair_piece(
     let mut failure = Failure::Lost("no other replica has the range intact");
     for (other, request) in attempts(&others, &requests, is_complete) {
         let fetch = |request| fetch(node, partition, other, request);
-        // Skip the comparison of compaction states if both replicas have all committed records. That is safe because
-        // tombstones are never removed beyond the progress of such a replica.
+        // Skip the comparison of compaction states if both replicas have all committed records. Skipping is safe
+        // because compaction never removes a tombstone that such a replica has not yet received.
         let compacted = if is_complete(&other) && is_complete(&node.config.node_id) {
             Compacted::MIXES_WITH_ANY
         } else {
@@ -282,9 +286,9 @@ async fn repair_piece(
     Err(failure)
 }
 
-/// Orders the attempts so that the replicas with all committed records get every request before any other replica gets
-/// one. The other replicas are riskier: if this log's leader epochs are wrong, such a replica might match them and
-/// supply records that were never committed.
+/// Orders the attempts so that every request is tried on the complete replicas first. A complete replica has all
+/// committed records. An incomplete replica is riskier: if this log's leader epochs are wrong, that replica might match
+/// the wrong epochs and supply records that were never committed.
 fn attempts<'a, R>(
     others: &[NodeId],
     requests: &'a [R],
@@ -296,7 +300,7 @@ fn attempts<'a, R>(
     attempts
 }
 
-/// Joins one replica's responses for the start of a range, up to [`PIECE_BYTES`].
+/// Fetches the first part of a range from one replica, and concatenates the responses up to [`PIECE_BYTES`].
 async fn fetch_piece<F: Future<Output = Result<Option<LogRead>, String>>>(
     mut request: RangeFetch,
     fetch: impl Fn(RangeFetch) -> F,

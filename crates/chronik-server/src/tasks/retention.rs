@@ -1,5 +1,5 @@
-//! Retention: checks every partition periodically, and deletes the segments that exceed its time or size limit.
-//! Producer ids expire in the same way.
+//! Retention: checks every partition periodically, and deletes the segments that exceed the partition's time or size
+//! limit. A similar periodic check expires producer ids.
 //!
 //! Out of scope: deciding which segments may be deleted, which the log does (`chronik-log`).
 
@@ -24,8 +24,8 @@ const EVICTED_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The shortest pause between two checks for expired producers.
 const EXPIRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// Expires idle producers periodically: as often as retention runs, or four times per `producer.id.expiration.ms` if
-/// that is more often.
+/// Expires idle producers periodically. The interval is the shortest of the retention check interval,
+/// `producer.id.expiration.check.interval.ms`, and a quarter of `producer.id.expiration.ms`.
 pub(crate) async fn expire_producers(node: &Broker) {
     let logs = node.replicas.logs();
     let interval = node.config.retention_check_interval;
@@ -57,8 +57,8 @@ pub(crate) async fn run(node: &Broker) {
     }
 }
 
-/// Deletes the segments of tiered partitions soon after their leaders have evicted them. This sends no request to the
-/// store, so a hanging store does not hold it up.
+/// Deletes the local segments of a tiered partition soon after the partition's leader has evicted them. This task sends
+/// no request to the object store, so a hanging store does not delay it.
 pub(crate) async fn free_evicted(node: Arc<Broker>) {
     let pause = (node.config.upload_interval / 4).min(EVICTED_PAUSE_MAX);
     let mut images = node.image.clone();
@@ -83,8 +83,8 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
         }
         tokio::task::coop::consume_budget().await;
     }
-    // Some segments can be deleted only after a checkpoint, so run one for all those partitions. Otherwise a partition
-    // that gets no more writes would keep its segments for ever.
+    // Some segments can be deleted only after a checkpoint, so run one checkpoint for all partitions in `waiting`.
+    // Without this checkpoint, a partition that gets no more writes would keep its segments for ever.
     if !waiting.is_empty() && node.replicas.checkpoint(&waiting).await.is_ok() {
         for partition in waiting {
             apply(node, &partition).await;

@@ -19,7 +19,7 @@ const FIRST_PASS_MAX: Duration = Duration::from_secs(15);
 const PASS_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The minimum rate for a suspected segment. It is high because reads are slow until the segment's index is rebuilt.
 const SUSPECTED_BYTES_PER_SECOND: u64 = 64 << 20;
-/// The bytes that are charged to the rate limit for opening a segment, so that the limit also slows a scrub of many
+/// Opening a segment is charged to the rate limit as this many bytes, so that the limit also slows down a scrub of many
 /// small segments.
 const SEGMENT_COST_BYTES: u64 = 64 << 10;
 
@@ -47,8 +47,8 @@ pub(crate) async fn run(node: Arc<Broker>) {
 
 async fn scrub_all(node: &Broker, rate: u64) {
     let mut logs = node.replicas.logs().all();
-    // The pass starts at a random log, so that a node that restarts before a pass ends does not always scrub the same
-    // logs.
+    // The pass starts at a random log. With a fixed start, a node that restarts before each pass ends would always
+    // scrub the same logs.
     let first = node.env.rng.below(logs.len().max(1) as u64);
     logs.rotate_left(usize::try_from(first).unwrap_or(0));
     for log in logs {

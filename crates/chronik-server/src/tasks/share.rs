@@ -16,7 +16,8 @@ const WRITERS: usize = 4;
 pub(crate) async fn maintain(shares: Arc<Shares>) {
     let node = &shares.node;
     let clock = &shares.node.env.clock;
-    // At most one save per group, so that an unavailable coordinator delays only its own groups.
+    // Each group has at most one save in flight, so that an unavailable coordinator delays only the groups that it
+    // coordinates.
     let mut saves = FuturesUnordered::new();
     let mut saving = BTreeSet::new();
     let mut due = clock.now() + TICK;

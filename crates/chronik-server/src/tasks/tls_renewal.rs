@@ -1,9 +1,9 @@
 //! Checks changed TLS files, and starts using them only if every node and client could still connect.
 //!
-//! The trust store is checked first and the key store separately afterwards, so that a new CA and a certificate that it
-//! has signed may arrive together. For the internal listener, the other brokers are requested to verify the
-//! certificates. If a broker does not respond, this node does that check with its own stores. Out of scope: the trust
-//! stores of clients, which a node cannot know.
+//! The trust store is checked first, and the key store is checked separately afterwards. A new CA and a certificate
+//! signed by that CA may therefore arrive together. For the internal listener, this node asks the other brokers to
+//! verify the certificates. If a broker does not respond, this node verifies the certificates with its own stores
+//! instead. Out of scope: the trust stores of clients, which a node cannot know.
 
 use std::sync::Arc;
 
@@ -128,8 +128,8 @@ async fn check_with_peers(
             format!("for {verifier}, the new certificate {why}")
         }
     };
-    // Reject the new certificate only for problems that the current certificate does not have as well. The same rule
-    // applies to this node's own check below.
+    // A problem is a reason to reject the new certificate only if the current certificate does not have the same
+    // problem. This rule also applies to this node's own check below.
     if objections(&verdicts).next().is_some() {
         let host = candidate.host.clone();
         let chain = current.chain().to_vec();
@@ -168,7 +168,8 @@ async fn read_changed(
     changed.map_err(|error| error.to_string())
 }
 
-/// The host at which other nodes reach a listener; `None` unless it is the open internal listener.
+/// Returns the host at which other nodes reach a listener. Returns `None` if the listener is not the internal listener,
+/// or if the internal listener is not open.
 fn internal_host(broker: &Broker, listener: &TlsListener) -> Option<String> {
     let endpoint = broker.addresses.internal.as_ref()?;
     (listener.name == INTERNAL_LISTENER).then(|| endpoint.host.clone())

@@ -24,8 +24,8 @@ use crate::coordinator::MarkerSource;
 
 /// The result of one of the sender's background tasks.
 enum Event {
-    /// The next prepared transactions of the coordinator shard with this source number; `None` if the shard has
-    /// stopped.
+    /// The source number of a coordinator shard, and the shard's next prepared transactions. The second field is `None`
+    /// if the shard has stopped.
     Prepared(u64, Option<Vec<PreparedTransaction>>),
     Sent(MarkerBatch, Vec<ErrorCode>),
     Completed,
@@ -103,8 +103,8 @@ impl MarkerSender {
             Event::Prepared(number, Some(transactions)) => self.add(number, transactions),
             Event::Prepared(number, None) => {
                 self.queue.cancel(number);
-                // Refresh the sources, because the shard may have been reloaded after a repair, and then has a new
-                // handle.
+                // Refresh the sources, because the shard may have been reloaded after a repair. A reloaded shard has a
+                // new handle.
                 self.follow_metadata();
             }
             Event::Sent(batch, codes) => {

@@ -12,8 +12,9 @@ use crate::telemetry::health::Stage;
 const RETRY: Duration = Duration::from_millis(500);
 const TIMEOUT_MS: i32 = 5_000;
 
-/// Requests voter status if needed, and then waits for ever. A process stops requesting once it has become a voter, so
-/// that it does not undo a later quorum recovery that removes it.
+/// Requests voter status if needed, and then waits for ever. Once the node has become a voter, this process never
+/// requests voter status again. Another request could undo a later quorum recovery that removed the node from the
+/// voters.
 pub(crate) async fn run(node: Arc<Broker>) {
     let me = node.config.node_id;
     let clock = &node.env.clock;
@@ -42,8 +43,9 @@ fn is_undecided(node: &Broker) -> bool {
     !votes && intent.vote.is_none() && intent.takes_replicas()
 }
 
-/// Whether adding this voter would make the quorum less available. A quorum of two stops when either voter fails, so if
-/// three or more voters are listed, a second voter is added only once a third can be added too.
+/// Whether adding this node as a voter would make the quorum less available. A quorum of two stops when either voter
+/// fails. So if `chronik.voters` lists three or more nodes, a second voter is added only when a third voter can be
+/// added too.
 fn would_weaken_quorum(node: &Broker) -> bool {
     let listed = &node.config.voters;
     let image = node.image();

@@ -1,8 +1,8 @@
 //! The metrics that clients push to this node (KIP-714): the latest payload of each client instance.
 //!
-//! Upholds invariant I14: the instances share a memory limit, and the least recently active instance is evicted when it
-//! is reached. A client without a subscription has no entry. There is no expiry timer: each request and report removes
-//! the expired entries. Out of scope: decoding the payloads, which the console does.
+//! Upholds invariant I14: the instances share a memory limit. When the limit is reached, the least recently active
+//! instance is evicted. A client without a subscription has no entry. There is no expiry timer: each request and report
+//! removes the expired entries. Out of scope: decoding the payloads, which the console does.
 
 mod instance;
 mod subscriptions;
@@ -25,7 +25,7 @@ use self::subscriptions::{Subscription, SubscriptionCache, Subscriptions};
 
 /// The maximum number of instances in a report. The most recently active instances are kept.
 const REPORTED_MAX: usize = 1000;
-/// A larger payload is not sent to the console.
+/// A payload larger than this is not sent to the console.
 const REPORTED_PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 /// The client instances of a node.

@@ -1,7 +1,8 @@
 //! Tracks the clients of a node: their open connections, the usage of their closed connections, and their faults.
 //!
-//! A request updates only its own connection's entry, so it contends for that lock only with reports. Upholds invariant
-//! I14: the size of an entry is bounded, and so is the size of the table of disconnected clients.
+//! A request updates only the entry of its own connection, so only reports compete with the request for the entry's
+//! lock. Upholds invariant I14: the size of an entry is bounded, and so is the size of the table of disconnected
+//! clients.
 
 mod departed;
 mod report;
@@ -25,9 +26,9 @@ use self::departed::Departed;
 pub(crate) use self::usage::Direction;
 use self::usage::{Client, Usage};
 
-/// A longer client id or software name is truncated.
+/// A client id or software name is truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 128;
-/// A longer group id or transactional id is not remembered.
+/// A group id or transactional id longer than this is not recorded.
 const NAME_BYTES_MAX: usize = 512;
 const STORM_COMMITS_PER_SECOND: u64 = 20;
 /// A connection that closes within this time after only one or two Produce requests counts as a short-lived producer.
@@ -50,11 +51,11 @@ struct Table {
     next_id: u64,
     open: BTreeMap<u64, Arc<Mutex<Entry>>>,
     departed: Departed,
-    /// The start times of the current and the previous round, which is the interval over which rates are measured.
+    /// The start times of the current and the previous round. A round is the interval over which rates are measured.
     rounds: [Instant; 2],
 }
 
-/// The handle to a connection's entry. Dropping it adds the entry to the departed clients.
+/// The handle to a connection's entry. Dropping the handle moves the entry to the table of disconnected clients.
 #[derive(Debug)]
 pub(crate) struct ClientActivity {
     clients: Clients,
@@ -219,8 +220,9 @@ impl ClientActivity {
             ..
         } = &mut *self.entry.lock();
         *commits += u64::from(request.api_key == ApiKey::OffsetCommit);
-        // Update the client's identity only at its first request of each API. This also picks up the principal after a
-        // login, because the next request always uses an API that was not allowed before the login.
+        // Update the client's identity only on the connection's first request of each API. This also picks up the new
+        // principal after a login, because the first request after a login always uses an API that was not allowed
+        // before.
         if usage.count_request(request.api_key, request.version, request.bytes, request.at) {
             client.principal = request.principal.clone();
             client.client_id = cut(request.client_id, TEXT_CHARS_MAX);
@@ -327,8 +329,8 @@ impl Drop for ClientActivity {
         usage.closed_connections = 1;
         let mut table = self.clients.0.table.lock();
         table.open.remove(&self.id);
-        // A connection that sent at most ApiVersions is a port probe or a client that never logged in, and is not
-        // remembered.
+        // A connection that sent no request other than ApiVersions is not recorded, because it is a port probe or a
+        // client that never logged in.
         if usage
             .apis
             .iter()

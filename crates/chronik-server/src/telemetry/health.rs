@@ -47,7 +47,7 @@ pub enum FilesStatus {
     Pending,
     /// The files were rejected, or applying them takes too long. The node is ready without them.
     NotApplied,
-    /// The changes that the files call for are applied, but the cluster still differs from the files in other ways.
+    /// The changes that the files require are applied, but the cluster still differs from the files in other ways.
     Drifted,
     /// The files are applied, or there are none.
     Applied,
@@ -60,8 +60,8 @@ pub struct Health(watch::Sender<Progress>);
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     stage: Stage,
-    /// The furthest stage reached so far. A start-up that retries goes through earlier stages again, and this field
-    /// keeps them from being logged at INFO twice.
+    /// The furthest stage reached so far. A start-up that retries goes through earlier stages again. This field
+    /// prevents those stages from being logged at INFO a second time.
     furthest: Stage,
     files: FilesStatus,
     cut_off_since: Option<Instant>,

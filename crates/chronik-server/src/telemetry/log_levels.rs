@@ -10,7 +10,8 @@ use chronik_controller::ApiError;
 use chronik_settings::loggers::{LOGGERS, ROOT_LOGGER};
 use chronik_types::{CollectBTree, ErrorCode};
 
-/// The limit on loggers with their own level. It exists because the filter is evaluated for every log line.
+/// The maximum number of loggers that can have their own level. The number is limited because the filter is evaluated
+/// for every log line.
 const LEVELS_MAX: usize = 100;
 
 /// Kafka's log levels.
@@ -104,7 +105,7 @@ fn exists(known: &BTreeSet<String>, name: &str) -> bool {
         })
 }
 
-/// Validates the requested levels. One invalid entry rejects all of them, with Kafka's error message.
+/// Validates the requested levels. If any entry is invalid, the whole request is rejected with Kafka's error message.
 pub(crate) fn validate_levels(
     levels: &dyn LogLevels,
     wanted: Vec<(String, Option<String>)>,

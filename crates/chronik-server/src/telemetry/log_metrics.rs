@@ -81,8 +81,9 @@ pub(crate) fn add_integrity(scrape: &mut Scrape, stats: &IntegrityStats) {
     scrape.gauge("corrupt_ranges", help, stats.ranges_corrupt);
 }
 
-/// Adds each running total twice: as a counter, and under its former name. OpenMetrics forbids a counter `x_total`
-/// beside another metric `x`, so the two names differ by more than the `_total` suffix.
+/// Adds each running total twice: once as a counter, and once as an alias with the metric's former name. OpenMetrics
+/// does not allow both a counter `x_total` and another metric `x`, so the two names differ by more than the `_total`
+/// suffix.
 fn add_totals(scrape: &mut Scrape, logs: &LogStats) {
     const ALIAS: &str = "Former name of the preceding counter.";
     for (name, alias, help, total) in [

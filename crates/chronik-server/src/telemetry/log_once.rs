@@ -1,11 +1,12 @@
-//! Remembers the reasons of recent rejections, so that each is logged only once. Otherwise a rejected peer or client
-//! would flood the log, because it keeps retrying for as long as the cause lasts.
+//! Remembers the reasons for recent rejections, so that each reason is logged only once. A rejected peer or client
+//! keeps retrying for as long as the cause lasts, so logging every rejection would flood the log.
 
 use std::collections::BTreeMap;
 
 use chronik_io::sync::Mutex;
 
-/// The limit on remembered keys. When it is exceeded, all are forgotten and will be logged again.
+/// The maximum number of remembered keys. When the limit is exceeded, all keys are forgotten, and their next rejections
+/// are logged again.
 const REFUSED_MAX: usize = 64;
 
 /// The last rejection reason for each key.
@@ -19,7 +20,8 @@ impl<K> Default for LogOnce<K> {
 }
 
 impl<K: Ord> LogOnce<K> {
-    /// Records a rejection, and returns whether it is the key's first or has a different reason than the last.
+    /// Records a rejection. Returns `true` if this is the first rejection for the key, or if the reason has changed
+    /// since the previous rejection.
     pub(crate) fn should_log(&self, refused: K, why: String) -> bool {
         let mut last = self.0.lock();
         if last.len() == REFUSED_MAX && !last.contains_key(&refused) {

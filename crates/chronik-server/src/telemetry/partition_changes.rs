@@ -85,7 +85,8 @@ impl PartitionChanges {
 
 impl Counts {
     fn add(&mut self, before: &PartitionRegistration, after: &PartitionRegistration) {
-        // Only the current replicas are checked, because a removal by a reassignment does not count as an ISR shrink.
+        // Only the current replicas are checked, because a replica that a reassignment has removed does not count as an
+        // ISR shrink.
         for node in &after.replicas {
             let was_in_sync = before.isr.contains(node);
             let is_in_sync = after.isr.contains(node);

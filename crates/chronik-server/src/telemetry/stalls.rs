@@ -31,8 +31,9 @@ impl Stall {
         waits.filter(|wait| wait.waited >= STALL_AFTER).collect()
     }
 
-    /// Whether this is a storage stall, which makes the node not ready. Waits for memory and connections do not count:
-    /// clients can cause them, and must not be able to take a node out of its load balancer.
+    /// Whether this is a storage stall. A storage stall makes the node report that it is not ready. Waits for memory
+    /// and for connections do not count, because clients can cause those waits. A client must not be able to take a
+    /// node out of its load balancer.
     pub(crate) const fn is_storage(self) -> bool {
         !matches!(
             self.cause,

@@ -1,8 +1,8 @@
 //! The produce and fetch traffic of each topic on this node.
 //!
-//! A topic's counters only grow. They last as long as the topic, even if its leaders change or a damaged log is
-//! replicated again. Each partition holds a reference to them, so that requests need no lookup. Out of scope:
-//! replication between nodes, which is not client traffic.
+//! A topic's counters only grow. They last as long as the topic, even if the topic's leaders change or a damaged log is
+//! replicated again. Each partition holds a reference to its topic's counters, so that requests need no lookup. Out of
+//! scope: replication between nodes, which is not client traffic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use chronik_types::{Instant, TopicId, TopicName};
 use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
 
-/// The maximum number of topics that get their own metric series. It is chosen to allow about as many series as the
-/// limit of 10,000 for consumer lag.
+/// The maximum number of topics that get their own metric series. Each topic has five series. The resulting total of
+/// 12,500 series is meant to be similar to the limit of 10,000 series for consumer lag.
 const TOPICS_MAX: usize = 2_500;
 
 /// Each topic's series, in the order of [`TopicTraffic::values`].

@@ -145,7 +145,8 @@ async fn s01_three_nodes_form_a_cluster_in_any_order_and_find_each_other_again()
     let one = cluster.start(1).await;
     ready(&[&one, &two, &three]).await;
 
-    // S2, S3: every node reports all brokers and topics, whichever node received the request.
+    // Every node reports all brokers and topics, regardless of which node received the CreateTopics request (scenarios
+    // S2 and S3 of `docs/scenarios.md`).
     for (number, node) in [&one, &two, &three].into_iter().enumerate() {
         let name = format!("through-{number}");
         let topic = new_topic(&name, 3, 1);
@@ -210,7 +211,7 @@ async fn two_of_three_form_a_cluster_with_form_with_majority_and_the_third_votes
             config.form_with_majority = true;
         })
     };
-    // Node 1, which would form the cluster if all were running, is absent.
+    // Node 1 is not started. If all three nodes were running, node 1 would form the cluster.
     let two = with_majority(2).await;
     let three = with_majority(3).await;
     ready(&[&two, &three]).await;
@@ -257,9 +258,9 @@ async fn two_of_three_wait_for_the_third_without_form_with_majority() {
     let cluster = Cluster::new();
     let one = cluster.start(1).await;
     let two = cluster.start(2).await;
-    // A node that has no cluster yet keeps a client waiting for a while and then disconnects it. The three attempts
-    // together take longer than `form_with_majority` would wait for the missing voter, so the two nodes have had time
-    // to form a cluster.
+    // A node that has no cluster yet keeps a client waiting for a while and then disconnects it. This loop makes three
+    // such connection attempts. Together they take longer than `form_with_majority` would wait for the missing voter.
+    // So if the two nodes were going to form a cluster, they would do so during the loop.
     for node in [&one, &two, &one] {
         let address = node.kafka_addresses()[0].to_string();
         let connected = Client::connect(&[address]).await;
@@ -629,8 +630,8 @@ async fn s09_s11_offsets_of_groups_are_the_same_through_every_node_and_outlive_t
     }
 }
 
-/// Fetches partition 0 of `racked` from its start, as a consumer in rack `near`. Returns the preferred read replica and
-/// the size of the records in bytes.
+/// Fetches partition 0 of the topic `racked` from its start, as a consumer in the rack `near`. Returns the preferred
+/// read replica and the size of the records in bytes.
 async fn read_near(node: &Node) -> (i32, usize) {
     let address = node.kafka_addresses()[0].to_string();
     let connection = Connection::connect(&address).await.unwrap();
@@ -750,8 +751,8 @@ async fn a_leader_that_restarts_alone_serves_up_to_its_former_high_watermark() {
     in_sync(one, "shown", 2).await;
     let producer = Producer::new(client(one).await, ProducerOptions::default()).await;
     in_time("writing", write(&producer.unwrap(), "shown", 0..300)).await;
-    // Wait until every replica has the high watermark. Followers learn it only after the producer has been
-    // acknowledged, and a new leader that is alone in the ISR could not advance it.
+    // Wait until every replica knows the high watermark. Followers learn the high watermark only after the producer has
+    // received its acknowledgement. A new leader that is alone in the ISR could not advance a stale high watermark.
     for node in nodes.iter().flatten() {
         in_time(
             "every replica has the high watermark",

@@ -42,8 +42,8 @@ pub(super) fn run(start: Start) -> Outcome {
     chronik_io::allocator::configure(memory);
     let runtime = threads_for(memory)
         .enable_all()
-        // The number of polls after which a busy worker checks for I/O events and for tasks that other threads woke.
-        // With the default of 61, one busy producer can keep consumers waiting.
+        // A busy worker checks for I/O events, and for tasks that other threads have woken, after every 4 polls. With
+        // Tokio's default of 61 polls, one busy producer can keep consumers waiting.
         .event_interval(4)
         .global_queue_interval(4)
         .build()
@@ -209,8 +209,8 @@ async fn stop(
 }
 
 /// Returns advice with one command that fixes the ownership of all files at once. A failed start reports only one file,
-/// so fixing them one by one would take many starts. Returns `None` unless a node has already run on the directory, so
-/// that a mistyped path does not get a new owner.
+/// so fixing the files one by one would take many starts. Returns `None` if no node has run on the directory before, so
+/// that the command never changes the owner of a mistyped path.
 fn ownership_advice(config: &NodeConfig) -> Option<String> {
     let dir = config.data_dir.canonicalize().ok()?;
     // `meta.properties` alone does not identify a Chronik directory, because Kafka has that file too, so check for

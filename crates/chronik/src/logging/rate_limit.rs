@@ -73,8 +73,9 @@ impl<S> Filter<S> for RateLimit {
 
     fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        // The suppression reports are exempt because there is at most one per call site and window. The audit log is
-        // exempt because it has its own limits per client.
+        // Two targets are exempt from the rate limit. This module's reports of suppressed lines are exempt because
+        // there is at most one report per call site and window. The audit log is exempt because it has its own limits
+        // per client.
         let is_exempt = [module_path!(), AUDIT_LOGGER].contains(&metadata.target());
         if *metadata.level() > Level::WARN || is_exempt {
             return true;

@@ -325,8 +325,8 @@ async fn the_controller_logs_a_forwarded_client_and_a_restarted_node_waits_for_t
     };
     every_api::until(async || peers.iter().all(is_logged)).await;
 
-    // Node 3 is stopped before the client's ACL is revoked, so its disk still has that ACL. It restarts while the other
-    // nodes are down, so it cannot learn of the revocation.
+    // Node 3 is stopped before the client's ACL is revoked, so node 3 still has that ACL on its disk. Node 3 then
+    // restarts while the other nodes are down, so it cannot learn of the revocation.
     cluster.take(3).unwrap().terminate().unwrap();
     admin.grant(&[], &[]).await;
     for id in [1, 2] {

@@ -1,5 +1,5 @@
-//! Tests with IPv6 addresses and host names: a client that bootstraps from one reaches the partition through the node's
-//! advertised address.
+//! Tests with IPv6 addresses and host names. A client bootstraps from such an address or name, and then reaches the
+//! partition through the node's advertised address.
 
 use std::io::Write;
 use std::net::TcpListener;

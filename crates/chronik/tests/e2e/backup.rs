@@ -261,8 +261,8 @@ fn idle_partitions_cause_no_request_also_after_a_restart() {
     site.backed_up();
     let requests = requests() - before;
     let indexes = files(&site.store, "/nodes/");
-    // A round makes six requests: one for the store's id, two for its topics, and one each for the catalogs, the
-    // previous index and the new index.
+    // An upload round makes six requests to the store. One request is for the store's id, and two are for the topics.
+    // The other three are for the catalogs, the previous index and the new index.
     assert!(
         requests <= 6.0 * (indexes.len() - rounds + 2) as f64,
         "{requests}"

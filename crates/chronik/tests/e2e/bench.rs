@@ -210,7 +210,7 @@ async fn the_read_back_counts_lost_duplicated_and_corrupt_records_and_fails() {
     let dir = data_dir();
     let node = Node::start(data.path());
     let client = connect(&node).await;
-    // The benchmark waits for its `--command`, which waits until this test creates the file `done`.
+    // The benchmark waits for its `--command` to finish. That command runs until this test creates the file `done`.
     let words = "bench failover --duration 100ms --warmup 0 --rate 100 --partitions 1 --batch-size 1 --json";
     let command = "echo $BENCH_TOPIC $BENCH_LEADER_ADDRESS; while [ -e stdout ] && [ ! -e done ]; do sleep 0.02; done";
     let running = Running::start(

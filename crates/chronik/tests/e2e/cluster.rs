@@ -253,7 +253,8 @@ fn voters(internal: &[String]) -> Vec<String> {
     listed.map(|(at, id)| format!("{id}@{at}")).collect()
 }
 
-/// Writes a secret file that only its owner can read, because nodes complain otherwise.
+/// Writes a secret file that only its owner can read, because a node complains about a secret file that other users can
+/// read.
 fn write_secret(path: &Path, secret: &str) {
     std::fs::write(path, secret).unwrap();
     std::fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();

@@ -14,7 +14,7 @@ use crate::wire::{create_topic, fetch_request, produce};
 
 const TOPIC: &str = "compacted";
 const KEYS: usize = 50;
-/// The size of a batch, so that a segment of 1 MiB holds about 30.
+/// The size of a batch. A segment of 1 MiB holds about 30 such batches.
 const BATCH_BYTES: usize = 32 << 10;
 
 /// The key and value at each offset.
@@ -71,8 +71,8 @@ fn noise(seed: usize, bytes: usize) -> String {
     text
 }
 
-/// Writes batches one after the other. Returns false if the connection closes; the last batch may then be stored or
-/// not.
+/// Writes batches one after the other. Returns false if the connection closes. In that case, it is unknown whether the
+/// last batch was stored.
 async fn write(connection: &Connection, count: usize, written: &mut Written) -> bool {
     for _ in 0..count {
         let (bytes, records) = batch(written.batches);
@@ -201,7 +201,8 @@ async fn the_last_value_of_every_key_is_read_after_compaction_and_a_restart() {
     tokio::time::timeout(minutes, test).await.expect("in time");
 }
 
-/// Each round ends with `kill -9` shortly after one compaction has finished, while further ones run.
+/// Each round ends with `kill -9` shortly after one compaction has finished. Other compactions are still running at
+/// that time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compaction_that_is_killed_loses_no_key() {
     const ROUNDS: u64 = 5;

@@ -163,7 +163,8 @@ async fn every_kafka_configuration_is_described_with_its_type_default_and_flags(
     let mut differences = Vec::new();
     for (scope, kind, name) in scopes {
         let mut here = describe(&connection, kind, name).await;
-        // A small volume lowers the effective segment size, so the test compares the default among the synonyms.
+        // A small volume lowers the effective segment size, so the test compares the default value instead. The default
+        // is the first synonym.
         for prefix in ["", "log.", "offsets.topic.", "transaction.state.log."] {
             if let Some(config) = here.get_mut(&format!("{prefix}segment.bytes")) {
                 config.value = config.synonyms[0].value.clone();
@@ -173,7 +174,7 @@ async fn every_kafka_configuration_is_described_with_its_type_default_and_flags(
         for ((_, name), kafka) in expected {
             match here.remove(*name).map(|config| summary(&config)) {
                 Some(here) if here == *kafka => {}
-                // The reference has a path of the machine that Kafka ran on, so only the flags are compared.
+                // The reference value is a path on the machine that Kafka ran on, so only the flags are compared.
                 Some(here) if kafka.contains("(path)") => {
                     let marks = kafka.split(' ').skip(2);
                     assert!(marks.eq(here.split(' ').skip(2)), "{name}: {here}");
@@ -182,12 +183,12 @@ async fn every_kafka_configuration_is_described_with_its_type_default_and_flags(
                 None => differences.push(format!("{scope} {name}: missing")),
             }
         }
-        // Kafka's authorizer reads these itself, so Kafka lists them only when they are set.
+        // Kafka's authorizer reads these two settings itself, so Kafka lists them only when they are set.
         here.remove("super.users");
         here.remove("allow.everyone.if.no.acl.found");
         // These settings are from Kafka 4.5.
         here.retain(|name, _| !name.contains(".release.backoff."));
-        // An internal configuration of Kafka, which it does not list.
+        // Kafka treats this setting as internal and does not list it.
         here.remove("producer.id.expiration.check.interval.ms");
         let ours = here
             .into_values()

@@ -255,8 +255,8 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
         "PUT /users?name=alice",
         json!({ "password": "alice-secret" }),
     );
-    // Each node leads one partition, so every node must have the new ACLs. Send each node an administrative request,
-    // because a node has applied the ACLs once it has handled such a request.
+    // Each node leads one partition, so every node must have applied the new ACLs. To wait for that, send each node an
+    // administrative request. A node has applied the ACLs by the time it responds to such a request.
     for (id, other) in cluster.running() {
         let browser = Browser::with_password(other, "alice", "alice-secret");
         assert_eq!(
@@ -348,8 +348,8 @@ fn a_user_has_exactly_its_own_rights_on_every_node_until_it_is_deleted() {
     admin.ok("DELETE /session", Value::Null);
     assert_eq!(list(&admin), "401 LOGIN_REQUIRED");
 
-    // Node 3 restarts without authentication. The other nodes must refuse the requests that it makes for its anonymous
-    // users.
+    // Node 3 restarts without authentication. The other nodes must refuse the requests that node 3 makes on behalf of
+    // its anonymous users.
     drop(cluster.take(3).unwrap());
     cluster
         .launcher_mut(3)

@@ -195,7 +195,8 @@ fn a_group_continues_after_what_was_printed_and_its_members_share_the_partitions
         kill_process(Pid::from_child(&member.0), Signal::INT).unwrap();
         assert_eq!(ended(&mut member.0), Some(0));
     }
-    // Both have committed and left: nothing is printed again, and the group can be deleted.
+    // Both members have committed their offsets and left the group. So no record is printed again, and the group can be
+    // deleted.
     assert_eq!(run("consume orders -g g --from-beginning -e"), "");
     assert_eq!(parsed(&run("group delete g --json"))[0]["deleted"], true);
 }

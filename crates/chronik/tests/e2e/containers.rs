@@ -106,7 +106,7 @@ fn the_highest_zstd_level_takes_little_memory_for_a_small_record() {
     assert!(grown < 32 << 10, "{grown} KiB");
 }
 
-/// The memory budget is the default for a cgroup of 128 MiB.
+/// The test sets a memory budget of 32 MiB, which is the default in a cgroup of 128 MiB.
 #[tokio::test]
 async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128_mib() {
     let dir = data_dir();
@@ -131,7 +131,7 @@ async fn producers_and_consumers_of_many_partitions_keep_a_small_node_within_128
         });
     }
     clients.join_all().await;
-    // The remaining 16 MiB are left for the executable of a release build.
+    // The limit is 112 MiB, which leaves 16 of the 128 MiB for the executable of a release build.
     let peak = node.peak_memory_kib();
     assert!(peak < 112 << 10, "{peak} KiB");
 }

@@ -1,5 +1,5 @@
-//! The densest requests (the most array elements per byte) of every API and version are served, without hitting a
-//! decoding limit.
+//! Tests that the densest requests of every API and version are served without hitting a decoding limit. The densest
+//! request has the most array elements per byte.
 //!
 //! The requests are built from the schema, so a new API or field is covered without a change here.
 
@@ -13,9 +13,9 @@ use crate::node::{Node, data_dir};
 use crate::wire::{batch, connect, frame, header, produce_request, recent};
 
 const SCHEMA: &str = include_str!("../../../chronik-protocol/schema/messages.txt");
-/// The length of the long array in each request. The decoder's memory limit is a fixed amount plus an amount per
-/// request byte. The array is long enough that the fixed amount cannot compensate for a per-byte amount that is too
-/// low.
+/// The length of the long array in each request. The decoder's memory limit is a fixed allowance plus an allowance per
+/// request byte. With an array of this length, the fixed allowance is too small to hide a per-byte allowance that is
+/// too low.
 const ELEMENTS: usize = 1_000;
 
 /// A line of the schema, with the lines that are indented below it.
@@ -58,7 +58,7 @@ struct Writer<'a> {
     is_flexible: bool,
     /// The nested arrays that lead from the message to the long array.
     path: &'a [&'a Line],
-    /// The length of the arrays within the long array's elements.
+    /// The length of each array that is nested inside an element of the long array.
     nested: usize,
     bytes: Vec<u8>,
 }

@@ -1,5 +1,5 @@
-//! Disks that are full, hang or are read-only, each on a small filesystem that the test mounts, and a data directory
-//! that has lost a folder.
+//! Tests disks that are full, hang or are read-only. Each of these tests mounts a small filesystem. Also tests a data
+//! directory that has lost a folder.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Sends a request in every advertised version of every API, and expects a response in that version.
 //!
-//! This keeps the advertised versions and the handlers consistent: a handler that sets a field that the version lacks
-//! would close the connection instead of responding.
+//! This keeps the advertised versions and the handlers consistent. If a handler set a field that does not exist in the
+//! requested version, the node would close the connection instead of responding.
 
 mod kafka_4;
 

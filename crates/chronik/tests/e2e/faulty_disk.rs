@@ -269,8 +269,8 @@ fn two_topics_never_share_a_directory_where_the_filesystem_ignores_case() {
         return;
     };
     // Both topics are created on an ordinary filesystem, and the data directory is then copied to the case-insensitive
-    // one. This simulates a cluster whose controller runs on a case-sensitive filesystem, and therefore accepts both
-    // names.
+    // filesystem. This simulates a cluster in which the controller runs on a case-sensitive filesystem and has
+    // therefore accepted both topic names.
     let dir = data_dir();
     let node = with_records(dir.path(), 100);
     node.run("topic create T --partitions 1", "");

@@ -422,12 +422,14 @@ async fn offsets_of_a_deleted_topic_go_with_it() {
     };
     let deleted = connection.call(&delete, 5).await.unwrap();
     assert_eq!(deleted.responses[0].error_code, 0);
-    // No wait is needed: shards get metadata changes in log order, so a later request is handled after the deletion.
+    // No wait is needed. The coordinator's shards get metadata changes in log order, so they handle this request after
+    // the topic deletion.
     assert_eq!(committed(&connection, "g", "short-lived").await, -1);
     assert_eq!(committed(&connection, "g", "other").await, 3);
 }
 
-/// Gets a member id and leaves without joining. Then gets another id, joins, and leaves that generation.
+/// Gets a member id and leaves the group without completing the join. Then gets another member id, completes the join,
+/// and leaves again.
 async fn come_and_go(connection: Connection) {
     let metadata = Bytes::from_static(&[1; 2000]);
     for joins in [false, true] {

@@ -83,7 +83,7 @@ fn every_command_flag_and_variable_is_accepted() {
         assert!(help.status.success(), "{command}");
         let help = String::from_utf8(help.stdout).unwrap();
         let listed = listed_options(&help);
-        // The help does not list aliases.
+        // An option that is missing from the help must still be accepted as an alias. The help does not list aliases.
         for option in options
             .into_iter()
             .filter(|option| !listed.contains(option))

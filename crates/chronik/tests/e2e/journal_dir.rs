@@ -1,4 +1,4 @@
-//! The journal on a device of its own, and outside the page cache.
+//! Tests that the journal can be on a device of its own, and that the journal stays out of the page cache.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -125,7 +125,7 @@ async fn memory_returns_after_clients_have_deleted_what_they_created() {
 #[test]
 fn beyond_the_connection_limit_an_operator_is_served_and_an_application_is_refused() {
     let dir = data_dir();
-    // This budget allows 512 connections, and 32 more beyond that limit.
+    // This budget sets the connection limit to 512. The node accepts 32 more connections beyond that limit.
     let node = Node::start_with(dir.path(), &["--set", "chronik.memory.budget.bytes=8MiB"]);
     let application = || {
         let mut socket = connect(&node.kafka);

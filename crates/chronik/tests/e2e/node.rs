@@ -116,8 +116,8 @@ impl<P: Borrow<Process>> Node<P> {
         self.status_kib("VmHWM")
     }
 
-    /// The peak resident memory in KiB without the pages of the executable. An unoptimised build has many such pages,
-    /// and their number depends on the page cache.
+    /// The peak resident memory in KiB, without the pages of the executable. Those pages are excluded because an
+    /// unoptimised build has many of them, and their number depends on the page cache.
     pub(crate) fn peak_memory_kib(&self) -> usize {
         self.vm_hwm_kib() - self.status_kib("RssFile")
     }

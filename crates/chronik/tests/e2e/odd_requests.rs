@@ -82,7 +82,7 @@ async fn metadata_ignores_topic_names_if_any_topic_is_requested_by_id() {
             ("UNKNOWN_TOPIC_ID", None, unknown)
         ]
     );
-    // These versions have the topic id field but do not support it, so every topic in the request fails.
+    // Metadata v11 has the topic id field but does not support topic ids, so every topic in the request fails.
     let topics = vec![
         requested(id, None),
         requested(Uuid::default(), Some("told")),

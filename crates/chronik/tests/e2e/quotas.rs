@@ -131,7 +131,8 @@ async fn a_producer_over_its_quota_is_served_and_then_muted_also_after_a_restart
     let node = start(&dir, &[]);
     let fast = connect(&node, "fast").await;
     assert_eq!(produce_throttle(&fast, 500_000).await, 0);
-    // The first 10 s of quota (100 kB) are free, so 150 kB cost 5 s. The headers add a few milliseconds.
+    // The quota is 10 kB/s, and the first 100 kB (10 s of quota) are not throttled. The remaining 50 kB of this request
+    // cost 5 s of throttle time. The headers add a few milliseconds.
     let throttle = produce_throttle(&connect(&node, "a").await, 150_000).await;
     assert!((5000..5050).contains(&throttle), "{throttle}");
 
@@ -181,7 +182,7 @@ async fn a_consumer_over_its_quota_gets_empty_responses_and_its_session_loses_no
     }
     let entity = ("client-id", Some("slow"));
     set(&free, entity, "consumer_byte_rate", Some(1000.0)).await;
-    // Returns the throttle time, the session and the bytes of records per partition.
+    // Returns the throttle time in seconds, the session id, and the size of each partition's records in kB.
     let fetch = async |client_id, (session_id, session_epoch)| {
         let request = m::FetchRequest {
             session_id,

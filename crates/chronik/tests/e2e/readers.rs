@@ -46,7 +46,7 @@ async fn a_fetch_visits_only_the_partitions_that_have_changed_with_a_session_and
         let mut all = request.topics[0].partitions.clone();
         let before = visits();
         for partition in 0..FETCHES {
-            // As librdkafka does, each request begins one partition further on.
+            // Each request rotates the partition list by one position, as librdkafka does.
             all.rotate_left(1);
             request.topics[0].partitions = all.clone();
             if has_session {
@@ -65,7 +65,7 @@ async fn a_fetch_visits_only_the_partitions_that_have_changed_with_a_session_and
             );
             all.last_mut().unwrap().fetch_offset = 1;
         }
-        // Expects three visits for each record, plus an occasional visit of all partitions.
+        // The node should visit a partition three times for each record, and only occasionally visit all partitions.
         let per_fetch = (visits() - before) / f64::from(FETCHES);
         assert!(
             (2.0..15.0).contains(&per_fetch),

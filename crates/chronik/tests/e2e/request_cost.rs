@@ -1,5 +1,5 @@
-//! The system calls and context switches that pipelined produce requests cost a node. The tests count them and measure
-//! no time.
+//! Tests how many system calls and context switches a node needs for pipelined produce requests. The tests only count
+//! these events, and do not measure time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -64,7 +64,8 @@ fn pipelined_requests_share_their_reads_and_syncs() {
     let count = || {
         let text = std::fs::read_to_string(&trace).unwrap();
         let count = |call| text.matches(&format!(" {call}(")).count();
-        // Only these system calls are counted, because timers cause others in proportion to the test's duration.
+        // Only these system calls are counted. Timers cause other system calls, whose number depends on the test's
+        // duration.
         let writes = ["pwritev", "writev", "sendto"].map(count).iter().sum();
         [count("recvfrom"), count("fdatasync"), writes]
     };

@@ -129,7 +129,7 @@ impl<'a> Secured<'a> {
     }
 }
 
-/// Whether `now` equals `then`, except for keys that a later release has added.
+/// Whether `now` equals `then`. `now` may have additional keys, because a later release may have added them.
 fn is_unchanged(then: &Value, now: &Value) -> bool {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => then
@@ -164,7 +164,8 @@ fn a_directory_of_release_0_1_0_keeps_its_users_acls_quotas_and_transactions() {
         let now = secured.json_as("admin", line);
         assert!(is_unchanged(then, &now), "{line}: {then} became {now}");
     }
-    // The aborted transaction had offset 4 pending for the group, which must not be committed.
+    // The aborted transaction had a pending offset commit of 4 for the group. That offset must not become the committed
+    // offset.
     let group = secured.json_as("alice", "group describe billing");
     assert_eq!(group[0]["partitions"][0]["offset"], 3, "{group}");
 

@@ -24,8 +24,8 @@ fn a_share_group_accepts_what_is_printed_and_is_described_reset_and_deleted() {
     let earliest = "config set --group workers share.auto.offset.reset=earliest";
     node.run(earliest, "");
 
-    // The command runs more often than the delivery count limit. No run may acquire a record that it does not print, or
-    // that record would reach the limit.
+    // The number of runs exceeds the delivery count limit. A run must not acquire a record that it does not print.
+    // Otherwise that record would be acquired in every run and would reach the delivery count limit.
     for expected in ["a\n", "b\n", "c\n", "d\n", "e\n", "f\n"] {
         assert_eq!(take(&node, 1), expected);
     }

@@ -164,8 +164,8 @@ async fn tombstones_and_compaction_free_a_full_volume_of_256_mib() {
         let written = produce(&connection, "t", keyed_batch(key, Some(&value))).await;
         assert_eq!(written, Some((0, key)));
     }
-    // The disk is filled externally, because compaction could otherwise use the space that is left free for the journal
-    // to grow.
+    // The test fills the disk with a separate file. Produced records alone would leave space free for the journal to
+    // grow, and compaction could use that space.
     disk.fill_but(12 * MIB);
     let is_full =
         async |records| produce(&connection, "t", records).await == Some((STORAGE_ERROR, -1));

@@ -102,8 +102,8 @@ async fn records_that_wait_for_a_client_take_no_memory_of_the_node() {
     let before = node.vm_hwm_kib();
     let waiting = [(); 4].map(|()| begin_fetch(&node));
     let grown = node.vm_hwm_kib().saturating_sub(before) << 10;
-    // The bound is generous, because one or two responses are copied into memory if the machine drops its page cache
-    // just now.
+    // The bound is generous, because one or two responses are copied into memory if the machine happens to drop its
+    // page cache during the test.
     assert!(grown < 3 * stored[0].len(), "{grown} bytes");
     for begun in waiting {
         assert!(end_fetch(begun) == stored);

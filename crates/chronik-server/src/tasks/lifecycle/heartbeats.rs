@@ -1,8 +1,8 @@
-//! Keeps the broker's session alive from its registration on, for as long as the broker is healthy.
+//! Keeps the broker's session alive, starting at its registration and for as long as the broker is healthy.
 //!
-//! The heartbeats stop if a write to the journal or the data directory hangs, or if the worker threads stall, so that
-//! other brokers take over. The heartbeats do not wait for any other step of the lifecycle. Out of scope: sending them
-//! (`metadata/heartbeat_sender.rs`).
+//! The heartbeats stop if a write to the journal or the data directory hangs, or if the worker threads stall. Other
+//! brokers then take over. The heartbeats do not wait for any other step of the lifecycle. Out of scope: sending the
+//! heartbeats (`metadata/heartbeat_sender.rs`).
 
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ async fn check_health(
     loop {
         let now = clock.now();
         if now > due + PAUSE {
-            // This process was paused, so that time does not count as a disk stall.
+            // This check is late, so the process was paused. The paused time must not count as a disk stall.
             awake_since = now;
         }
         sessions.note_running(now);

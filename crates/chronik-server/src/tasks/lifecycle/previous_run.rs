@@ -1,10 +1,10 @@
-//! The state in which the previous process left the data directory, which the broker's registration reports.
+//! The state in which the previous process left the data directory. The broker reports this state when it registers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_types::{BrokerEpoch, PartitionId, TopicId};
 
-/// The outcome of log recovery, as far as the controller needs it to choose leaders.
+/// The results of log recovery that the controller needs in order to choose leaders.
 pub(crate) struct PreviousRun {
     /// The previous process's broker epoch, if it stopped cleanly.
     pub(super) broker_epoch: Option<BrokerEpoch>,
@@ -35,8 +35,8 @@ impl PreviousRun {
         self.is_reported.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the previous process's broker epoch, or `None` once this process has sent a registration, which may have
-    /// replaced that epoch.
+    /// Returns the previous process's broker epoch. Returns `None` once this process has sent a registration, because
+    /// the registration may have replaced that epoch.
     pub(crate) fn unreplaced_broker_epoch(&self) -> Option<BrokerEpoch> {
         let is_reported = self.is_reported.load(Ordering::Relaxed);
         self.broker_epoch.filter(|_| !is_reported)

@@ -1,8 +1,8 @@
 //! Creates the topics of `chronik.create.topics`.
 //!
-//! The topics are created before the node becomes ready. A topic with more replicas than there are brokers is created
-//! later instead. Waiting for it could block forever, because an orchestrator may start the other brokers only once
-//! this one is ready.
+//! The topics are created before the node becomes ready. A topic that needs more replicas than there are brokers is
+//! created later instead. Waiting for more brokers could block forever, because an orchestrator may not start them
+//! until this broker is ready.
 
 use chronik_controller::{ApiError, CreatableTopic, CreateTopics};
 use chronik_types::ErrorCode;
@@ -24,7 +24,7 @@ pub(super) async fn create(node: &Broker) -> Result<Vec<CreatableTopic>, Failed>
     Ok(postponed.into_iter().map(|(topic, _)| topic).collect())
 }
 
-/// Tries again after each change of the metadata, until no topic is left.
+/// Retries the creation of `topics` after each metadata change, until no topic is left to create.
 pub(super) async fn create_when_possible(node: &Broker, mut topics: Vec<CreatableTopic>) {
     let mut images = node.image.clone();
     while !topics.is_empty() {

@@ -1,9 +1,9 @@
-//! Decides when `chronik.auto.rebalance` starts a rebalance: after the set of nodes has changed and then stayed the
-//! same for a moment. A node that is down counts as removed only after a configured time, so a restart is not a change.
-//! No rebalance starts during that time.
+//! Decides when `chronik.auto.rebalance` starts a rebalance. A rebalance starts after the set of nodes has changed and
+//! has then been stable for a short time. A node counts as removed only after it has been down for a configured time,
+//! so a restart is not a change. No rebalance starts during that configured time.
 //!
-//! A new controller does not know what its predecessor did, so it rebalances once; that moves nothing
-//! in a balanced cluster.
+//! A new controller does not know what its predecessor did, so it runs one rebalance. In a balanced cluster, that
+//! rebalance moves nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use chronik_types::{Instant, NodeId};
 /// How long a rebalance waits after a node has joined, so that one rebalance covers all nodes that join together.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// The nodes that take replicas, each with whether it is active.
+/// The nodes that can be assigned replicas. The value is `true` if the node is active.
 pub(super) type Nodes = BTreeMap<NodeId, bool>;
 
 #[derive(Default)]
@@ -24,7 +24,8 @@ pub(super) struct AutoRebalance {
 }
 
 impl AutoRebalance {
-    /// Returns when a rebalance is due for these nodes, or `None` if one was already accepted for them.
+    /// Returns the time at which a rebalance is due. Returns `None` if a rebalance was already accepted for the same
+    /// `nodes`.
     pub(super) fn due(
         &mut self,
         nodes: &Nodes,

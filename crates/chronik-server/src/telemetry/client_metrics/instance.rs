@@ -1,13 +1,12 @@
 //! One client instance: its latest payload, and when it may send its next request.
 //!
-//! | Request | Accepted |
-//! |---|---|
-//! | GetTelemetrySubscriptions | an interval after the last accepted request, or after a push that was rejected for its
-//! subscription id or compression |
-//! | PushTelemetry | once after each GetTelemetrySubscriptions, an interval after the last push, or at any time if it
-//! is the terminating push; never after the terminating push |
+//! A GetTelemetrySubscriptions request is accepted one push interval after the last accepted request. It is also
+//! accepted right after a push that was rejected because of its subscription id or its compression.
 //!
-//! A change of the subscription allows either request at once.
+//! One PushTelemetry request is accepted after each GetTelemetrySubscriptions request. A further push is accepted one
+//! push interval after the last push. The terminating push is accepted at any time, and no push is accepted after it.
+//!
+//! After the subscription has changed, either request is accepted at once.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use serde_json::{Value, json};
 use super::subscriptions::Subscription;
 use super::{Client, Push, Rejection};
 
-/// A longer client id or software name is truncated.
+/// A client id or software name is truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 128;
 /// The fixed size of an instance, which covers the struct, its entries in the table and the allocator's overhead.
 const ENTRY_BYTES: usize = 512;
@@ -48,8 +47,8 @@ struct Pacing {
     accepted_at: Option<Instant>,
     /// Whether the request at `accepted_at` was a push.
     has_pushed: bool,
-    /// Whether the last push failed with an error after which the client requests its subscription again. That request
-    /// is then accepted at once.
+    /// Whether the last push failed with an error that makes the client send GetTelemetrySubscriptions again. That
+    /// request is then accepted at once.
     must_subscribe: bool,
 }
 

@@ -16,13 +16,13 @@ use sha2::{Digest, Sha256};
 
 use super::Client;
 
-/// The default of `interval.ms`. A client without a subscription checks for one this often.
+/// The default of `interval.ms`. A client without a subscription also polls for a subscription at this interval.
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(300);
 /// The prefix that selects all metrics. Clients recognize it only if there is no other prefix.
 const ALL: &str = "*";
 const PATTERN_BYTES_MAX: usize = 4 << 10;
 const COMPILED_BYTES_MAX: usize = 128 << 10;
-/// A longer client id or software name matches no pattern, which bounds the time of a match.
+/// A client id or software name longer than this matches no pattern. The limit bounds the time that matching takes.
 const MATCHED_BYTES_MAX: usize = 1 << 10;
 
 type Configs = BTreeMap<String, String>;
@@ -34,10 +34,11 @@ pub(crate) struct Subscriptions(BTreeMap<String, Arc<Compiled>>);
 /// The combination of all subscriptions that match a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Subscription {
-    /// A hash of the other fields, so that it is the same on every node and after a restart.
+    /// The subscription id. It is a hash of the other fields, so that the id is the same on every node and after a
+    /// restart.
     pub(crate) id: i32,
     pub(crate) interval: Duration,
-    /// Empty if the client is to push nothing.
+    /// The name prefixes of the requested metrics. The set is empty if the client should push nothing.
     pub(crate) prefixes: BTreeSet<String>,
 }
 
@@ -71,7 +72,8 @@ impl Subscriptions {
         Self(updated)
     }
 
-    /// The union of the prefixes and the smallest interval of the subscriptions that match a client.
+    /// Combines the subscriptions that match a client. The result has the union of their prefixes and the smallest of
+    /// their intervals.
     pub(crate) fn of(&self, client: &Client<'_>) -> Subscription {
         let matching: Vec<_> = self.0.values().filter(|s| s.matches(client)).collect();
         let interval = matching.iter().map(|s| s.interval()).min();

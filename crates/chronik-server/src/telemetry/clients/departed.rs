@@ -11,7 +11,7 @@ use chronik_types::Instant;
 
 use super::usage::{Client, Usage};
 
-/// The weight of one client in the table, where each of its topics weighs 1.
+/// The table's size is measured as a weight. Each client adds this weight, plus 1 for each topic that it has used.
 const CLIENT_WEIGHT: usize = 16;
 /// The limit on the table's weight, which corresponds to about 2 MiB.
 const WEIGHT_MAX: usize = 2000 * CLIENT_WEIGHT;
@@ -20,7 +20,8 @@ const WEIGHT_MAX: usize = 2000 * CLIENT_WEIGHT;
 pub(super) struct Departed {
     clients: BTreeMap<Client, Usage>,
     weight: usize,
-    /// The table is complete from this time on: no disconnected client that has used a topic since then was removed.
+    /// The time since which the table is complete. Every disconnected client that has used a topic after this time is
+    /// still in the table.
     pub(super) complete_since: Instant,
 }
 

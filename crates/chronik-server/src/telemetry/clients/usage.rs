@@ -43,8 +43,8 @@ impl Client {
     }
 }
 
-/// Three counts: the total, and the counts of the current and the previous measuring interval ("round"). The rate is
-/// computed from the last two.
+/// Three counts: the total, the count of the current round, and the count of the previous round. A round is one
+/// measurement interval. The rate is computed from the counts of the two rounds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Meter([u64; 3]);
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{SPAN, millis};
 
 pub(crate) const GROUPS_MAX: usize = 500;
-/// An hour at one sample in 30 s.
+/// The number of samples kept per group. At one sample every 30 s, they cover an hour.
 const SAMPLES_MAX: usize = 120;
 const NAME_BYTES_MAX: usize = 255;
 const TOPICS_MAX: usize = 100;
@@ -32,7 +32,7 @@ pub(crate) struct GroupTotals {
 struct Series {
     /// The topics that the samples cover, so that the caller can check that the user is authorized for all of them.
     topics: BTreeSet<TopicId>,
-    /// The oldest first; never empty.
+    /// The samples, oldest first. There is always at least one.
     samples: VecDeque<Sample>,
 }
 
@@ -46,8 +46,8 @@ struct Sample {
 
 impl GroupHistory {
     /// Adds a sample for each of the first [`GROUPS_MAX`] groups. A known group that gets no sample keeps its older
-    /// samples for an hour, because it may be missing only briefly. It is dropped earlier if the history holds too many
-    /// groups.
+    /// samples for an hour, because the group may be missing only briefly. Such a group is dropped earlier if the
+    /// history holds too many groups.
     pub(crate) fn record(&mut self, now: Instant, groups: Vec<(String, GroupTotals)>) {
         let fits = |(name, totals): &(String, GroupTotals)| {
             name.len() <= NAME_BYTES_MAX && totals.topics.len() <= TOPICS_MAX

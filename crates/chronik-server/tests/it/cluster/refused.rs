@@ -54,8 +54,8 @@ async fn voters_with_different_lists_name_both_and_form_a_cluster_once_they_agre
     }
 }
 
-/// Appends two records to the metadata log of a stopped single-node cluster. The first raises a feature level, as a
-/// newer release would. The second fences the node, as a cluster would while the node is down.
+/// Appends two records to the metadata log of a stopped single-node cluster. The first record raises a feature level,
+/// as a newer release would do. The second record fences the node, as a cluster would do while the node is down.
 async fn finalise(data_dir: &Path, member: Member, feature: &str, level: i16) {
     let dir = data_dir.join("metadata");
     let options = RaftOptions::new(env(), dir, member, Arc::new(NoTransport));

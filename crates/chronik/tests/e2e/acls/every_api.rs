@@ -115,7 +115,7 @@ async fn every_api_needs_exactly_the_rights_that_it_needs_in_kafka() {
         admin.grant(&grants.allowed, grants.denied.as_slice()).await;
         if node.is_none() {
             // A Kafka broker applies an ACL change only after the controller has responded. So create a marker topic
-            // and wait until the broker knows it, which shows that the broker has applied the ACL change too.
+            // and wait until the broker knows that topic. The broker has then applied the earlier ACL change too.
             let marker = format!("marker-{}", fixture.round);
             admin.create_topic(&marker).await;
             let describe = rows::describe_topic(&marker);
@@ -147,7 +147,7 @@ async fn every_api_needs_exactly_the_rights_that_it_needs_in_kafka() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Creates two topics, a group with an offset on the first, and a transactional id.
+/// Creates two topics, a transactional id, and a group that has a committed offset for the first topic.
 async fn prepare(admin: &mut Admin) -> Fixture {
     let topic_id = admin.create_topic(TOPIC).await;
     admin.create_topic(rows::UNREAD).await;

@@ -34,7 +34,8 @@ pub(super) enum Outcome {
     Hidden,
 }
 
-/// An authorization check: the rights of which the client needs at least one, and the outcome if it has none.
+/// An authorization check: a list of rights, and the outcome if the client has none of them. Any one of the rights is
+/// enough to pass.
 type Check = (Vec<Right>, Outcome);
 
 pub(super) struct Row {
@@ -84,8 +85,8 @@ impl Table {
     }
 }
 
-/// Builds a check that passes if the client has any of these rights. A denial uses the error code for the last right's
-/// resource type.
+/// Builds a check that passes if the client has any of these rights. The resource type of the last right determines the
+/// error code of a denial.
 fn any(rights: &[Right]) -> Check {
     let (kind, _) = rights.last().unwrap();
     (rights.to_vec(), Outcome::Denied(kind.denial_code()))

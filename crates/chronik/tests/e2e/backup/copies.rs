@@ -1,4 +1,5 @@
-//! Tests of the objects that all topics depend on: their second copies, their repair, and a restore without them.
+//! Tests of the store objects that all topics depend on. The tests cover the second copy of each object, the repair of
+//! a damaged object, and a restore without these objects.
 
 use super::damage::flip;
 use super::*;
@@ -6,7 +7,7 @@ use super::*;
 const FOLDERS: [&str; 3] = ["/catalog", "/nodes", "/groups"];
 
 impl Site {
-    /// Creates a site with a group, and with a record so old that the default retention would delete it.
+    /// Creates a site with one group and one record. The record is so old that the default retention would delete it.
     async fn with_old_record() -> Self {
         let site = Self::new();
         site.source

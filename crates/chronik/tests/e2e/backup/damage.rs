@@ -260,8 +260,8 @@ async fn a_lost_marker_neither_shows_aborted_records_nor_hides_committed_ones() 
     let mut own = producer(&client, "own", TransactionVersion::V2).await;
     let mut other = producer(&client, "other", TransactionVersion::V2).await;
     let mut lost = Vec::new();
-    // The transaction of `other` is still open when `own` finishes its transaction. A chunk therefore ends between the
-    // record of `own` and its transaction marker.
+    // The producer `other` still has an open transaction when the producer `own` ends its transaction. A chunk boundary
+    // therefore falls between the record that `own` wrote and the marker of that transaction.
     for (value, commits) in [("aborted", false), ("committed", true), ("aborted", false)] {
         topic.write(&mut own, value).await;
         topic.write(&mut other, "lost").await;

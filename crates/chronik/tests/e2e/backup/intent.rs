@@ -1,5 +1,5 @@
-//! Tests that a restore brings back what the operator intends or explains why it cannot, and that the backup has the
-//! latest records.
+//! Tests that a restore either does what the operator intends or explains why it cannot. Also tests that the backup has
+//! the latest records.
 
 use serde_json::{Value, json};
 

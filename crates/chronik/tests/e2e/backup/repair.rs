@@ -1,5 +1,5 @@
-//! Tests that the store repairs the log of a single node, and that a salvage drops only records that the store also
-//! lacks. The records are read with librdkafka.
+//! Tests that the log of a single node is repaired from the store, and that a salvage drops only records that the store
+//! also lacks. The records are read with librdkafka.
 
 use super::*;
 use crate::faulty_disk::{self, cut, log_command};

@@ -113,7 +113,7 @@ fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwr
     }
     assert_eq!(run_as(&new, old_admin, "topic list").code, Some(1));
 
-    // A repeated restore does not bring back anything that was revoked since the first.
+    // A second restore does not bring back anything that was revoked after the first restore.
     run_as(&new, new_admin, "user delete --json audit").json(0);
     assert_eq!(
         run_as(&new, new_admin, &restore).json(0)["users"],

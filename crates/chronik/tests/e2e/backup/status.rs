@@ -1,4 +1,5 @@
-//! Tests how the status reports a tiered topic whose records cannot be read, and for how long.
+//! Tests how the status reports a tiered topic whose records cannot be read, and how long the status keeps reporting
+//! the problem.
 
 use super::*;
 

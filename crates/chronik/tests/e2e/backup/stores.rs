@@ -69,8 +69,8 @@ fn a_full_store_frees_itself_after_a_deletion_and_after_a_shorter_window_also_ac
     });
     disk.free();
     disk.fill_completely();
-    // The backup's sweeps keep deleting small objects, which frees enough space for a small upload. So write a large
-    // record, whose upload fits only after the topic deletion below.
+    // The backup's sweeps (garbage collection) keep deleting small objects, which frees enough space for a small
+    // upload. So write a large record. Its upload does not fit into the store until the topic is deleted below.
     let half = &large[..large.len() / 2];
     site.source.run("produce orders", &format!("{half}b\n"));
     until_problem(&site.source, "No space left on device");

@@ -137,8 +137,8 @@ async fn evicted_records_are_found_by_offset_and_time_also_after_a_restart_and_i
     assert_eq!(Some(metric), orders["remote_bytes"].as_f64());
     assert!(plain["size_bytes"].as_u64() > Some(0) && plain["remote_bytes"].is_null());
 
-    // A restore into a cluster with a store keeps the topic tiered. A restore into a cluster without a store warns that
-    // it does not.
+    // A restore into a cluster without a store warns that the restored topic is not tiered. A restore into a cluster
+    // with a store keeps the topic tiered.
     let restored = site.restore("paid");
     let warnings = restored["warnings"].to_string();
     assert!(

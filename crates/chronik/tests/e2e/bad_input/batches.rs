@@ -201,8 +201,9 @@ fn zstd_bomb(window_log: u8, blocks: u32) -> Bytes {
     with_records(Codec::Zstd.id(), &frame)
 }
 
-/// A batch of a few kilobytes that decompresses to many times the memory budget is validated like any other batch. It
-/// is refused only if its zstd window is too large, or if the batch that the topic would store is too large.
+/// The test sends batches of a few kilobytes that decompress to many times the memory budget. The node validates such a
+/// batch like any other batch. It refuses the batch only if the zstd window is too large, or if the batch would be too
+/// large in the form in which the topic stores it.
 #[tokio::test]
 async fn compressed_bombs_cost_no_memory() {
     let dir = data_dir();

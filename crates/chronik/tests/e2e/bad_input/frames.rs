@@ -150,8 +150,8 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_zero() {
     assert_eq!(received[10..14], 1_i32.to_be_bytes());
 }
 
-/// The node does not read from a socket while its fetch is parked, so it cannot notice that the client has gone. If the
-/// idle timeout did not end the fetch, the connection and its memory would outlive the client.
+/// The node does not read from a socket while a fetch from that socket is parked, so the node cannot notice that the
+/// client has gone. If the idle timeout did not end the fetch, the connection and its memory would outlive the client.
 #[tokio::test]
 async fn a_fetch_that_would_wait_for_weeks_returns_at_the_idle_timeout() {
     let dir = data_dir();

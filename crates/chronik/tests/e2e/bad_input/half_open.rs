@@ -7,10 +7,11 @@ use super::raise_open_files;
 use crate::node::{Node, data_dir};
 use crate::wire::{READ_MAX, assert_serves, connect};
 
-/// More connections than fit into the default memory budget alone.
+/// The number of connections to open. It is higher than the default memory budget alone would allow.
 const CONNECTIONS: usize = 7_000;
-/// The number of connections opened at once. They must fit into the listen backlog: each overflow would delay the test
-/// by a second, and all connections must be open before the node closes the first one after 30 s.
+/// The number of connections opened at once. A burst must fit into the listen backlog, because each overflow would
+/// delay the test by a second. Delays matter because the node closes the first connection after 30 s, and all
+/// connections must be open by then.
 const BURST: usize = 500;
 
 #[tokio::test]
@@ -26,7 +27,8 @@ async fn seven_thousand_half_open_connections_use_little_memory_time_out_and_blo
             socket.write_all(&[0, 0]).unwrap();
             socket
         }));
-        // The node accepts connections in order, so this also waits until it has accepted the burst.
+        // The node accepts connections in order. So once this new client is served, the node has accepted the whole
+        // burst.
         let served = tokio::time::timeout(READ_MAX, assert_serves(&node.kafka)).await;
         assert!(served.is_ok(), "a new client was not served");
     }

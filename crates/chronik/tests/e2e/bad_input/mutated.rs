@@ -61,8 +61,8 @@ fn unhex(text: &str) -> impl Iterator<Item = u8> {
         .map(move |pair| digit(pair[0]) << 4 | digit(pair[1]))
 }
 
-/// Applies one to four mutations. Each flips a bit, writes bytes that look like a length, truncates the request, or
-/// replaces its tail with that of another request.
+/// Applies one to four mutations. Each mutation flips a bit, writes bytes that look like a length, truncates the
+/// request, or replaces the end of the request with the end of another request.
 fn mutate(random: &mut Random, bytes: &[u8], other: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..=random.below(4) {
@@ -97,7 +97,8 @@ fn finish(socket: &mut TcpStream) {
 #[tokio::test]
 async fn twenty_thousand_mutated_requests_leave_the_node_serving_within_its_memory() {
     let dir = data_dir();
-    // A mutated fetch may wait for weeks. The short idle timeout makes the node respond to it.
+    // A mutated fetch may ask to wait for weeks. With the short idle timeout, the node responds to such a fetch
+    // quickly.
     let settings = "\"connections.max.idle.ms\" = 200\n\"auto.create.topics.enable\" = false";
     let mut node = start(&dir, settings);
     let requests = requests();

@@ -38,7 +38,8 @@ async fn stall(node: &Node, count: usize, api: i16, size: usize, sent: usize) ->
 }
 
 /// Asserts that a new client can create a topic, write a small and a large record, and read them. The time limit is far
-/// above the usual duration, but below the minutes that a client would need if it had to wait for the stalled clients.
+/// above the usual duration. A client that had to wait for the stalled clients would need minutes, and would exceed the
+/// limit.
 async fn assert_new_client_works(node: &Node, topic: &str) {
     let work = async {
         let began = Instant::now();
@@ -82,8 +83,8 @@ async fn two_thousand_stalled_senders_of_any_claimed_size_hold_up_no_new_client(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_senders_give_up_their_connections_when_none_is_left() {
     let dir = data_dir();
-    // A budget of 16 MiB allows 1,024 connections, plus 64 beyond that limit. The 1,200 stalled connections exceed
-    // both.
+    // A budget of 16 MiB sets the connection limit to 1,024, and the node accepts 64 more connections beyond that
+    // limit. The 1,200 stalled connections exceed the sum of both.
     let node = start_with_budget(&dir, 16 * MIB, "");
     let _heads = stall(&node, 1200, METADATA, 1000, 0).await;
     node.wait_for_line("the request arrives too slowly while other clients wait");

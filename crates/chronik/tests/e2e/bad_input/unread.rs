@@ -56,8 +56,8 @@ fn fetch(topic: &str, max_bytes: i32) -> Bytes {
     encode_request(1, None, 11, &request).unwrap().into_bytes()
 }
 
-/// The response pool has space for only 22 copied responses of this size. A consumer must not have to wait until each
-/// earlier client has been served and then disconnected.
+/// In this test, the response pool can hold only 22 fetch responses that are copied into memory. A new consumer must
+/// not have to wait until each earlier client has been served and then disconnected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_responses_do_not_block_other_consumers() {
     const CLIENTS: usize = 120;
@@ -82,7 +82,7 @@ async fn unread_responses_do_not_block_other_consumers() {
     assert_bounded(&node, 4 * BUDGET);
 }
 
-/// kafka-go stops reading a response while the application does not take its messages.
+/// Real consumers pause like this: kafka-go stops reading a response for as long as the application takes no messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_consumer_stays_connected_while_clients_that_hold_the_memory_are_disconnected() {
     const FETCHES: usize = 8;
@@ -133,13 +133,14 @@ async fn a_client_that_does_not_read_is_disconnected_at_the_idle_timeout() {
     node.wait_for_line("the client read nothing of its response for 2 s");
 }
 
-/// A response other than Fetch has no memory reservation of its own. While it is unread, it is charged to the
-/// connections' pool.
+/// Only Fetch responses have a memory reservation of their own. Any other response is charged to the memory pool for
+/// connections until the client has read it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_responses_of_any_api_are_charged_and_new_clients_are_served() {
     let dir = data_dir();
     let node = start_with_budget(&dir, BUDGET, "");
-    // The request is small, so that no request waits for memory, which would disconnect the clients sooner.
+    // The request is small, so that no request has to wait for memory. A waiting request would make the node disconnect
+    // the clients sooner.
     let groups = (0..190).map(|i| m::describe_configs_request::DescribeConfigsResource {
         resource_type: GROUP,
         resource_name: i.to_string().into(),

@@ -90,7 +90,8 @@ impl Absence {
         pause().await;
     }
 
-    /// Writes until each remaining replica has run more compaction passes than it takes to remove a transaction marker.
+    /// Keeps writing until each remaining replica has run more compaction passes than are needed to remove a
+    /// transaction marker.
     async fn compact(&mut self) {
         for node in self.present.clone() {
             let passes = |cluster: &Cluster| {

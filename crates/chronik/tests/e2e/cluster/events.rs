@@ -37,8 +37,9 @@ impl Cluster {
         events
     }
 
-    /// Waits until each `expected` event has been logged by the nodes listed with it. Then checks that no other node
-    /// logged that event, and that no other warning or error was logged, except the events in `allowed`.
+    /// Waits until each event in `expected` has been logged by all the nodes that its entry lists. Then checks that no
+    /// other node logged that event. Also checks that no other warning or error was logged, except the events in
+    /// `allowed`.
     pub(super) async fn assert_events(&self, expected: &[(&str, &[usize])], allowed: &[&str]) {
         let wanted = expected.iter().map(|(event, nodes)| {
             let nodes = nodes.iter().copied().collect::<BTreeSet<_>>();

@@ -1,8 +1,8 @@
 //! Injects one fault at a time into a cluster of real processes, while a [`Load`] runs.
 //!
-//! Each test injects a fault, waits until the other nodes have taken over, removes the fault, and has the load check
-//! the result. The affected node is chosen for the worst case: usually it is the leader of the metadata log, which also
-//! leads a partition.
+//! Each test injects a fault, waits until the other nodes have taken over, and removes the fault. The [`Load`] then
+//! checks the result. The affected node is chosen for the worst case: it usually leads both the metadata log and a
+//! partition.
 
 mod advice;
 mod backup;

@@ -1,7 +1,7 @@
 //! The commands that an operator runs when a node, or the last good replica, does not come back.
 //!
-//! One of the commands is a Kafka tool. Outside CI, if Kafka's tools are not installed, that test reports that it was
-//! skipped and passes.
+//! One test runs a Kafka tool. Outside CI, if Kafka's tools are not installed, that test reports that it was skipped
+//! and passes.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -44,7 +44,8 @@ fn kafka_cluster(libs: &Path, command: &str) -> (bool, String) {
     (output.status.success(), text)
 }
 
-/// Waits until each of the three nodes lists exactly these nodes as registered, whether they run or not.
+/// Waits until each of the three nodes lists exactly the `wanted` nodes as registered. A registered node does not have
+/// to be running.
 async fn until_registered(cluster: &Cluster, wanted: &[i32]) {
     let client = cluster.client(1).await;
     let known = async |address: &str| -> Vec<i32> {

@@ -1,5 +1,5 @@
-//! What the coordinator reports about a group, whichever nodes lead the group's partitions and whichever node gets the
-//! request.
+//! Tests what the coordinator reports about a group. The report must not depend on which nodes lead the group's
+//! partitions, or on which node gets the request.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -84,7 +84,7 @@ async fn lag_is_reported_for_partitions_led_elsewhere_and_after_a_coordinator_fa
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unresponsive_leader_hides_only_the_end_offsets_of_its_own_partitions() {
-    // The long session timeout keeps the paused node the leader of its partitions.
+    // With the long session timeout, the paused node remains the leader of its partitions.
     let cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     client.create_topic(&topic("read", 3)).await.unwrap();
@@ -175,7 +175,8 @@ async fn a_coordinator_with_a_damaged_log_hands_over_and_repairs_the_log() {
     let preferred = reported.partitions[&shard].replicas[0];
     let damaged = usize::try_from(preferred).unwrap();
 
-    // The damage hits the last offset commit; if that were skipped, an older offset would apply.
+    // Corrupt the last offset commit. If the coordinator skipped that commit, the group would fall back to an older
+    // offset.
     let stopped = cluster.take(damaged).terminate();
     assert_eq!(stopped, Some(0));
     let log = format!("{OFFSETS_TOPIC}-{OF_A}/{:020}.log", 0);
@@ -220,7 +221,7 @@ async fn a_coordinator_with_a_damaged_log_hands_over_and_repairs_the_log() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_of_a_deleted_topic_are_removed_even_if_the_coordinator_misses_the_deletion() {
-    // The long session timeout keeps the paused node the coordinator.
+    // With the long session timeout, the paused node remains the coordinator.
     let mut cluster = Cluster::start_with("broker.session.timeout.ms = 60000\n");
     let client = cluster.client(1).await;
     let topics = ["deleted", "kept"];

@@ -18,8 +18,8 @@ fn hint_to(partition: &Partition, cluster: &Cluster) -> Hint {
     (partition.leader, partition.epoch, cluster.address(leader))
 }
 
-/// Builds the hint from an error response, which has the leader with its epoch, and a list of nodes with their
-/// addresses.
+/// Builds the hint from the fields of an error response. `leader` is the leader's id and epoch. `nodes` lists node ids
+/// and their addresses.
 fn hint(code: i16, leader: (i32, i32), nodes: Vec<(i32, String)>) -> Hint {
     assert_eq!(
         ErrorCode::from_code(code),
@@ -242,8 +242,8 @@ async fn a_killed_leader_stays_in_metadata_briefly_unless_all_topics_are_request
         }
     };
     let response = in_time("another leader", taken).await;
-    // The killed broker stays listed briefly, because librdkafka would otherwise fail the records that it is moving to
-    // the new leader.
+    // The killed broker briefly stays in the Metadata response. If the broker disappeared at once, librdkafka would
+    // fail the records that it is still moving to the new leader.
     let is_late = then.elapsed() > Duration::from_millis(1100);
     assert!(is_late || is_named(&response), "{:?}", response.brokers);
     let everything = m::MetadataRequest {

@@ -1,7 +1,7 @@
-//! Runs a test in a private network, where it can cut links between nodes.
+//! Runs a test in a private network, where the test can cut links between nodes.
 //!
-//! A network namespace belongs to a thread, so the test gets a thread of its own. That needs root.
-//! Without it, and outside of CI, these tests report that they were skipped and pass.
+//! A network namespace belongs to a thread, so the test gets a thread of its own. Creating the namespace requires root.
+//! Outside CI, if the user is not root, these tests report that they were skipped and pass.
 
 use chronik_testkit::Network;
 

@@ -112,8 +112,8 @@ async fn client(cluster: &Cluster) -> Client {
     client.unwrap()
 }
 
-/// Waits until all replicas serve the same high watermark, then compares their batch headers: the offsets, the
-/// producer, and the checksum, which covers the records.
+/// Waits until all replicas serve the same high watermark, and then compares their batch headers. The comparison covers
+/// the offsets, the producer and the checksum. Equal checksums show that the records are equal too.
 async fn assert_same_everywhere(cluster: &Cluster, topic: &str, partition: i32) {
     let copy = async |id: usize| {
         let connection = cluster.connect(id).await;

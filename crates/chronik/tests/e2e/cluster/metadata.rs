@@ -35,7 +35,8 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
             assert_eq!(*address, cluster.address(usize::try_from(*id).unwrap()));
         }
     }
-    // Each broker epoch is one entry of the metadata log, however often the registration was retried.
+    // Each start of a broker writes exactly one registration to the metadata log, even if the broker retried the
+    // request.
     let mut epochs = BTreeSet::new();
     for (id, log) in &cluster.nodes.logs {
         let log = log.lock().unwrap();
@@ -51,8 +52,8 @@ async fn s02_a_broker_registers_while_the_controller_changes_and_all_find_it() {
     assert_eq!(epochs.len(), 3 + 2 * 2);
 }
 
-/// Returns the steps that a node's current process has traced. A step that concerns a metadata log entry comes with
-/// that entry's index.
+/// Returns the steps that a node's current process has traced. If a step is about a metadata log entry, the entry's
+/// index is returned with the step.
 fn traced(cluster: &Cluster, id: usize) -> Vec<(Option<u64>, String)> {
     let log = cluster.nodes.logs.iter().rfind(|(of, _)| *of == id);
     let log = log.unwrap().1.lock().unwrap();
@@ -188,8 +189,8 @@ async fn s06_records_reach_their_leader_at_once_whichever_node_is_asked() {
             in_time("a record's result", delivery).await.unwrap();
         }
     }
-    // A node that is not the leader would return an error, and the client would retry. So the absence of errors shows
-    // that no request was forwarded or sent twice.
+    // A node that is not the leader would return an error to a Produce request, and the client would retry. No node has
+    // counted such an error, so no request was forwarded or sent twice.
     let metrics: Vec<_> = (1..=3).map(|id| cluster.node(id).metrics()).collect();
     let refused = "chronik_request_errors_total{api=\"Produce\"}";
     assert!(

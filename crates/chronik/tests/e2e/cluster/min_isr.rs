@@ -1,4 +1,4 @@
-//! What producers and consumers get while fewer replicas are in sync than `min.insync.replicas`.
+//! Tests the responses to producers and consumers when the ISR is smaller than `min.insync.replicas`.
 
 use chronik_protocol::Codec;
 use chronik_protocol::generated as m;

@@ -171,7 +171,7 @@ impl Fleet {
             .collect()
     }
 
-    /// Whether the running nodes have all replicas of a topic, and their counts differ by at most one.
+    /// Whether all replicas of a topic are on the running nodes, and the nodes' replica counts differ by at most one.
     async fn is_balanced(&self, topic: &str) -> bool {
         let replicas = self.replicas(topic).await.concat();
         let count = |id: &usize| replicas.iter().filter(|node| *node == id).count();

@@ -161,7 +161,8 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
         ("\nno findings\n", 1),
         (" acknowledged, 0 rejected, 0 with unknown outcome", 2),
         ("passed: no anomaly", 2),
-        // The registry is read through three nodes after each of the six restarts, and once with the login.
+        // The subject is printed 19 times. The registry is read through three nodes after each of the six restarts, and
+        // once more with the application's login.
         ("[\"chronik-demo-value\"]", 19),
         ("chronik: cannot reach a broker", 1),
         ("the listener requires a SASL login", 1),

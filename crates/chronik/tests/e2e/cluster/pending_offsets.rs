@@ -1,4 +1,5 @@
-//! Offsets in transactions, with the two coordinators on different nodes.
+//! Tests transactional offset commits when the group coordinator and the transaction coordinator are on different
+//! nodes.
 
 use chronik_protocol::{Request, Response, generated as m};
 use chronik_types::{CONSUMER_OFFSETS, ErrorCode};
@@ -91,7 +92,8 @@ async fn fetch(cluster: &Cluster, live: &[usize], require_stable: bool) -> Resul
     }
 }
 
-/// Returns the group's coordinator, and a transactional id of another node with its producer.
+/// Returns the group's coordinator, a transactional id that a different node coordinates, and the producer id and epoch
+/// for that transactional id.
 async fn prepare(cluster: &Cluster) -> (usize, String, (i64, i16)) {
     let all = &[1, 2, 3];
     let client = cluster.client(1).await;
@@ -150,7 +152,7 @@ async fn offsets_are_unstable_through_a_failover_until_their_marker() {
         error_of(&call(cluster, live, (GROUP, 0), (&request, version)).await)
     };
 
-    // Only v5 adds the partition to the transaction.
+    // Only TxnOffsetCommit v5 adds the offsets partition to the transaction implicitly, so v3 and v4 fail here.
     assert_eq!(
         commit(&cluster, all, producer, 1, 3).await,
         ErrorCode::InvalidTxnState
@@ -179,7 +181,7 @@ async fn offsets_are_unstable_through_a_failover_until_their_marker() {
     };
     let ended = call(&cluster, live, (&id, 1), (&end, 5)).await;
     let next = (ended.producer_id, ended.producer_epoch);
-    // The next transaction may start before the marker of this one has arrived.
+    // The next transaction may start before the marker of the previous transaction has arrived.
     assert_eq!(commit(&cluster, live, next, 9, 5).await, ErrorCode::None);
     assert_eq!(fetch(&cluster, live, false).await, Ok(5));
     assert_eq!(

@@ -266,7 +266,7 @@ async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
     apart.until_ready();
     let reported = "node 3 is in another cluster";
 
-    // The problem is reported whichever of the two clusters is the first bootstrap address.
+    // The problem is reported regardless of which cluster the first bootstrap address belongs to.
     for [first, second] in [[1, 3], [3, 1]] {
         let both = [first, second].map(|id| cluster.address(id)).join(",");
         let other = match first {
@@ -293,8 +293,8 @@ async fn the_status_reports_a_node_that_has_formed_a_cluster_of_its_own() {
     cluster.assert_events(events, allowed).await;
 }
 
-/// The test removes the quorum to hold the restarted node in one startup stage. With a quorum, that stage would last
-/// long enough to observe only on a node with many partitions.
+/// The test removes the quorum to hold the restarted node in one startup stage. With a quorum, that stage would be too
+/// short to observe, unless the node had many partitions.
 #[test]
 fn a_restarted_node_is_not_ready_although_the_metadata_lists_it_as_active() {
     let mut cluster = Cluster::start();

@@ -96,8 +96,8 @@ async fn restart_and_write(cluster: &mut Cluster, id: usize) {
     assert_eq!(written.map(|(error, _)| error), Some(0));
 }
 
-/// Without client certificates, only the connecting node verifies a certificate. A node's outgoing connections
-/// therefore do not tell it whether the other nodes would accept its certificate.
+/// Without client certificates, only the connecting node verifies a certificate. So a node cannot learn from its
+/// outgoing connections whether the other nodes would accept its own certificate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_that_would_cut_off_a_node_is_rejected_and_the_ca_rotates_without_downtime() {
     let mut cluster = Cluster::new();

@@ -67,7 +67,7 @@ impl Drop for Watch {
     }
 }
 
-/// Parses a line, which is a complete status with its time.
+/// Parses one output line. Each line holds a complete status and a timestamp.
 fn read(line: &str) -> Value {
     let reported: Value = serde_json::from_str(line).unwrap();
     assert!(reported["time"].is_string(), "{reported:#}");

@@ -1,4 +1,4 @@
-//! Filters, exports and copies of records, and that the console and the commands agree on them.
+//! Tests filters, exports and copies of records, and checks that the console and the commands give the same results.
 
 use chronik_client::{Client, ProducerRecord, TransactionOptions, TransactionalProducer};
 use chronik_types::PartitionId;
@@ -200,7 +200,8 @@ async fn aborted_and_open_records_are_marked_and_not_copied() {
             write(&mut slow, "open").await;
         }
     }
-    // The coordinator admits this record only after it has written the previous marker.
+    // Writing this record also waits for the previous transaction's marker, because the coordinator admits the record
+    // only after it has written that marker.
     write(&mut quick, "open").await;
     node.run("produce orders", "plain\n");
     let states = json!([

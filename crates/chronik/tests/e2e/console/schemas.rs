@@ -243,7 +243,7 @@ fn secured(dir: &Path) -> Launcher {
     launcher
 }
 
-/// Alice may read the topic `mine`, which also holds a record with a schema of the topic `theirs`.
+/// Alice may read the topic `mine`. One record in `mine` uses a schema that belongs to the topic `theirs`.
 fn assert_acls_apply(node: &chronik_testkit::Node) {
     let admin = Browser::log_in(node, "admin", "admin-secret");
     let acl = |topic| {

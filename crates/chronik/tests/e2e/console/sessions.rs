@@ -44,7 +44,8 @@ fn a_session_works_on_every_node_while_a_majority_holds_it_and_a_logout_ends_it_
 
     let admin = shared();
     admin.ok("PUT /users?name=alice", json!({ "password": "old" }));
-    // Logging in as alice shows that nodes 2 and 3 have the metadata with the new user, so they also know all nodes.
+    // A successful login as alice shows that nodes 2 and 3 have applied the metadata that creates this user. Both nodes
+    // therefore also know all other nodes.
     let [_, alice] = [2, 3].map(|id| log_in(id, "alice", "old"));
     assert_eq!(statuses(&admin), [200; 3]);
     let remote = at(&cluster, 2, &admin);

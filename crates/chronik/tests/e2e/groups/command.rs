@@ -168,7 +168,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
         member: &member,
     };
     let reset = "reset-offsets living --all-topics --to latest --execute";
-    // Nothing is committed yet.
+    // The group has not committed any offset yet.
     let (code, text) = group(&node, &reset.split(' ').collect::<Vec<_>>());
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("group living has active members"), "{text}");

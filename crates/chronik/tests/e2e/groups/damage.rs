@@ -12,8 +12,8 @@ use crate::mistakes::spoil;
 use crate::node::{Node, data_dir};
 use crate::wire::create_topic;
 
-/// Returns the segment with the commits of group "a", which is in partition 47 of 50. Group "b" is in the next
-/// partition.
+/// Returns the segment with the commits of group "a". Group "a" is stored in partition 47 of the 50 partitions of
+/// `__consumer_offsets`, and group "b" is stored in partition 48.
 fn log_of_a(dir: &tempfile::TempDir) -> PathBuf {
     let partition = dir.path().join("data/__consumer_offsets-47");
     partition.join("00000000000000000000.log")
@@ -43,8 +43,8 @@ async fn a_damaged_commit_is_skipped_and_the_previous_one_applies() {
     let mut bytes = std::fs::read(log_of_a(&dir)).unwrap();
     let batches = BatchIter::new(&bytes).map(|batch| batch.unwrap().0);
     let batches: Vec<usize> = batches.collect();
-    // Corrupt two places: the header of one batch, which hides where the next batch starts, and the last commit for
-    // topic "t".
+    // Corrupt two places. The first is the header of one batch, so that the start of the next batch cannot be read from
+    // that header. The second is the last commit for topic "t".
     bytes[batches[50] + 16] = 99;
     let last = bytes.len() - 10;
     bytes[last] ^= 1;

@@ -18,7 +18,7 @@ const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 
-/// First offset, last offset, and acknowledge type or delivery count.
+/// Offset ranges. Each has a first offset, a last offset, and either an acknowledge type or a delivery count.
 type Ranges<T> = Vec<(i64, i64, T)>;
 
 struct Member {
@@ -31,7 +31,8 @@ struct Member {
 impl Member {
     /// Joins through `coordinator`, and fetches from `leader`.
     async fn join(coordinator: &Connection, leader: &str, id: &'static str) -> Self {
-        // A group computes at most one assignment per `share.assignment.interval.ms`.
+        // Keep sending heartbeats until the assignment arrives, because a group computes at most one assignment per
+        // `share.assignment.interval.ms`.
         let assigned = async {
             let mut epoch = 0;
             loop {
@@ -154,8 +155,8 @@ fn jobs(count: usize) -> Bytes {
     batch.build().unwrap()
 }
 
-/// Starts a node with ten records in `jobs`. The group is configured to read from the start, and with these further
-/// settings.
+/// Starts a node with ten records in the topic `jobs`. Configures the group to read from the earliest offset, and also
+/// applies `settings` to the group.
 async fn with_jobs(dir: &tempfile::TempDir, settings: &str) -> (Node, Connection) {
     let node = start(dir);
     let connection = connect(&node).await;

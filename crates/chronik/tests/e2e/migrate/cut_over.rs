@@ -144,7 +144,8 @@ fn a_partition_whose_source_has_lost_records_is_stopped_and_the_stalest() {
     );
     pair.source.terminate();
     pair.source = Node::start(&copy);
-    // At the source, partition 0 is now shorter than its copy, and partition 1 has the same length but another record.
+    // At the source, partition 0 is shorter than its copy at this point. Partition 1 has the same length as its copy,
+    // but holds a different record.
     pair.source.run("produce orders --partition 1", "other\n");
     let status = pair.succeeds("status --json").json(0);
     assert_eq!(

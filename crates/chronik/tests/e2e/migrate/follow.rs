@@ -119,7 +119,8 @@ async fn offsets_follow_until_the_promotion() {
     pair.succeeds("promote orders");
     commit(&target, "billing", 2).await;
     commit(&source, "billing", 3).await;
-    // Two further synced changes prove that a whole sync round has run since the commits above.
+    // Make two more changes and wait until each is synced. This proves that a whole sync round has run since the
+    // commits above.
     for (value, offset) in [("b\n", 2), ("c\n", 3)] {
         assert_eq!(pair.source.run(take, ""), value);
         until("the other topic", || {

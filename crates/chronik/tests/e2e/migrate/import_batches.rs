@@ -1,5 +1,5 @@
-//! ImportBatches on the wire, and logs that only this API can create: with long offset gaps, or compacted in a chosen
-//! way.
+//! Tests ImportBatches at the protocol level. Also tests logs that only this API can create: logs with long offset
+//! gaps, and logs that are compacted in a way that the test chooses.
 
 use bytes::Bytes;
 use chronik_client::{ConfigChange, Connection, IfMissing};
@@ -165,7 +165,7 @@ async fn a_promotion_aborts_the_transaction_that_a_running_copy_has_left_open() 
         .import(1, 0, &[build(late.transactional(), "k", Some("late"))])
         .await;
     assert_eq!(imported, Ok((0, 2)));
-    // Changes the topic's settings like a promotion that was killed right after that step.
+    // Simulate a promotion that was killed right after it changed the topic's settings.
     let client = connect(&pair.target).await;
     let configs = client.describe_topic_configs("orders").await.unwrap();
     let source = configs
@@ -209,7 +209,7 @@ async fn gaps_beyond_a_segments_index_reach_the_followers_and_survive_a_kill() {
         Ok((FAR, 3 * FAR + 3))
     );
     migrate("migrate copy t --once").json(0);
-    // Each node is killed once, so each leads at some time, and recovers from its journal.
+    // Each node is killed once, so every node is the leader at some point and every node recovers from its journal.
     for id in 1..=3 {
         cluster.take(id).unwrap().kill().unwrap();
         let verified = migrate("migrate verify t").json(0);

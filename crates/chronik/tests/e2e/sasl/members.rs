@@ -74,8 +74,8 @@ fn issue_31_a_node_joins_a_cluster_with_authentication_only_with_the_secret() {
         refused
             .wait_for_line("start the new node with --cluster-secret-file")
             .unwrap();
-        // These are the channels and API keys of a vote, a snapshot, a metadata change, a heartbeat, transaction
-        // markers and a console request.
+        // Each pair is a channel and an API key. In order, the pairs stand for a vote, a snapshot, a metadata change, a
+        // heartbeat, transaction markers and a console request.
         for (channel, key) in [
             (0, 10_001),
             (2, 10_006),
@@ -92,8 +92,8 @@ fn issue_31_a_node_joins_a_cluster_with_authentication_only_with_the_secret() {
     assert_refused(&joiner);
     assert!(has_logged(cluster.node(1).unwrap(), "add a cluster secret"));
 
-    // This is the likely operator mistake: one node gets only the new secret, while the other members have no secret
-    // yet.
+    // Simulate a likely operator mistake: one node is configured with only the new secret, but the other members have
+    // no secret yet.
     cluster.take(3).unwrap().terminate().unwrap();
     cluster
         .launcher_mut(3)

@@ -47,8 +47,8 @@ fn connect_as(node: &Node, mechanism: &str, user: &str, password: &str) -> Clien
     client
 }
 
-/// Gives alice both SCRAM credentials, then changes and deletes only the one for `in_use`. Checks each time that the
-/// previous password is rejected everywhere.
+/// Gives alice credentials for both SCRAM mechanisms. Then changes, and later deletes, only the credential for the
+/// mechanism `in_use`. After each step, checks that every login method rejects the previous password.
 fn check(enabled: &[&str], in_use: &str) {
     let dir = data_dir();
     let mechanisms = enabled.join(",");

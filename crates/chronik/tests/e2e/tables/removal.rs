@@ -151,8 +151,8 @@ fn large_logs_stop_waiting_for_the_table_on_a_nearly_full_disk_and_all_logs_on_a
         fill(&node, topic);
     }
     caught_up(&node);
-    // The tables' metadata is moved away so that they cannot commit. Otherwise they would commit as soon as retention
-    // waits for them.
+    // Move the tables' metadata away, so that the tables cannot commit. With their metadata in place, the tables would
+    // commit as soon as retention had to wait for them.
     assert_eq!(node.terminate(), Some(0));
     let rename = |from, to| {
         for table in topics.map(|topic| lake.path().join(topic)) {

@@ -1,5 +1,5 @@
-//! A flipped bit in a coordinator's log loses only the batch that contains it, and no producer id and epoch is assigned
-//! twice.
+//! A flipped bit in a coordinator's log loses only the batch that contains the bit. The same pair of producer id and
+//! epoch is never assigned twice.
 
 use std::path::Path;
 

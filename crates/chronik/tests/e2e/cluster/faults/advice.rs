@@ -7,7 +7,7 @@ use super::super::{Cluster, MetadataView, in_time, pause, topic};
 use super::short_sessions;
 use crate::wire::{batch, produce, read_all};
 
-/// Returns the first command in a message that has no placeholder to fill in.
+/// Finds the commands in a message, and returns the first command that has no placeholder to fill in.
 fn command_in(message: &str) -> Option<&str> {
     let commands = message.split('`').skip(1).step_by(2);
     let mut commands = commands.filter(|command| !command.contains("TOPIC"));
@@ -138,7 +138,8 @@ async fn an_unclean_election_prefers_a_stale_survivor_to_an_empty_replacement() 
     cluster.restart(1);
     cluster.restart(2);
 
-    // The request goes to node 2, whose log is empty, so the election needs a report from node 1 on node 1's log.
+    // The request goes to node 2, whose log is empty. The election therefore depends on node 1 reporting the state of
+    // its own log.
     cluster.node(2).run("cluster elect-leaders --unclean", "");
     cluster
         .until_metadata_agrees(&[1, 2, 3], &["stale"], whole)

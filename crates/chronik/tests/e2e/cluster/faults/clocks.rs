@@ -79,8 +79,8 @@ async fn a_node_whose_clock_is_a_month_ahead_deletes_nothing_by_time() {
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
         partitions.push(*led);
     }
-    // Wait until retention has deleted the record in `by-size`. The record in `by-time` was written earlier, so if
-    // time-based retention were going to delete it, that would have happened by then.
+    // Wait until retention has deleted the record in `by-size`. The record in `by-time` is older. So if time-based
+    // retention were going to delete that older record, it would have done so by the end of this wait.
     cluster
         .until_logged(1, "event=\"retention\" topic=by-size")
         .await;

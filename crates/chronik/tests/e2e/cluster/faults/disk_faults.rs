@@ -1,4 +1,5 @@
-//! One node of three with default settings has a disk that is slow or fails. `strace` delays or fails its system calls.
+//! Tests a three-node cluster with default settings, in which the disk of one node is slow or fails. `strace` delays or
+//! fails the system calls of that node.
 
 use std::process::{Child, Command, Stdio};
 

@@ -48,8 +48,8 @@ async fn the_end_of_a_journal_is_damaged() {
     cluster.kill(damaged);
     let (file, frames) = journal(&cluster.data_dir(damaged));
     corrupt_at(file, *frames.last().unwrap());
-    // Remove the sync mark, which records how far the journal was synced, so that the damage looks like a torn write. A
-    // real torn write always lies beyond the mark.
+    // Remove the sync mark, which records how far the journal was synced. A real torn write always lies beyond that
+    // mark, so the damage looks like a torn write only if the mark is gone.
     std::fs::remove_file(cluster.data_dir(damaged).join("journal-synced")).unwrap();
     until_failed_over(&cluster, &load, damaged).await;
     cluster.restart(damaged);
@@ -74,8 +74,8 @@ fn on_small_disk(disk: &Filesystem, more: &str) -> Cluster {
     cluster
 }
 
-/// The other nodes take over the full node's partitions. New records are not replicated to the full node, because it
-/// needs the remaining space for metadata. The full node still applies record deletions.
+/// The other nodes take over the partitions of the node whose disk is full. New records are not replicated to that
+/// node, because it needs its remaining space for metadata. The node still applies record deletions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_disk_of_one_node_is_full() {
     let Some(disk) = Filesystem::new("a full disk in a cluster") else {
@@ -194,8 +194,8 @@ async fn the_journal_of_one_node_hangs() {
     cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
-/// The node must detect the hang with little evidence: no write reaches the journal, and there are no further clients
-/// that would block a second thread on the disk.
+/// The node must detect the hang from a single blocked thread. No write reaches the journal, and no other client sends
+/// a request that would block a second thread on the disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_disk_hangs_while_the_journal_is_on_another_device() {
     let Some(disk) = Filesystem::new("a hung data disk beside a journal") else {

@@ -10,9 +10,9 @@ use super::{SMALL, short_sessions};
 use crate::node::{Log, Node, Reserved, data_dir};
 
 impl Cluster {
-    /// Starts a second process with a node's id, on another directory. On a separate machine the process would have
-    /// identical settings, but here it needs its own internal listen address. Returns the process and the reservation
-    /// of that address.
+    /// Starts a second process with a node's id, on another data directory. On a separate machine, the process would
+    /// have identical settings. On this machine, it needs its own internal listen address. Returns the process and the
+    /// reservation of that address.
     pub(super) fn start_duplicate(&self, id: usize, data: &Path) -> (Node, Reserved) {
         let elsewhere = Reserved::new().unwrap();
         let listen = elsewhere.address.to_string();
@@ -42,7 +42,8 @@ async fn a_second_process_with_the_id_of_a_running_node_is_refused() {
     cluster.assert_events(&[], &[]).await;
 }
 
-/// If the second process retried its registration forever, it would replace the node when the node is restarted.
+/// If the second process retried its registration forever, it would take over the node id during a restart of the
+/// original node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_exits_after_the_registration_timeout_and_does_not_replace_the_node() {
     let wait_limit = "initial.broker.registration.timeout.ms = 1000\n";
@@ -58,13 +59,13 @@ async fn a_second_process_exits_after_the_registration_timeout_and_does_not_repl
     assert_eq!(node.terminate(), Some(0));
     cluster.restart(id);
     load.finish(&cluster).await;
-    // The second process's directory never joined the quorum in place of the node's own.
+    // Check that the second process never replaced the original node in the quorum.
     let events: &[(&str, &[usize])] = &[("member_added", &[]), ("voters_changed", &[])];
     cluster.assert_events(events, &["broker_fenced"]).await;
 }
 
-/// The id under which the test stores the log output of the [`Replacement`]. Its real node id cannot be used, because
-/// the original process has that id too.
+/// The id under which the test stores the log output of the [`Replacement`]. The replacement's real node id cannot be
+/// used, because the original process has the same id.
 const REPLACEMENT: usize = 4;
 
 /// A node that was started on another machine, with an empty directory, because its original machine hung.
@@ -115,8 +116,8 @@ async fn assert_exits_when_resumed(cluster: &mut Cluster, old: usize) {
     cluster.until_logged(old, why).await;
     assert_eq!(process.ended(), Some(7));
     let events: &[(&str, &[usize])] = &[("ending", &[old])];
-    // A replacement that lacks the last metadata entry still counts the old directory as a voter and requests its vote.
-    // That connection is refused, because both ends have the same node id.
+    // If the replacement lacks the last metadata entry, it still counts the original process as a voter and requests a
+    // vote from that process. The connection is refused, because both ends have the same node id.
     let allowed = &[
         "broker_fenced",
         "was_fenced",
@@ -137,7 +138,7 @@ async fn a_process_that_was_replaced_while_paused_exits_when_it_resumes() {
 }
 
 /// Checks that a replaced process exits even if the controller changed while the process was paused. When the process
-/// resumes, the only controller that it knows is down, and the new controller does not know the process.
+/// resumes, it knows only the former controller, which is down. The new controller does not know the process.
 async fn assert_exits_after_controller_change(cluster: &mut Cluster, controller: usize) {
     let [paused, other] = cluster.others(controller);
     let _replacement = Replacement::of(cluster, paused).await;

@@ -87,8 +87,9 @@ async fn a_disk_is_emptied_while_another_node_lags() {
         ("member_added", &[new_controller]),
         ("voters_changed", &[new_controller]),
     ];
-    // An offset commit can fail while the intact node is alone in the ISR. Topic auto-creation can fail if a client
-    // asks the emptied node for a topic while that node has no metadata yet and there is no controller.
+    // Two more events are allowed. An offset commit can fail while the intact node is alone in the ISR. Topic
+    // auto-creation can fail if a client asks the emptied node for a topic too early, when that node has no metadata
+    // and there is no controller.
     let allowed = &["no_leader", "group_append_failed", "auto_create_failed"];
     cluster.assert_events(events, allowed).await;
 }

@@ -1,4 +1,4 @@
-//! A former leader with an uncommitted tail that has lost its `leader-epoch-checkpoint`.
+//! Tests a former leader whose log ends with uncommitted records and whose `leader-epoch-checkpoint` file is lost.
 
 use chronik_protocol::Codec;
 

@@ -1,4 +1,4 @@
-//! A middlebox flips bits in the traffic between the nodes, while the TCP checksums remain valid.
+//! A middlebox flips bits in the traffic between the nodes, but the TCP checksums remain valid.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -10,7 +10,8 @@ use super::super::load::Load;
 use super::super::{Cluster, MetadataView, in_time, pause};
 use super::{SMALL, until_failed_over};
 
-/// Returns the id by which the cluster distinguishes a node's directory from its earlier ones.
+/// Returns the id of a data directory. The cluster uses this id to distinguish a node's current directory from the
+/// node's earlier directories.
 fn directory_id(data: &Path) -> String {
     let text = std::fs::read_to_string(data.join("meta.properties")).unwrap();
     let mut lines = text.lines();
@@ -31,7 +32,7 @@ impl Cluster {
         std::fs::rename(data.with_extension(name), data).unwrap();
     }
 
-    /// Waits until a node is a voter with its current directory, and with no other.
+    /// Waits until the quorum lists a node as a voter with its current directory id, and with no other directory id.
     async fn until_votes(&self, id: usize) {
         let directory = directory_id(&self.data_dir(id));
         let client = self.client(self.others(id)[0]).await;
@@ -85,8 +86,8 @@ async fn a_lost_disk_is_found_again_and_serves_once_its_successor_is_gone() {
     until_failed_over(&cluster, &load, gone).await;
     cluster.restart(gone);
     load.finish(&cluster).await;
-    // The node with the old directory knows no quorum leader until it has asked to join (`no_leader`). It may also ask
-    // too early, while its replacement is still registered (`duplicate_node`).
+    // The node with the old directory knows no quorum leader until it has asked to join (`no_leader`). The node may
+    // also ask to join too early, when its replacement is still registered (`duplicate_node`).
     let allowed = &["broker_fenced", "no_leader", "duplicate_node"];
     cluster.assert_events(&[], allowed).await;
 }

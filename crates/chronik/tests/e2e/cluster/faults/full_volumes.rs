@@ -1,4 +1,4 @@
-//! Several volumes of a cluster are full, with default settings for their size.
+//! Tests a cluster in which several volumes are full. The nodes use the default settings for volumes of that size.
 
 use chronik_protocol::Codec;
 use chronik_types::{ErrorCode, TransactionVersion};
@@ -13,7 +13,7 @@ use crate::wire::{batch, create_topic, produce, read_all};
 /// These settings only shorten the tests.
 const SETTINGS: &str = "transaction.state.log.num.partitions = 1\nlog.cleaner.backoff.ms = 100\n";
 
-/// A cluster whose nodes each have a volume of 256 MiB. The volumes must outlive it.
+/// Starts a cluster whose nodes each have a volume of 256 MiB. The volumes must outlive the cluster.
 fn start(test: &str) -> Option<(Vec<Filesystem>, Cluster)> {
     let disks = (0..3).map(|_| Filesystem::tmpfs(test, 256 * MIB));
     let disks: Vec<_> = disks.collect::<Option<_>>()?;
@@ -56,8 +56,8 @@ async fn transactions_end_on_three_full_volumes_also_after_a_node_is_lost() {
     topic.assert_committed(&["value"]).await;
     producer(&client, "first", TransactionVersion::V2).await;
 
-    // One follower has left the ISR because its disk is full. When the other follower is killed, the first one must
-    // rejoin the ISR in its place.
+    // One follower has left the ISR because its disk is full. When the other follower is killed, the follower with the
+    // full disk must rejoin the ISR.
     let is_minimal = |reported: &MetadataView| reported.in_sync(2);
     let reported = cluster
         .until_metadata_agrees(&[1, 2, 3], &["second"], is_minimal)
@@ -155,7 +155,7 @@ async fn tombstones_free_the_volumes_of_both_full_followers() {
     for key in 0..24 {
         assert_eq!(write(key, None).await, 0);
     }
-    // Each further tombstone rolls the segment that holds the previous ones.
+    // Keep writing tombstones, because each write rolls the segment that holds the previous tombstones.
     let until_freed = async {
         while !whole(&cluster.metadata_view(leader, &["t"]).await) {
             write(-1, None).await;
@@ -244,7 +244,8 @@ async fn rebuilds_run_in_turn_and_one_that_does_not_fit_is_reported_with_advice(
     cluster.until_logged(3, "replica_rebuilt").await;
     assert_eq!(cluster.node(3).metric("chronik_replicas_rebuilding"), 3.0);
 
-    // There is disk space to rebuild one more replica, but not three.
+    // After this call, the disk has space to rebuild one replica but not all three at once, so the rebuilds must run in
+    // turn.
     disk.free();
     cluster
         .until_metadata_agrees(&[1, 2, 3], &TOPICS, whole)

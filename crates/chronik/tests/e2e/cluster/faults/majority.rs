@@ -80,7 +80,8 @@ async fn two_emptied_disks_of_three_wait_for_one_of_the_old_ones() {
     load.until_all_partitions_advance().await;
     load.finish(&cluster).await;
     let events: &[(&str, &[usize])] = &[("no_leader", &[1]), ("connection_refused", &[2, 3])];
-    // For a moment the remaining node is alone in the ISR, while the group coordinators keep writing.
+    // Group writes can fail, because the group coordinators keep writing during the moment when the remaining node is
+    // alone in the ISR.
     let allowed = &["broker_fenced", "auto_create_failed", "group_append_failed"];
     cluster.assert_events(events, allowed).await;
 }

@@ -1,5 +1,5 @@
-//! Network faults: links that are cut one way or both ways, links that are cut between nodes while clients still reach
-//! them, and slow links.
+//! Network faults: links that are cut in one or both directions, nodes that clients can reach but other nodes cannot,
+//! and slow links.
 
 use chronik_client::Connection;
 use chronik_protocol::Codec;

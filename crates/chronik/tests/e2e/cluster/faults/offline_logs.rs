@@ -7,8 +7,8 @@ use super::short_sessions;
 use crate::faulty_disk::{cut, files, log_command};
 use crate::kcat;
 
-/// Stops all nodes, the leader last. Cuts the logs of the last `count` stopped nodes to 55 of 100 records, and starts
-/// all nodes again.
+/// Stops all nodes, and stops the leader last. On the last `count` nodes to stop, truncates the log from 100 records to
+/// 55. Then starts all nodes again.
 async fn with_offline_logs(count: usize) -> Cluster {
     let mut cluster = Cluster::start_with(&short_sessions());
     cluster.node(1).run("topic create t --partitions 1", "");

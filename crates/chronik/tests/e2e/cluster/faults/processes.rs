@@ -33,8 +33,8 @@ async fn a_non_controller_is_killed_as_a_leader_and_again_as_a_follower() {
     let load = Load::start(&cluster).await;
     let controller = cluster.controller(1).await;
     let [killed, _] = cluster.others(controller);
-    // The node is only a follower at the second kill, because it regains its partitions only at the next leader
-    // rebalance, minutes later.
+    // The node is killed twice. The second time it is only a follower, because it regains its leaderships only at the
+    // next leader rebalance, which is minutes later.
     for leads in [true, false] {
         let whole = |reported: &MetadataView| reported.in_sync(3);
         let reported = cluster

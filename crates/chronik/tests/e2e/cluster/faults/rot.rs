@@ -62,8 +62,8 @@ pub(super) fn evict(path: &Path) {
 }
 
 /// Writes records before and after a rolling restart, stops the cluster, damages the leader's files, and starts the
-/// leader first. The leader must log the text `words`. If that text advises moving the data directory aside, the test
-/// removes the directory. No record may be lost.
+/// leader first. The leader must log the text in the `words` argument. If that text advises moving the data directory
+/// aside, the test removes the directory. No record may be lost.
 async fn survives(damage: fn(&Path), words: &str) {
     if !kcat::is_installed("a damaged leader") {
         return;
@@ -164,8 +164,8 @@ async fn no_consumer_gets_a_value_that_has_rotted_on_the_device() {
             cluster.preferred_leader(topic).await;
         }
         let segment = files(&cluster.data_dir(leader).join(format!("{topic}-0")), "log").remove(0);
-        // The damage starts in the range that the second fetch requests, because the node reads that range ahead of the
-        // request.
+        // The damage starts in the byte range that the consumer's second fetch will request. That range is chosen
+        // because the node reads it ahead, before the request arrives.
         for near in (0..8).map(|at| 1_200_000 + at * 110_000) {
             let mut bytes = [0; 500];
             open(&segment).read_exact_at(&mut bytes, near).unwrap();

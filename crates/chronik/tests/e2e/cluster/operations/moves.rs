@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::{Fleet, node, until};
 use crate::node::ended;
 
-/// The number of records that makes a partition take over an hour to move under [`THROTTLE`].
+/// With this many records, moving a partition takes over an hour under [`THROTTLE`].
 const RECORDS: usize = 4000;
 const THROTTLE: &str = "config set --cluster chronik.moves.bytes.per.second=1000";
 

@@ -14,7 +14,7 @@ use crate::cluster::load::{TOPIC, short_timeouts};
 use crate::cluster::{in_time, pause, workload};
 
 const PARTITIONS: u8 = 4;
-/// The writer is slow enough that five unoptimised nodes leave CPU time for the commands.
+/// The writer is slow, so that five nodes of an unoptimised build leave enough CPU time for the test's commands.
 const WRITER: Writer = Writer {
     process: 1,
     interval: Duration::from_millis(20),

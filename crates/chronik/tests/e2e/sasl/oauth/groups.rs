@@ -130,7 +130,8 @@ fn a_console_session_has_its_groups_on_every_node() {
     }
     cluster.start_all().unwrap();
     let nodes = [1, 2, 3].map(|id| cluster.node(id).unwrap());
-    // The ACLs are created through every node, because a node has applied them by the time it responds.
+    // The ACLs are created through every node. A node has applied the ACLs by the time it responds, so all nodes have
+    // them after this loop.
     for node in nodes {
         allow_staff_and_deny_guests(node);
     }

@@ -40,8 +40,9 @@ impl Provider {
             for socket in listener.incoming().flatten() {
                 let session = ServerConnection::new(Arc::clone(&config)).unwrap();
                 let mut stream = StreamOwned::new(session, socket);
-                // A client that does not trust the provider sends no request. The response has no Content-Length, and
-                // the connection closes without a TLS close_notify.
+                // The read fails if the client does not trust the provider, because such a client sends no request. The
+                // mock sends its response without a Content-Length, and closes the connection without a TLS
+                // close_notify.
                 if let Ok(request) = read_request(&mut stream) {
                     let response = respond(&request, &address.to_string(), &counter);
                     let _ = write!(stream, "HTTP/1.1 {response}").and_then(|()| stream.flush());
