@@ -79,8 +79,8 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Creates the registry. `validation_bytes` is the memory limit that schema validation applies separately to its
-    /// cache, its codecs and its waiting requests.
+    /// Creates the registry. `validation_bytes` is a memory limit for schema validation. The limit applies separately
+    /// to the schema cache, the codecs and the waiting requests.
     pub(crate) fn new(
         node: Arc<Broker>,
         coordinator: Option<Arc<RegistryCoordinator>>,
@@ -170,7 +170,7 @@ impl Registry {
     }
 
     /// Checks the user's permission. The check runs both on the node that receives the request and on the leader of
-    /// `_schemas`, because their settings may differ.
+    /// `_schemas`, because the two nodes may have different settings.
     async fn admit(
         &self,
         call: &RegistryCall,
@@ -313,8 +313,8 @@ impl Registry {
         Ok(response)
     }
 
-    /// Confirms that this node still leads `_schemas`. A 404 needs this check, because a leader that was replaced
-    /// without noticing lacks the schemas that its successor has registered.
+    /// Confirms that this node still leads `_schemas`. This check is needed before a 404 response. The node may have
+    /// lost the leadership without noticing, and would then lack the schemas that the new leader has registered.
     async fn confirm_leader(self: &Arc<Self>, leader: Option<(NodeId, LeaderEpoch)>) -> bool {
         leader.is_some_and(|(node, _)| node == self.node.config.node_id)
             && self.node.confirm_metadata().await

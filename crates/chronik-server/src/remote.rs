@@ -93,7 +93,8 @@ impl Remote {
         self.store.is_some()
     }
 
-    /// This cluster's part of the store; `None` without a store, and until the cluster has its id.
+    /// Returns this cluster's part of the store. Returns `None` if no store is configured, or if the cluster has no id
+    /// yet.
     fn archive(&self) -> Option<&Archive> {
         self.archive.get().or_else(|| {
             let store = self.store.as_ref()?;

@@ -1,4 +1,4 @@
-//! The broker together with the services that are built on it: what listeners pass to request handlers.
+//! Bundles the broker with the services that are built on it. Listeners pass this bundle to the request handlers.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ impl Deref for Services {
 }
 
 impl Services {
-    /// Reloads the coordinator of a partition, if this node runs one, after a corrupt range of the partition was
-    /// repaired or dropped.
+    /// Called after a corrupt range of a partition was repaired or dropped. If this node runs a coordinator for the
+    /// partition, the coordinator reloads its state.
     pub(crate) fn reload_coordinator(&self, partition: &crate::replica::partition::Partition) {
         let image = self.broker.image();
         self.broker.groups.reload(&image, partition);

@@ -85,7 +85,8 @@ pub(crate) struct ShareGroup {
     /// The cached configuration, with the index of the metadata that it was read from.
     config: Mutex<Option<(Option<LogIndex>, Arc<ShareConfig>)>>,
     partitions: Mutex<BTreeMap<PartitionKey, Arc<SharePartition>>>,
-    /// The mutex is held during a load, because a second load of a partition would fence the first.
+    /// Held while partitions are loaded. Loads must not overlap, because a second load of a partition would fence the
+    /// first load.
     loading: tokio::sync::Mutex<()>,
 }
 
@@ -103,7 +104,7 @@ impl ShareGroup {
         }
     }
 
-    /// Returns a partition if it is loaded and this node is not known to have lost its ownership.
+    /// Returns a partition if it is loaded and this node still owns it, as far as the node knows.
     pub(crate) fn partition(&self, key: PartitionKey) -> Option<Arc<SharePartition>> {
         let partition = self.partitions.lock().get(&key).cloned();
         partition.filter(|partition| partition.is_current())

@@ -56,7 +56,8 @@ pub trait TableEngine: Send + Sync {
     /// Begins to erase rows from a table, or reports the progress of that erasure. Returns `None` for a table that this
     /// engine does not write.
     fn erase(&self, request: &EraseTableRowsRequest) -> Option<EraseTableRowsResponse>;
-    /// Reads any table's columns from the store, and counts its rows before a time.
+    /// Reads a table's columns from the store, and counts the rows that are older than a given time. This also works
+    /// for a table that another node writes.
     fn inspect<'a>(
         &'a self,
         topic: &'a str,
@@ -72,8 +73,8 @@ pub trait TableEngine: Send + Sync {
     ) -> BoxFuture<'a, CatalogResponse>;
 }
 
-/// The interface through which a client inside the node reaches topics and schemas, from any runtime. No ACL or quota
-/// limits the table writer, and its access is read-only.
+/// The interface through which an internal client, such as the table writer, accesses topics and schemas. It can be
+/// used from any async runtime. The table writer has read-only access, and no ACL or quota applies to it.
 pub trait NodeAccess: Send + Sync {
     /// The id of the node that the client runs on.
     fn id(&self) -> NodeId;

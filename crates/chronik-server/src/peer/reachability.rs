@@ -1,7 +1,7 @@
 //! Tracks which nodes have just lost a connection to or from this node, and which nodes refuse this node's handshake.
 //!
-//! A connection may end although its node is still running. This state is therefore only a hint, used for short waits
-//! and log messages and never for a decision.
+//! A connection may end although the other node is still running. The tracked state is therefore only a hint. It is
+//! used for short waits and log messages, and never for a decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,8 @@ use chronik_types::{CollectBTree, Instant, NodeId};
 
 use super::Channel;
 
-/// How long a node counts as recently disconnected. A leader election, if one is possible, takes less time.
+/// How long a node counts as recently disconnected. This is longer than a leader election takes, if an election is
+/// possible at all.
 const RECENT_DISCONNECT: Duration = Duration::from_secs(2);
 
 /// The nodes whose connections have just ended or been refused.
@@ -89,7 +90,7 @@ impl Reachability {
         gone.remove(&node);
     }
 
-    /// The nodes that disconnected so recently that other nodes may not have taken over from them yet.
+    /// Returns the nodes that disconnected so recently that their leaderships may not have moved to other nodes yet.
     pub(super) fn just_gone(&self) -> BTreeSet<NodeId> {
         let gone = self.gone.lock();
         let now = self.clock.now();

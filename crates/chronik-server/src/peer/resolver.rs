@@ -1,7 +1,7 @@
-//! Connects to a peer at its last known addresses, while its name is looked up again in the background.
+//! Connects to a peer at its last known IP addresses, and looks up the peer's host name again in the background.
 //!
-//! A slow or failing DNS resolver therefore delays only the first connection to a name. An outdated address does no
-//! harm, because the handshake rejects a wrong node. Out of scope: keeping the addresses across a restart.
+//! A slow or failing DNS resolver therefore delays only the first connection to a host name. An outdated address does
+//! no harm, because the handshake rejects a wrong node. Out of scope: keeping the addresses across a restart.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// The minimum interval between two look-ups of a name.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
-/// A name that no connection has used for this long is forgotten.
+/// A host name is removed from the cache after no connection has used it for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Why there is no connection to a peer.
@@ -179,8 +179,8 @@ async fn look_up(clock: Clock, address: String, name: watch::Sender<Name>) {
     });
 }
 
-/// Tries the addresses in turn. Each gets a share of the timeout, so that an unresponsive address does not use it all
-/// up.
+/// Tries the addresses one after another. Each address gets a share of the timeout, so that one unresponsive address
+/// cannot use up the whole timeout.
 async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<(SocketAddr, TcpStream)> {
     let share = CONNECT_MAX / u32::try_from(addresses.len().clamp(1, 4)).unwrap_or(1);
     let mut first_error = None;

@@ -22,8 +22,8 @@ pub(super) const NONCE_BYTES: usize = 16;
 const RANDOM_BYTES: usize = 12;
 const CHECKSUM_OFFER: &[u8] = b"CRC2";
 
-/// Whether the nonce offers checksums. An older caller's random nonce looks like an offer once in 2^32 connections.
-/// That caller then refuses the response, and reconnects.
+/// Whether the caller's nonce offers checksums. A caller on an older release sends a random nonce, which looks like an
+/// offer once in 2^32 connections. In that case the caller refuses the response and reconnects.
 pub(super) fn offers_checksums(nonce: &[u8; NONCE_BYTES]) -> bool {
     nonce[..RANDOM_BYTES].ends_with(CHECKSUM_OFFER)
 }
@@ -58,7 +58,7 @@ impl Secret {
         self
     }
 
-    /// The same secret, with proofs that are valid only on a TLS connection with this binding.
+    /// Returns a copy of this secret whose proofs are valid only on the TLS connection with the given channel binding.
     pub(crate) fn bound_to(&self, binding: Vec<u8>) -> Self {
         Self {
             binding,
@@ -72,7 +72,7 @@ impl Secret {
         all.map(|bytes| self.key(bytes))
     }
 
-    /// The key that the caller with this nonce is expected to have.
+    /// Returns the key that the caller is expected to have, based on the nonce that the caller sent.
     pub(super) fn key_for(&self, nonce: &[u8; NONCE_BYTES]) -> Key<'_> {
         let (random, hint) = nonce.split_at(RANDOM_BYTES);
         let current = self.key(&self.current);

@@ -36,8 +36,8 @@ pub(super) struct SchemaCache {
 pub(super) struct Generation {
     /// The topic id of `_schemas`.
     pub(super) topic: TopicId,
-    /// The leader epoch of `_schemas`. It is part of the generation because the `changed` offsets of different leaders
-    /// cannot be compared, as replicas compact at different times.
+    /// The leader epoch of `_schemas`. A new leader starts a new generation, because the `changed` offsets of two
+    /// leaders cannot be compared: each replica compacts its log at different times.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) changed: Offset,
 }
@@ -86,8 +86,8 @@ impl SchemaCache {
         self.bytes
     }
 
-    /// The time since the last check with the leader, during which a deletion may have gone unnoticed. Zero if the
-    /// cache is empty.
+    /// Returns the time since the cache was last checked with the leader, or zero if the cache is empty. The cache may
+    /// not reflect a deletion that happened within this time.
     pub(super) fn age(&self, now: Instant) -> Duration {
         if self.entries.is_empty() {
             Duration::ZERO
@@ -96,9 +96,9 @@ impl SchemaCache {
         }
     }
 
-    /// Records the leader's generation as of `checked`, and clears the cache if the generation has changed. `None`
-    /// means that the registry is not in use. A late response may restore an old generation, which the next check
-    /// corrects.
+    /// Records the generation that the leader had at the time `checked`, and clears the cache if the generation has
+    /// changed. `None` means that the registry is not in use. A delayed response may set an outdated generation; the
+    /// next check corrects that.
     pub(super) fn set_generation(&mut self, generation: Option<Generation>, checked: Instant) {
         if self.generation != generation {
             self.generation = generation;

@@ -20,15 +20,16 @@ use crate::coordinator::registry::interface::{SchemaSource, SchemaUse, SchemaVer
 
 const CHECK_AFTER: Duration = Duration::from_secs(1);
 const STALE_AFTER: Duration = Duration::from_secs(2);
-/// The timeout for checking the cache's generation with the leader. It is short enough that a background check ends
-/// before the cache becomes stale. Steady producers therefore never wait for a check, even if the leader does not
-/// respond.
+/// The timeout for checking the cache's generation with the leader. The timeout is short enough that a background check
+/// ends before the cache becomes stale. A producer that writes continuously therefore never waits for a check, even if
+/// the leader does not respond.
 const CHECK_MAX: Duration = Duration::from_millis(750);
-/// The timeout for getting a lookup permit, and separately for the leader's response.
+/// The timeout for each of the two waits in a lookup: the wait for a lookup permit, and the wait for the leader's
+/// response.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// After a lookup has timed out, other lookups fail at once for this long.
 const PAUSE: Duration = Duration::from_secs(1);
-/// An estimate of a parsed schema's memory, as a multiple of its text.
+/// The memory of a parsed schema is estimated as this multiple of the size of the schema's text.
 const PARSED_FACTOR: usize = 16;
 
 const NOT_IN_USE: &str =
@@ -147,7 +148,8 @@ impl Registry {
         }))
     }
 
-    /// Parses a schema, or reuses the cached result, which all topics with this schema share.
+    /// Parses a schema, or returns the parsed schema from the cache. All topics that use the same schema share one
+    /// parsed copy.
     async fn parse_schema(&self, source: SchemaSource) -> Result<Arc<Parsed>, String> {
         let registry = self.coordinator.as_ref().ok_or(NOT_IN_USE)?;
         if let Some(parsed) = self.validation.cache.lock().parsed(&source) {

@@ -17,22 +17,22 @@ use crate::coordinator::registry::{PARTITION, Unserved};
 /// The default name of the group in which the instances of other schema registries elect their leader.
 const GROUP: &str = "schema-registry";
 const CREATE_TIMEOUT_MS: i32 = 5_000;
-/// The time limit for checking the records, which is below the timeout of a peer request. Records that are not read by
-/// then are checked after the handover.
+/// The time limit for checking the records of `_schemas`. The limit is shorter than the timeout of a peer request.
+/// Records that are not read within the limit are checked after the handover.
 const RECORD_CHECK_MAX: Duration = Duration::from_secs(5);
 
 impl Registry {
-    /// Whether the built-in registry owns `_schemas`, or could still create the topic for a request to this node's
-    /// registry listener.
+    /// Whether the built-in registry is in use. That is the case if it owns `_schemas`, or if a request to this node's
+    /// registry listener could still create `_schemas`.
     pub(crate) fn is_in_use(&self) -> bool {
         let image = self.node.image();
         let may_create = || image.topic(TOPIC).is_none() && !image.has_had_registry_topic();
         image.registry_topic().is_some() || (self.node.config.registry.is_some() && may_create())
     }
 
-    /// Handles a request while the registry does not own `_schemas`: responds as an empty registry would, or refuses
-    /// the request. A request that writes records creates the topic instead. Returns `None` once the registry owns the
-    /// topic, so that the caller sends the request to its leader.
+    /// Handles a request while the built-in registry does not own `_schemas`. A request that writes records creates the
+    /// topic. Any other request gets the response of an empty registry, or is refused. Returns `None` once the registry
+    /// owns the topic; the caller then sends the request to the topic's leader.
     pub(super) async fn serve_without_topic(
         self: &Arc<Self>,
         call: &RegistryCall,

@@ -11,7 +11,8 @@ use chronik_io::sync::Mutex;
 use chronik_types::TopicId;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The most batches that are decoded concurrently, on the node and per topic.
+/// The maximum number of batches that are decoded concurrently on the node. `THREADS_PER_TOPIC` is the maximum for one
+/// topic.
 const THREADS: usize = 3;
 const THREADS_PER_TOPIC: usize = 2;
 
@@ -25,7 +26,8 @@ pub(super) struct ValidationScheduler {
 #[derive(Default)]
 struct Waiting {
     bytes: usize,
-    /// For each topic with a waiting request: its waiting bytes, and the semaphore that limits its threads.
+    /// For each topic with waiting requests: the total size of those requests, and the semaphore that limits the
+    /// topic's threads.
     topics: BTreeMap<TopicId, (usize, Arc<Semaphore>)>,
 }
 
@@ -46,8 +48,9 @@ impl ValidationScheduler {
         })
     }
 
-    /// Admits a request, or returns `None` if its topic would then hold more memory than remains free. A topic's first
-    /// request only has to fit. A very large request is counted as half of the memory.
+    /// Admits a request, or returns `None` if the request does not fit into the free memory. If the topic already has
+    /// waiting requests, the request is also refused if the topic would then hold more memory than remains free. A
+    /// request is never counted as more than half of the memory limit.
     pub(super) fn admit(
         self: &Arc<Self>,
         topic: TopicId,

@@ -34,7 +34,7 @@ use crate::replica::validator::{Allowance, RecordError, Rejected};
 const LOOKUPS_MAX: usize = 4;
 /// How long a batch is checked before it yields its thread to other batches.
 const SLICE: Duration = Duration::from_millis(20);
-/// After this many refused ids, the other ids of a batch are not looked up.
+/// Once this many schema ids of a batch have been refused, the batch's remaining ids are not looked up.
 const REFUSALS_MAX: usize = 8;
 /// The length limit of a record's error message, which may quote the record.
 const REASON_CHARS_MAX: usize = 500;
@@ -186,7 +186,8 @@ struct Progress {
     is_complete: bool,
     listed: Vec<RecordError>,
     total: usize,
-    /// The time that the last slice took to decompress the batch and skip the other records.
+    /// The time that the last time slice spent on decompressing the batch and on skipping records that it did not
+    /// check.
     overhead: Duration,
 }
 
@@ -220,8 +221,9 @@ impl Pass {
         }
     }
 
-    /// Checks the next records, at least one, for one time slice. Each slice has to decompress the batch again. To
-    /// limit that waste, a slice lasts at least four times as long as the previous slice's overhead.
+    /// Checks the next records for one time slice, and always checks at least one record. Each slice has to decompress
+    /// the batch again. To limit that overhead, a slice lasts at least four times as long as the overhead of the
+    /// previous slice.
     fn check_slice(
         &self,
         limits: CodecLimits,

@@ -22,10 +22,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::context::{Context, Tick};
 use super::jobs::hedged;
 
-/// The most topic directories that are listed concurrently. A directory is listed if its topic has objects in the store
-/// but is in no catalog.
+/// The maximum number of topic directories that are listed concurrently. A topic's directory is listed if the topic has
+/// objects in the store but appears in no catalog.
 const LISTS_AT_ONCE: usize = 16;
-/// Caps the partition count that is inferred from the directory names of a topic that is in no catalog.
+/// The maximum partition count for a topic that appears in no catalog. The partition count of such a topic is inferred
+/// from its directory names in the store.
 const PARTITIONS_MAX: i32 = 100_000;
 
 /// The state of the catalog in one store, during one term of this node as the controller.
@@ -35,8 +36,8 @@ struct CatalogWriter {
     /// The start time of the last backup round for which a catalog was stored or no new catalog was needed.
     round: Option<Timestamp>,
     written: Option<Written>,
-    /// The deletion times of topics from a catalog that could not be stored, for example because the store is full. The
-    /// next attempt reuses these times.
+    /// The topic deletion times from the last attempt to store a catalog, if that attempt failed, for example because
+    /// the store is full. The next attempt reuses these times.
     unrecorded: BTreeMap<TopicId, Timestamp>,
 }
 
@@ -94,7 +95,7 @@ impl CatalogWriter {
         }
     }
 
-    /// Publishes the state of the stored catalog, which the backup status and the node's index include.
+    /// Publishes the state of the stored catalog. The backup status and the node's index both include this state.
     fn report(&self, context: &Context, round: Option<Timestamp>) {
         let newest = self.written.as_ref().map(|written| written.version);
         let mut backup_state = context.remote.backup_state.lock();
@@ -247,8 +248,8 @@ pub(super) async fn other_images(
     Ok(images)
 }
 
-/// Whether the store has changed since `written` was stored: a delayed write has added a newer catalog, or objects of a
-/// topic that `written` does not list.
+/// Whether a delayed write has reached the store since the catalog `written` was stored. Two kinds of write count: a
+/// newer catalog, and objects of a topic that `written` does not list.
 async fn is_superseded(context: &Context, written: &Written) -> Result<bool, ArchiveError> {
     let archive = &context.archive;
     let versions = hedged(|| archive.versions(Folder::Catalog));

@@ -18,10 +18,11 @@ use super::lane::{Lane, Limits};
 use crate::broker::Broker;
 use crate::resources::pace::Pace;
 
-/// The capacity of [`Context::chunks`] that a chunk of the maximum size takes. Smaller chunks take proportionally less.
+/// The weight of a full-size chunk in the lane [`Context::chunks`]. A smaller chunk has a proportionally smaller
+/// weight.
 pub(super) const CHUNK_WEIGHT: u32 = 128;
-/// The range for the number of full-size chunks that are uploaded concurrently. A node with enough memory uploads more
-/// at once, because one connection to a bucket is slower than the node can write.
+/// The minimum and maximum number of full-size chunks that are uploaded concurrently. A node with more memory uploads
+/// more chunks at once, because a single connection to a bucket cannot keep up with the node's write rate.
 const FULL_CHUNKS: std::ops::RangeInclusive<u64> = 2..=4;
 const MEMORY_PER_FULL_CHUNK: u64 = 256 << 20;
 const STALLED_FULL_CHUNKS: u32 = 3;
@@ -33,11 +34,11 @@ const SWEEPS: Limits = Limits {
     active: 8,
     stalled: 8,
 };
-/// Objects that all topics depend on, such as the catalog, are read back and verified after this many upload intervals
-/// without a change.
+/// An object that all topics depend on, such as the catalog, is read back and verified once it has been unchanged for
+/// this many upload intervals.
 const READ_BACK_INTERVALS: u32 = 10;
 const READ_BACK_MAX: Duration = Duration::from_secs(3_600);
-/// The extra time that a full chunk may take, compared with a small request.
+/// The upload of a full-size chunk may take this much longer than a small request.
 const TRANSFER: Duration = Duration::from_secs(1);
 
 /// A notification that the supervisor sends each time it checks the partitions. It wakes the loops that write the
@@ -125,14 +126,14 @@ impl Context {
         self.node.env.clock.now()
     }
 
-    /// The wall time with which new objects are stamped. It is corrected if the local clock is far behind, because a
-    /// new object would otherwise appear older than the restore window.
+    /// Returns the wall-clock time to use as the timestamp of new objects. The time is corrected if the local clock is
+    /// far behind. Without the correction, a new object would appear to be older than the restore window.
     pub(super) fn wall(&self) -> Timestamp {
         self.node.env.clock.latest_wall()
     }
 
-    /// The start of the restore window, before which objects may be deleted. Returns `None` while nothing may be
-    /// deleted.
+    /// Returns the start of the restore window. Objects that are needed only before that time may be deleted. Returns
+    /// `None` while nothing may be deleted.
     pub(super) fn horizon(&self) -> Option<Horizon> {
         let config = &self.node.config;
         let image = &*self.node.image();
@@ -221,7 +222,8 @@ impl Context {
     }
 }
 
-/// One loop's receiver of ticks. The loop misses the ticks that pass while it is busy.
+/// The receiver through which one backup loop gets its ticks. The loop misses any tick that is sent while the loop is
+/// busy.
 pub(super) struct Ticks(watch::Receiver<Tick>);
 
 impl Ticks {

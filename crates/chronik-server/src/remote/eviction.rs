@@ -20,7 +20,8 @@ use super::led::{LedPartition, Machines};
 
 /// The most concurrent requests for one partition.
 const REQUESTS_AT_ONCE: usize = 8;
-/// A log below this size is not evicted early, however full the disk is, because it is not worth writing a manifest.
+/// A log below this size is never evicted early, even if the disk is full. The freed space would not justify writing a
+/// manifest.
 const PRESSURE_BYTES_MIN: u64 = 1 << 20;
 
 /// The information about the store that all eviction checks of one tick share.
@@ -164,7 +165,8 @@ async fn find_chunks(
         .await)
 }
 
-/// Verifies a chunk by the store's checksum, or else by reading it, which is charged to the memory for uploads.
+/// Verifies a chunk with the checksum that the store keeps. If that does not confirm the chunk, the chunk is downloaded
+/// and verified. The download counts towards the memory limit for uploads.
 async fn verify(context: &Context, partition_key: PartitionKey, chunk: Entry) -> Finding {
     let archive = &context.archive;
     if context

@@ -18,7 +18,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The longest that a shutdown waits for a flush that is making progress.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
-/// Why a flush did not store everything that this node had when the flush was requested.
+/// Why a flush was incomplete. A flush should store all data that this node had at the time of the flush request.
 pub(crate) enum Unflushed {
     /// The flush timed out, but the upload may still complete.
     TimedOut(String),
@@ -106,8 +106,8 @@ impl<'a> Flush<'a> {
         Some(format!("{name} is not in the catalog yet"))
     }
 
-    /// Waits up to `limit` for the flush to complete. Gives up early if the store has stored nothing for
-    /// [`SILENCE_MAX`]. With `is_patient`, it gives up early only if the store also reports an error.
+    /// Waits up to `limit` for the flush to complete. Gives up early if no object has been stored for [`SILENCE_MAX`].
+    /// If `is_patient` is true, the wait ends early only if an upload has also failed.
     async fn wait(mut self, limit: Duration, is_patient: bool) -> Result<(), Unflushed> {
         let remote = self.remote;
         let clock = &self.remote.node.env.clock;
@@ -161,8 +161,8 @@ impl Remote {
         Flush::new(self, topics).wait(limit, true).await
     }
 
-    /// Flushes everything before a shutdown. Unlike [`Self::flush`], it soon gives up on a store that hangs, so that
-    /// the shutdown is delayed only briefly.
+    /// Flushes everything before a shutdown. Unlike [`Self::flush`], this method gives up quickly if the store hangs,
+    /// so that the shutdown is delayed only briefly.
     pub(crate) async fn flush_before_stop(&self) {
         if self.backup_state.lock().started.is_some()
             && let Err(reason) = Flush::new(self, None).wait(STOP_MAX, false).await

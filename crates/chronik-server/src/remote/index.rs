@@ -13,8 +13,8 @@ type Lists = (Vec<(PartitionId, Version)>, Vec<IndexedPartition>);
 struct IndexWriter {
     store_changes: u64,
     newest: Option<Version>,
-    /// The base index: the last index that was written with its lists. While the lists are unchanged, later indexes
-    /// only refer to it.
+    /// The base index, which is the last index that was written with the full lists. As long as the lists do not
+    /// change, later indexes contain a reference to the base index instead of the lists.
     base: Option<(Version, Lists)>,
     /// When the base index is next read back and verified.
     read_back: Instant,
@@ -103,8 +103,8 @@ impl IndexWriter {
             Some((base, same)) if *same == lists && archive.has(folder, *base).await? => {
                 index.base = Some(*base);
             }
-            // Write the lists in full, and forget the old base index. The sweep relies on an index referring only to
-            // the most recent index with lists, never to an older one.
+            // Write the lists in full, and forget the old base index. The sweep assumes that an index refers only to
+            // the most recent base index, never to an older one.
             _ => (self.base, (index.groups, index.partitions)) = (None, lists),
         }
         let version = context.next_version(self.newest, LeaderEpoch::new(0));

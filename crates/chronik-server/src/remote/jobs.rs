@@ -1,4 +1,4 @@
-//! Jobs that run concurrently with the loop that starts them, and are dropped with it.
+//! Runs jobs concurrently with the loop that starts them. The jobs are dropped when the loop is dropped.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -7,7 +7,8 @@ use chronik_io::task::BoxFuture;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-/// After this long without a response, a request that many jobs wait for is sent again.
+/// [`hedged`] sends a request again after this long without a response. It is used for requests that many jobs wait
+/// for.
 const HEDGE_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]

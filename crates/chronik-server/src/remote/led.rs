@@ -38,8 +38,8 @@ impl LedPartition {
         let view = view(context, &partition, since)?;
         let machines = Machines {
             upload: Upload::new(settings, &view),
-            // Eviction waits this long before it relies on a new manifest, because an isolated controller can keep
-            // confirming outdated leadership for that long.
+            // Eviction waits for `LEADER_CONTACT_TIMEOUT` before it relies on a new manifest. For that long, a
+            // controller that is cut off from the other nodes can still confirm an outdated leader.
             eviction: Eviction::new(settings, LEADER_CONTACT_TIMEOUT),
             sweep: SweepSchedule::new(settings.interval, view.now),
         };
@@ -93,8 +93,8 @@ impl LedPartition {
 }
 
 fn view(context: &Context, partition: &Partition, since: LeaderEpoch) -> Option<PartitionView> {
-    // The tiering state must be read before the log's offsets. Once the topic has its store id, the log start offset
-    // stays fixed, so the offsets read afterwards are consistent with that state.
+    // The tiering state must be read before the log's offsets. The log start offset stays fixed once the topic has its
+    // store id. Offsets that are read after the tiering state are therefore consistent with it.
     let tiering = partition.tiering();
     let store = tiering.and_then(|tiering| tiering.store);
     // The clock is read before the positions, so that the positions include every record that was committed before the

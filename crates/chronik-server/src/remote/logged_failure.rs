@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The minimum interval between two log lines. The error text may name an object and so differ in every attempt, which
-/// would otherwise flood the log.
+/// The minimum interval between two log lines. The error text may contain an object name, and so differ in every
+/// attempt. Without this interval, such an error would flood the log.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
 /// The cause that was last logged for one kind of failure, and when it was logged. Cleared when the failure ends.

@@ -56,7 +56,8 @@ impl ObsoleteRecords {
         })
     }
 
-    /// Reads the next batches of the log. They must come in order, starting with the batches to compact.
+    /// Processes the next batches of the log. Batches must be passed in offset order, starting with the batches that
+    /// are to be compacted.
     pub(super) fn observe(&mut self, batches: &Bytes) -> Result<(), BatchError> {
         for (header, batch) in split(batches) {
             let mut own = Transaction::default();

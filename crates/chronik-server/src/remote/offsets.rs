@@ -1,5 +1,5 @@
-//! Backs up the committed offsets of the groups that this node coordinates, for each shard (partition of
-//! `__consumer_offsets`) whose offsets have changed.
+//! Backs up the committed offsets of the groups that this node coordinates. The offsets are stored per shard (a
+//! partition of `__consumer_offsets`), and only for the shards whose offsets have changed.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -24,7 +24,7 @@ struct Shard {
     epoch: LeaderEpoch,
     /// The start time of the last round for which the store has this shard's offsets.
     round: Option<Timestamp>,
-    /// While the shard's groups cannot be read: the first round in which that failed, and the error.
+    /// Set while the shard's groups cannot be read. Holds the first round in which the read failed, and the error.
     unreadable: Option<(Timestamp, String)>,
     /// The shard's newest snapshot in the store. `None` until the store has been read, and after a failed write.
     stored: Option<Stored>,
@@ -85,7 +85,7 @@ impl OffsetsWriter {
         }
     }
 
-    /// Reads the offsets of the shards that are not stored yet for this round. Makes no request to the store.
+    /// Reads the offsets of each shard that has not been backed up in this round yet. Makes no request to the store.
     pub(super) async fn read_due(&mut self, context: &Context, round: Timestamp) -> Vec<Write> {
         self.round = round;
         self.follow_coordinators(context);
@@ -133,7 +133,7 @@ impl OffsetsWriter {
         writes
     }
 
-    /// Publishes the state of the stored snapshots, which the backup status and the node's index include.
+    /// Publishes the state of the stored snapshots. The backup status and the node's index both include this state.
     pub(super) fn report(&self, context: &Context) {
         let mut round = Some(self.round);
         let mut error = None;
@@ -236,7 +236,7 @@ async fn newest(context: &Context, folder: Folder) -> Result<Stored, ArchiveErro
             read => digest(&read?.groups),
         },
     };
-    // The snapshot is read back at once, because its writer may have failed before storing the second copy.
+    // The snapshot is verified at once, because the node that wrote it may have failed before storing the second copy.
     Ok(Stored {
         version,
         digest,

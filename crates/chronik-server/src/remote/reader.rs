@@ -49,7 +49,7 @@ pub(super) struct Reader {
     lists: Lists,
     loads: Lane,
     searches: Lane,
-    /// A limit on concurrent searches for each partition that currently has any.
+    /// For each partition with a running search, the semaphore that limits the partition's concurrent searches.
     searching: Mutex<BTreeMap<PartitionKey, Arc<Semaphore>>>,
     /// Limits the download rate to `remote.log.manager.fetch.max.bytes.per.second`. It also acts as the queue for cache
     /// memory: loads reserve their memory in the order in which they pass this limiter.
@@ -69,8 +69,8 @@ pub(crate) struct Read {
     pub(crate) records: Records,
     /// The aborted transactions among the records; empty for `read_uncommitted`.
     pub(crate) aborted: Vec<AbortedTransaction>,
-    /// Set while the records are being loaded from the store. A fetch should wait for them until this time, even if it
-    /// has records of other partitions.
+    /// Set while the records are being loaded from the store. A fetch should wait for the load until this time, even if
+    /// the fetch already has records from other partitions.
     pub(crate) awaited_until: Option<Instant>,
 }
 
@@ -192,8 +192,8 @@ impl Remote {
                 },
                 offset: request.from,
             };
-            // If this partition's reads are known to fail, no wait time is returned, so that it does not delay the
-            // other partitions of the fetch.
+            // If this partition's reads are known to fail, no wait time is returned. The failing partition then does
+            // not delay the other partitions of the fetch.
             let pending = |until: Option<Instant>| {
                 Ok(Some(Read::nothing(
                     until.filter(|_| !self.has_read_problem(partition)),
@@ -234,8 +234,8 @@ impl Remote {
                     last_stable_offset: listed.first_offset,
                 });
                 return Ok(Some(Read {
-                    // The bytes are copied, because a slice would keep the whole part in memory without counting
-                    // towards the pool.
+                    // The bytes are copied. A slice would keep the whole cached part in memory, and that memory would
+                    // not be counted towards the cache's pool.
                     records: Records::Copied(Bytes::copy_from_slice(&batches)),
                     aborted: aborted.collect(),
                     awaited_until: None,
@@ -271,7 +271,8 @@ impl Remote {
         }
     }
 
-    /// Reports that the object with an evicted record is missing or corrupt, which raises an alert.
+    /// Reports that an evicted record cannot be read because its object in the store is missing or corrupt. The report
+    /// raises an alert.
     pub(super) fn note_lost(&self, partition: &Partition, offset: Offset) {
         let problem = ReadProblem {
             offset: offset.max(partition.known_start().unwrap_or_default()),

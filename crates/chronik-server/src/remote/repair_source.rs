@@ -1,10 +1,13 @@
 //! Repairs a log from the store, as an alternative to the other replicas (decision 0016).
 //!
-//! Upholds invariant I2: batches are returned only if the store and the log have the same leader epoch at some offset
-//! at or after the end of the batches. That proves that their histories match. Upholds invariant I11: if a compacted
-//! log has removed a tombstone, a repair never restores the deleted value, unless the store's copy of the tombstone is
-//! damaged. Out of scope: the store's earlier generations of a partition, which hold histories that were ended by an
-//! unclean election.
+//! Upholds invariant I2: batches are returned only if the store and the local log have the same history. The histories
+//! match if both have the same leader epoch at some offset at or after the end of the batches.
+//!
+//! Upholds invariant I11: if a compacted log has removed a tombstone, a repair does not restore the deleted value. The
+//! only exception is when the store's copy of the tombstone is damaged.
+//!
+//! Out of scope: a partition's earlier generations in the store. Each of those holds a history that an unclean election
+//! has ended.
 
 use std::ops::Range;
 
@@ -40,8 +43,8 @@ pub(crate) struct StoredLog<'a> {
     pub(super) manifest: Manifest,
 }
 
-/// Batches read from the store. `later_epochs` lists offsets at or after the end of the batches with their leader
-/// epochs, which show whether the store's history matches the log's.
+/// Batches read from the store. `later_epochs` holds pairs of an offset and its leader epoch, for offsets at or after
+/// the end of the batches. Comparing these pairs with the local log shows whether both have the same history.
 pub(super) struct StoredBatches {
     pub(super) read: LogRead,
     later_epochs: Vec<(Offset, LeaderEpoch)>,
@@ -73,8 +76,9 @@ impl Remote {
 }
 
 impl<'a> StoredLog<'a> {
-    /// Opens a partition in the store. Fails if the store has no id, or if its id differs from `store_id`, which a
-    /// tiered topic has recorded. Either case suggests the wrong store, such as an empty mount point.
+    /// Opens a partition in the store. `store_id` is the id that the topic has recorded, if the topic is tiered. Fails
+    /// if the store has no id or a different id. Both cases suggest that this is the wrong store, such as an empty
+    /// mount point.
     pub(super) async fn open(
         archive: &'a Archive,
         key: PartitionKey,
@@ -113,8 +117,8 @@ impl<'a> StoredLog<'a> {
         self.manifest.removal
     }
 
-    /// Reads about `bytes_max` bytes of replacement batches for the start of the log's corrupt range `offsets`. Returns
-    /// `None` if the store cannot supply them.
+    /// Reads replacement batches for the corrupt range `offsets` of the local log. The read begins at the start of the
+    /// range and returns about `bytes_max` bytes. Returns `None` if the store cannot supply the batches.
     pub(crate) async fn read_for(
         &self,
         partition: &Partition,
@@ -132,7 +136,8 @@ impl<'a> StoredLog<'a> {
         }
     }
 
-    /// Removes from `read` the records that are made obsolete by the store's batches below `cleaned`.
+    /// Removes the obsolete (superseded or aborted) records from `read`. To find those records, this method scans the
+    /// stored batches up to the offset `cleaned`.
     async fn compact(&self, read: LogRead, cleaned: Offset) -> Result<LogRead, StoreError> {
         let LogRead {
             mut batches,
@@ -168,8 +173,8 @@ impl<'a> StoredLog<'a> {
         }
     }
 
-    /// Reads batches from the store without compacting them. Returns `None` if their history differs from the log's, or
-    /// if the store may have removed a tombstone that the log still needs.
+    /// Reads batches from the store without compacting them. Returns `None` if the store and the local log have
+    /// different histories, or if the store may have removed a tombstone that the local log still needs.
     async fn read_matching(
         &self,
         partition: &Partition,
@@ -189,7 +194,7 @@ impl<'a> StoredLog<'a> {
             .map(|stored| stored.read))
     }
 
-    /// The first offset of a corrupt range from which the store can repair it.
+    /// Returns the first offset in the corrupt range `offsets` for which the store can supply intact batches.
     pub(crate) async fn first_intact(
         &self,
         partition: &Partition,
@@ -244,8 +249,8 @@ impl<'a> StoredLog<'a> {
         }
         let last = BatchIter::new(&batches).map_while(Result::ok).last();
         let last_end = last.map(|(_, header)| Offset::new(header.next_offset()));
-        // A result that reaches the end of `offsets` ends there, even if that offset lies in a gap between batches. Any
-        // other result ends with its last batch.
+        // If the read has reached the end of `offsets`, the result ends at that offset, even if the offset lies in a
+        // gap between batches. If the read stopped earlier, the result ends with the last batch that was read.
         let Some(next_offset) = (next == offsets.end).then_some(next).or(last_end) else {
             return Ok(None);
         };
@@ -261,8 +266,8 @@ impl<'a> StoredLog<'a> {
         Ok(Some(StoredBatches { read, later_epochs }))
     }
 
-    /// Whether the producer's transaction that is open at this offset was aborted. The store has only completed
-    /// transactions.
+    /// Returns whether the producer's transaction that contains the given offset was aborted. The outcome is always
+    /// decided, because the store holds only completed transactions.
     pub(super) async fn is_aborted(
         &self,
         producer: ProducerId,
@@ -300,8 +305,8 @@ impl<'a> StoredLog<'a> {
     }
 }
 
-/// Runs a request with a timeout. `next` is the offset after the requested records, which is reported if they are
-/// damaged.
+/// Runs a request with a timeout. `next` is the offset after the requested records. If those records are damaged, the
+/// error includes `next`.
 async fn with_timeout<T>(
     request: impl Future<Output = Result<T, ArchiveError>>,
     next: Offset,

@@ -1,10 +1,13 @@
 //! Completes the logs that `chronik log salvage` has truncated, by appending the records that the store still has.
 //!
-//! This runs at startup, before this node can lead any of these partitions, so that no new record gets an offset that
-//! is already used in the store. If the store is unavailable, the startup waits. A damaged block in the store is
-//! replaced by an empty batch, so that later records keep their offsets. The block may have contained transaction
-//! markers, so a marker is written for each transaction that is open before the block, with the outcome from the
-//! store's index. Out of scope: a log whose history differs from the store's, which is left unchanged.
+//! This runs at startup, before this node can lead any of these partitions. A new record therefore never gets an offset
+//! that is already used in the store. If the store is unavailable, the startup waits.
+//!
+//! A damaged block in the store is replaced by an empty batch, so that later records keep their offsets. The damaged
+//! block may have contained transaction markers. A new marker is therefore written for each transaction that is open
+//! before the block. The store's index tells whether that transaction was committed or aborted.
+//!
+//! Out of scope: a log with a different history than the store. Such a log is left unchanged.
 
 use std::ops::Range;
 use std::path::Path;
@@ -192,9 +195,9 @@ async fn lost_markers(
     Ok(markers)
 }
 
-/// Builds the batches that replace the lost offsets: as many of the markers as fit, then an empty batch for the
-/// remaining offsets. If the lost range reaches the end of the store's records, the batches get the store's last leader
-/// epoch, so that uploads can continue from there.
+/// Builds the batches that replace the lost offsets. The markers come first, as many as fit into the lost range. An
+/// empty batch covers the remaining offsets. If no stored record follows the lost range, the batches get the last
+/// leader epoch in the store, so that uploads can continue after them.
 fn filler(
     stored: &StoredLog<'_>,
     log: &PartitionLog,
@@ -239,7 +242,7 @@ fn last_epoch(stored: &StoredLog<'_>) -> Option<LeaderEpoch> {
 /// How to complete a log that ends before its backup does.
 enum Start {
     Append,
-    /// The log is emptied and refilled from this offset, because the store has all of its records.
+    /// The log is emptied and refilled from this offset, because every record of the log is also in the store.
     Replace(Offset),
     Diverged,
 }
@@ -268,17 +271,18 @@ async fn find_start(
     let last = own.log_end.plus(-1);
     let has_same_history = match first_batch(stored, last).await? {
         Some((base, epoch)) if base <= last => log.epoch_at(last) == Some(epoch),
-        // In a compacted topic, the store may no longer have the log's last offset. The histories then match unless the
-        // log's epoch is newer than that of the store's next batch.
+        // In a compacted topic, compaction may have removed the offset `last` from the store. In that case, compare
+        // with the next batch in the store: the histories match unless the log has a newer leader epoch than that
+        // batch.
         Some((_, epoch)) => log.epoch_at(last) <= Some(epoch),
         None => log.epoch_at(last) <= last_epoch(stored),
     };
     if !has_same_history {
         return Ok(Start::Diverged);
     }
-    // If the store has removed tombstones beyond the log's end, appending could leave a deleted value in the log, so
-    // the whole log is replaced. If the store is damaged, the log is kept instead, because a stale value does less harm
-    // than lost records.
+    // The store may have removed tombstones at offsets after the end of the local log. Appending could then leave a
+    // deleted value in the log, so the whole log is replaced. If the store is damaged, the log is kept instead, because
+    // a stale value does less harm than lost records.
     if manifest.removal > own.log_end && is_intact(stored, manifest.log_start..own.log_end).await? {
         return Ok(Start::Replace(manifest.log_start));
     }
@@ -295,7 +299,8 @@ async fn is_intact(stored: &StoredLog<'_>, mut offsets: Range<Offset>) -> Result
     Ok(true)
 }
 
-/// The base offset and the leader epoch of the first stored batch that ends after an offset; `None` if it is damaged.
+/// Returns the base offset and the leader epoch of the first stored batch that ends after `offset`. Returns `None` if
+/// that batch is damaged.
 async fn first_batch(
     stored: &StoredLog<'_>,
     offset: Offset,

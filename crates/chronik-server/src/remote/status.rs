@@ -41,19 +41,21 @@ pub(super) struct BackupState {
     pub(super) is_swept: bool,
     /// Whether a flush has requested that the next round start immediately.
     pub(super) is_round_requested: bool,
-    /// The last horizon (the start of the restore window) that this node has recorded in the store. A horizon also
-    /// counts as recorded if the store responds but keeps refusing the write.
+    /// The last horizon (the start of the restore window) that this node has recorded in the store. If the store is
+    /// reachable but keeps refusing to record a horizon, that horizon also counts as recorded.
     pub(super) marked: Option<Timestamp>,
     /// The nodes whose disks are about to be full.
     pub(super) filling: BTreeSet<NodeId>,
-    /// The newest catalog written in this node's current term as the controller, and its partition counts.
+    /// The version of the newest catalog that this node has written in its current term as the controller. `cataloged`
+    /// holds the partition count of each topic in that catalog.
     pub(super) catalog: Option<Version>,
     pub(super) cataloged: BTreeMap<TopicId, usize>,
-    /// The deletion times of topics in a catalog that the store has refused.
+    /// The topic deletion times that are not recorded yet, because the store refused to write the catalog.
     pub(super) unrecorded: BTreeMap<TopicId, Timestamp>,
-    /// The newest snapshot of each shard of groups that this node coordinates.
+    /// The newest snapshot of group offsets for each `__consumer_offsets` partition that this node coordinates.
     pub(super) snapshots: BTreeMap<PartitionId, Version>,
-    /// For each loop, the start time of its last completed round, and the error of its last attempt.
+    /// Each backup loop has two fields here. The `_round` field is the start time of the loop's last completed round,
+    /// and the `_error` field is the error of its last attempt.
     pub(super) checked_round: Option<Timestamp>,
     pub(super) store_error: Option<String>,
     pub(super) catalog_round: Option<Timestamp>,
@@ -217,8 +219,8 @@ impl Remote {
         Some(status)
     }
 
-    /// The topics that the newest catalog lacks or lists with a different partition count. Empty unless this node is
-    /// the controller.
+    /// Returns the topics that are missing from the newest catalog, or that have a different partition count there. The
+    /// result is empty unless this node is the controller.
     pub(super) fn uncataloged<'a>(&self, image: &'a MetadataImage) -> BTreeSet<&'a str> {
         let mut names = BTreeSet::new();
         if self.node.controller.current_leader() == Some(self.node.config.node_id) {
@@ -232,8 +234,8 @@ impl Remote {
         names
     }
 
-    /// Adds the backup's metrics. Without `chronik.remote.url` it adds only `remote_failing`, and only if topics are
-    /// tiered.
+    /// Adds the backup's metrics. If `chronik.remote.url` is not set, the only metric is `remote_failing`, which is
+    /// added only if a topic is tiered.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape) {
         let image = self.node.image();
         let status = self.status(&image);

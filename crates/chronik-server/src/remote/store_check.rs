@@ -7,8 +7,8 @@ use chronik_remote::{ArchiveError, Backoff, StoreIds};
 use super::context::Context;
 use super::jobs::hedged;
 
-/// The longest wait before store ids that are new to this node are read again. Nodes that start together may each
-/// create an id, and the second read finds all of them.
+/// When this node finds store ids that are new to it, it waits at most this long and then reads the ids again. Nodes
+/// that start at the same time may each create an id, and the second read finds all of those ids.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// Checks the store in each round, until the task is aborted. Nothing is uploaded before the first successful check.

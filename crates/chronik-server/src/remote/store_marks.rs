@@ -28,7 +28,7 @@ const SUBMIT_TIMEOUT_MS: i32 = 10_000;
 
 /// A tiered topic that has not been marked with the store id yet.
 struct Unmarked {
-    /// How many consecutive partitions, from the first one, have a suitable manifest.
+    /// The number of consecutive partitions that have a suitable manifest, counted from partition 0.
     ready: usize,
     is_checking: bool,
     backoff: Backoff,
@@ -85,8 +85,8 @@ async fn check(context: &Context, id: TopicId, state: Arc<Mutex<Unmarked>>, stor
             .requests
             .run(count_ready(context, topic, ready))
             .await;
-        // The reference count shows whether the topic should still be marked: the `run` loop drops its reference to the
-        // state if tiering was turned off in the meantime.
+        // Mark the topic only if the `run` loop still holds a reference to `state`. The loop drops that reference if
+        // tiering was turned off during the check.
         if ready == topic.partition_count() && Arc::strong_count(&state) > 1 {
             mark(context, topic, store).await;
         }

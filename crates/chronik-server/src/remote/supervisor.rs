@@ -85,7 +85,7 @@ async fn supervise(context: &Context) {
             }
             if is_round {
                 let clock = &context.node.env.clock;
-                // Wait for a margin before sampling the partitions, to allow for the clock skew between nodes.
+                // Before sampling the partitions, wait long enough to cover the clock skew between nodes.
                 if !is_requested || context.node.image().brokers().count() > 1 {
                     jobs.run_during(clock.sleep_until(began + settings.margin()))
                         .await;

@@ -2,9 +2,9 @@
 //! sweeps everything else.
 //!
 //! Before deleting, a node records the horizon (the start of the restore window) in the store, as an object called a
-//! mark. A full store accepts neither a mark nor a catalog, so a node whose writes are refused deletes without writing
-//! them first. Until they are written, an attempt to restore the deleted data fails with a missing object, instead of
-//! with an error about the restore window.
+//! mark. A full store accepts neither a mark nor a catalog. If the store refuses these writes, the node therefore
+//! deletes the objects anyway. Until the mark and the catalog are written, an attempt to restore the deleted data fails
+//! with an error about a missing object, not about the restore window.
 //!
 //! Out of scope: when a partition is swept, and what its leader may delete (`chronik-remote`: `sweep/schedule.rs`).
 
@@ -31,8 +31,8 @@ pub(super) fn log_failure(error: &str) {
     tracing::warn!(event = "remote_sweep_failed", %error, "cannot delete expired objects from the backup; retrying");
 }
 
-/// Returns the horizon up to which this node may delete now: the last horizon that it has recorded in the store, or
-/// that the store has refused to record.
+/// Returns the horizon up to which this node may delete now. This is the last horizon that the node has recorded in the
+/// store. A horizon that the store has refused to record also counts.
 pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
     let horizon = context.horizon()?;
     let time = context.remote.backup_state.lock().marked?;
@@ -41,11 +41,13 @@ pub(super) fn marked_horizon(context: &Context) -> Option<Horizon> {
 
 /// Schedules work that is done once for each horizon, and at most once in each upload interval.
 struct PerHorizon {
-    /// The last horizon for which the work succeeded, and how often the store had been emptied or replaced by then.
+    /// The last horizon for which the work succeeded, and the value of `store_changes` at that time. `store_changes`
+    /// counts how often the store was emptied or replaced.
     done: Option<(Timestamp, u64)>,
     not_before: Instant,
     backoff: Backoff,
-    /// The number of times that uploads had recovered from a failure, as of the last attempt.
+    /// The value of `BackupState::recoveries` at the last attempt. That counter increases whenever uploads recover from
+    /// a failure.
     recoveries: u64,
 }
 
@@ -85,8 +87,8 @@ impl PerHorizon {
     }
 }
 
-/// Stores the horizon marks, and on the controller deletes the expired objects that belong to no existing partition.
-/// Runs until it is aborted.
+/// Records each new horizon in the store. On the controller, this task also deletes the expired objects that belong to
+/// no existing partition. Runs until it is aborted.
 pub(super) async fn run(context: &Context) {
     tokio::join!(biased; mark(context), sweep_cluster(context));
 }

@@ -27,7 +27,7 @@ pub(super) fn stable_end(positions: Positions) -> Offset {
     }
 }
 
-/// Starts a job if the upload's main track, which uploads new records, has a step to run.
+/// Starts a job if the upload's main track has a step to run. The main track uploads new records.
 pub(super) fn start_main<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
@@ -40,7 +40,8 @@ pub(super) fn start_main<'a>(
     }
 }
 
-/// Starts a job if the upload's replacement track, which rewrites chunks that are already stored, has a step to run.
+/// Starts a job if the upload's replacement track has a step to run. The replacement track rewrites chunks that are
+/// already stored.
 pub(super) fn start_replacement<'a>(
     context: &'a Context,
     jobs: &Jobs<'a>,
@@ -210,8 +211,8 @@ impl Job<'_> {
         Ok(Outcome::Manifest(Some(stored)))
     }
 
-    /// Fails if the newest manifest is from a later leader epoch than this node's. In that case, either this node has
-    /// not learned of a new leader yet, or the cluster's metadata is older than the backup.
+    /// Fails if the newest manifest has a later leader epoch than the partition has on this node. In that case, either
+    /// this node has not learned of a new leader yet, or the cluster's metadata is older than the backup.
     async fn check_epoch(self, newest: Version) -> Result<(), Failure> {
         let epoch = || self.led.positions().map(|positions| positions.leader_epoch);
         let before = epoch().ok_or(Failure::Overtaken)?;
@@ -248,8 +249,8 @@ impl Job<'_> {
             return Err(Failure::ManifestGone);
         }
         self.led.positions().ok_or(Failure::Overtaken)?;
-        // The version gets the current time, because a point-in-time restore treats a manifest as valid from its
-        // version's time on.
+        // Put the current time into the version, because a point-in-time restore treats the manifest as valid from that
+        // time on.
         let version = Version {
             time: publication.version.time.max(self.context.wall()),
             suffix: self.context.suffix(),

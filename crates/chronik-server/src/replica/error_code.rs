@@ -44,9 +44,9 @@ pub(crate) fn of_partition(error: &PartitionError) -> ErrorCode {
     }
 }
 
-/// Whether an error code may be caused by this node's metadata being older than the client's. That includes
-/// OUT_OF_ORDER_SEQUENCE_NUMBER: another node may have replaced this node as the leader, and the producer may have
-/// written its earlier records there.
+/// Whether the error could be caused by outdated metadata on this node, when the client has newer metadata.
+/// OUT_OF_ORDER_SEQUENCE_NUMBER is such a code: another node may have become the leader, and the producer may have
+/// written its earlier records to that node.
 pub(crate) fn may_be_outdated(code: i16) -> bool {
     let outdated = [
         ErrorCode::UnknownTopicOrPartition,
@@ -150,7 +150,8 @@ impl From<&Rejected> for Failure {
                 ErrorCode::RequestTimedOut,
                 "other batches are using the memory for decompression",
             ),
-            // NOT_ENOUGH_REPLICAS is used because every client retries it, and knows from it that nothing was appended.
+            // NOT_ENOUGH_REPLICAS is used because every client retries this error, and because the error tells the
+            // client that nothing was appended.
             Rejected::SchemasUnchecked(reason) => Self::with(
                 ErrorCode::NotEnoughReplicas,
                 format!("cannot validate the records' schemas: {reason}"),
@@ -177,8 +178,8 @@ fn summarize(errors: &[RecordError], total: usize) -> String {
 
 fn of_batch(error: &BatchError) -> ErrorCode {
     match error {
-        // A truncated batch gives INVALID_RECORD, as in Kafka, where the check for exactly one batch finds no complete
-        // batch.
+        // A truncated batch gives INVALID_RECORD, as in Kafka. Kafka requires exactly one complete batch, and a
+        // truncated batch fails that check.
         BatchError::Truncated { .. }
         | BatchError::MoreThanOneBatch { .. }
         | BatchError::OldMagic(_)

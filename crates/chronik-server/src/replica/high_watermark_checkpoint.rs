@@ -2,7 +2,7 @@
 //!
 //! A leader that restarts without another in-sync replica cannot learn the high watermark from its followers, so it
 //! starts from the checkpoint. A follower does not truncate below the checkpointed offset (I2). One text file holds all
-//! partitions. It is written a few seconds after a high watermark advances, and at shutdown:
+//! partitions. The file is written a few seconds after a high watermark advances, and at shutdown:
 //!
 //! ```text
 //! 1                                            the format's version
@@ -12,10 +12,10 @@
 //! AAAAAAAAAAAAAAAAAAAAAA -1 <checksum> 0       1 + the CRC-32C of the partition lines
 //! ```
 //!
-//! Earlier releases know no checksum, so it is formatted like a partition's line to keep the file readable for them. No
-//! commit waits for the file, because a stale or missing file only gives lower high watermarks. The log may have been
-//! truncated since the file was written, so a line is used only if the log still has the record before `offset`, with
-//! the same `epoch`.
+//! The checksum line has the format of a partition line, so that earlier releases, which expect no checksum, can still
+//! read the file. Commits do not wait for the file to be written, because a stale or missing file only results in lower
+//! high watermarks. A log may have been truncated since the file was written. A line is therefore used only if the log
+//! still has the record before `offset`, and that record has the same `epoch`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -151,7 +151,8 @@ impl HighWatermarks {
         });
     }
 
-    /// The current high watermarks, and the checkpointed ones of partitions that have none yet.
+    /// Returns the current high watermark of each partition. A partition that has no high watermark yet keeps the value
+    /// that was read from the checkpoint at startup.
     fn known(&self, replicas: &ReplicaManager) -> BTreeMap<TopicIdPartition, CheckpointEntry> {
         let before = self.before.lock();
         let mut known = before.clone();
@@ -166,8 +167,8 @@ impl HighWatermarks {
         known
     }
 
-    /// Replaces the file with the result of `collect`, which runs under the lock so that the last writer has the newest
-    /// values.
+    /// Replaces the file with the result of `collect`. `collect` runs under the `writing` lock, so that the last write
+    /// always has the newest values.
     fn replace(&self, collect: impl FnOnce() -> BTreeMap<TopicIdPartition, CheckpointEntry>) {
         let _turn = self.writing.lock();
         let text = format(&collect());

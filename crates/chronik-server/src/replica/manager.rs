@@ -226,8 +226,8 @@ impl ReplicaManager {
             }
         }
         if is_first_of_broker_epoch {
-            // After registering, apply all configurations, not only those in the delta. A log's stored durability may
-            // come from a configuration that has since been removed, and so appears in no delta.
+            // After registering, apply all configurations, not only those in the delta. A log may have stored a
+            // durability from a configuration that was removed later, and no delta mentions such a configuration.
             return self.apply_configs(image).await;
         }
         for resource in &delta.configs {

@@ -84,8 +84,8 @@ impl CurrentLeader {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Leadership {
     pub(crate) epoch: LeaderEpoch,
-    /// The leader epoch since which this node has led without interruption, so no other leader has written to the
-    /// partition since then.
+    /// The first leader epoch of this node's current, uninterrupted leadership. No other leader has written to the
+    /// partition since that epoch.
     pub(crate) since: LeaderEpoch,
 }
 
@@ -152,7 +152,8 @@ pub(crate) struct Positions {
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Whether the high watermark is at least as high as any that an earlier leader has returned.
+    /// Whether this leader's high watermark has reached every high watermark that an earlier leader has reported to
+    /// clients.
     pub(crate) has_caught_up: bool,
     /// The last stable offset that goes with the high watermark.
     pub(crate) stable: StableView,
@@ -190,7 +191,7 @@ pub(crate) struct Append {
 
 /// This node's replica of one partition.
 pub(crate) struct Partition {
-    /// When a client's first append to the empty log reached this node.
+    /// The time at which a client first appended to the empty log on this node.
     pub(crate) first_written: std::sync::OnceLock<Instant>,
     deletions: Mutex<deletions::Deletions>,
     pub(crate) topic: TopicName,
@@ -207,14 +208,15 @@ pub(crate) struct Partition {
 struct State {
     role: Role,
     rules: Arc<ProduceConfig>,
-    /// The topic's configured durability, while the log has not been switched to it because the attempts have failed.
+    /// Set if switching the log to the topic's configured durability has failed. Holds that durability until a retry
+    /// succeeds.
     pending_durability: Option<Durability>,
     next_waiter: u64,
     /// Waiting appends with `acks=1`, by end offset.
     awaiting_sync: BTreeMap<(Offset, u64), Reply>,
     /// Waiting appends with `acks=all`, by end offset.
     awaiting_commit: BTreeMap<(Offset, u64), Reply>,
-    /// Parked fetches by ticket, each with this partition's index in the fetch.
+    /// The parked fetches, by ticket. Each entry also has the index of this partition within the fetch.
     fetches: BTreeMap<u64, (Arc<FetchWaiter>, usize)>,
     /// Wakes the DeleteRecords requests that wait for the followers.
     deletions: Arc<Notify>,
@@ -225,8 +227,8 @@ struct State {
     /// The ISR in the latest partition registration that this node applied as a follower.
     followed_isr: Vec<NodeId>,
     throttled: ThrottledReplicas,
-    /// Tracks the syncing of the backlog that this replica has fetched while catching up. It is kept across role
-    /// changes, because those records may still be unsynced.
+    /// Tracks whether the records that this replica fetched while catching up have been synced. This state is kept
+    /// across role changes, because those records may still be unsynced.
     backlog_sync: BacklogSync,
     cleanup: cleanup::Cleanup,
     remote: tiering::Remote,
@@ -239,9 +241,10 @@ struct State {
     is_confirmed: bool,
     /// The deadline of the next ISR check.
     isr_check_at: Option<Instant>,
-    /// The high watermark when this replica last began or stopped following. Read only while it has no role.
+    /// The high watermark at the time when this replica last began or stopped following. It is read only while the
+    /// replica is neither leader nor follower.
     committed: Offset,
-    /// Notified when the high watermark advances, so that it is checkpointed.
+    /// The high watermark checkpoint, which is notified when this partition's high watermark advances.
     high_watermarks: Arc<HighWatermarks>,
 }
 
@@ -451,9 +454,9 @@ impl Partition {
         self.lock().rules = rules;
     }
 
-    /// Applies a new topic configuration. `leader_epoch` is the partition's epoch in the same metadata. A leader that
-    /// is still in an earlier epoch only stores the configuration, because applying it could commit records that other
-    /// replicas lack.
+    /// Applies a new topic configuration. `leader_epoch` is the partition's leader epoch in the metadata that contains
+    /// this configuration. A leader that is still in an earlier epoch stores the configuration without applying it.
+    /// Applying it could make that leader commit records that other replicas lack.
     pub(crate) fn set_rules(&self, rules: Arc<ProduceConfig>, leader_epoch: LeaderEpoch) {
         let settings = self.leader_settings(&rules);
         let mut state = self.lock();
@@ -467,7 +470,7 @@ impl Partition {
         state.check_invariants();
     }
 
-    /// Records a durability that could not be applied to the log, and returns the previous one.
+    /// Records a durability that could not be applied to the log, and returns the previously recorded value.
     pub(crate) fn set_pending_durability(
         &self,
         durability: Option<Durability>,
@@ -586,14 +589,15 @@ impl Partition {
     pub(crate) fn on_durable(&self, end: Offset) {
         let mut state = self.lock();
         match (&state.role, &state.source) {
-            // On a follower, wake the fetcher so that it reports the synced offset to the leader, which needs it to
-            // commit.
+            // On a follower, wake the fetcher so that it reports the synced offset to the leader. The leader needs that
+            // offset to commit the records.
             (Role::Follower { .. }, Some(source)) => source.dirty.mark(self.key()),
             _ => state.advance(end),
         }
     }
 
-    /// The offsets for clients, if this node is the leader in the client's leader epoch.
+    /// Returns the offsets as clients see them. Fails unless this node is the leader in `current`, which is the leader
+    /// epoch that the client sent.
     pub(crate) fn positions(
         &self,
         current: Option<LeaderEpoch>,

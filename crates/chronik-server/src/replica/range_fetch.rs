@@ -27,8 +27,8 @@ use crate::replica::manager::ReplicaManager;
 use crate::replica::partition::Partition;
 use crate::replica::replication::TopicIdPartition;
 
-/// The size limit of a response, which only its first batch may exceed. It is small because heartbeats share the
-/// connection.
+/// The size limit of a response. The limit is small because heartbeats share the connection. The first batch of a
+/// response is sent even if it exceeds the limit.
 const RESPONSE_BYTES: usize = 256 << 10;
 
 /// A request for a range of another replica's log.
@@ -36,9 +36,9 @@ const RESPONSE_BYTES: usize = 256 << 10;
 pub(crate) struct RangeFetch {
     pub(crate) partition: TopicIdPartition,
     pub(crate) offsets: Range<Offset>,
-    /// An offset and its leader epoch in the requester's log, which let the responder check that both logs have the
-    /// same history. The offset is the range's last one or later. If this is `None`, only committed records are
-    /// returned.
+    /// An offset in the requester's log, and the leader epoch at that offset. The responder uses this pair to check
+    /// that both logs have the same history. The offset is at or after the last offset of the range. If this field is
+    /// `None`, only committed records are returned.
     pub(crate) witness: Option<(Offset, LeaderEpoch)>,
     /// How far the requester has compacted (decision 0032); `None` below feature level 6.
     pub(crate) compacted: Option<Compacted>,

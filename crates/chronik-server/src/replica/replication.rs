@@ -81,10 +81,10 @@ pub(crate) struct Replication {
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
     pub(crate) changes: PartitionChanges,
-    /// Replicas whose rebuild waits for its turn, or has ended.
+    /// The replicas whose rebuild has ended or is waiting for its turn.
     pub(crate) rebuilds: DirtySet<TopicIdPartition>,
-    /// Set while no rebuild has enough disk space to continue: the bytes that the smallest rebuild needs, and the bytes
-    /// available to it.
+    /// Set while no rebuild has enough disk space to continue. The pair holds the bytes that the smallest rebuild
+    /// needs, and the bytes that are available to that rebuild.
     pub(crate) rebuild_shortage: RwLock<Option<(u64, u64)>>,
     /// The number of requests and responses on the connections to followers.
     pub(crate) messages: AtomicU64,
@@ -124,8 +124,8 @@ impl Replication {
         })
     }
 
-    /// Whether replicas exchange their compaction progress. Until they do, only a partition's sole replica advances its
-    /// removal offset.
+    /// Whether replicas exchange their compaction progress. While this is false, the removal offset advances only in
+    /// partitions that have a single replica.
     pub(crate) fn coordinates_cleanup(&self) -> bool {
         self.coordinates_cleanup.load(Ordering::Relaxed)
     }
@@ -144,8 +144,8 @@ impl Replication {
         Arc::clone(&with_disk_space)
     }
 
-    /// Returns the brokers that may join an ISR of one member. They include slow brokers, because a slow second replica
-    /// is better than none.
+    /// Returns the brokers that may join an ISR that has only one member. The result includes slow brokers, because a
+    /// slow second replica is better than none.
     pub(crate) fn second_replica_brokers(&self, topic: &TopicName) -> LiveBrokers {
         let mut brokers = self.isr_eligible_brokers(topic);
         for (node, broker_epoch) in self.slow.read().iter() {
@@ -154,7 +154,8 @@ impl Replication {
         brokers
     }
 
-    /// Returns all live brokers, including those with a full disk, which keep their records and may still be in sync.
+    /// Returns all live brokers. Brokers with a full disk are included, because they keep their records and may still
+    /// be in sync.
     pub(crate) fn all_live_brokers(&self) -> LiveBrokers {
         Arc::clone(&self.live.read())
     }
@@ -171,9 +172,9 @@ impl Replication {
         self.full.read().clone()
     }
 
-    /// Updates the sets of brokers from the metadata image. `was_broker` is whether this process was already
-    /// registered. A broker that was fenced before then does not count as recently fenced, because its fencing may be
-    /// old.
+    /// Updates the sets of brokers from the metadata image. `was_broker` is whether this process was already registered
+    /// before this image. If it was not, no broker is recorded as recently fenced, because the image may show a fencing
+    /// that happened long ago.
     pub(crate) fn set_brokers(&self, image: &MetadataImage, was_broker: bool) {
         let active = || image.brokers().filter(|broker| broker.is_active());
         let set = |of: &RwLock<LiveBrokers>, brokers: BTreeMap<NodeId, BrokerEpoch>| {

@@ -96,7 +96,7 @@ pub(crate) enum Rejected {
     Timestamp(Vec<RecordError>),
     /// The free disk space is below the reserve.
     DiskReserve,
-    /// The free disk space is below the reserve on a follower that is needed to commit the batch.
+    /// A follower is needed to commit the batch, and that follower's free disk space is below the reserve.
     FollowerDiskReserve,
     /// An earlier batch of the same producer was refused with this error and has not been retried.
     EarlierBatchRefused(ErrorCode),
@@ -273,7 +273,7 @@ impl BatchValidator<'_> {
         demand: CodecDemand,
         job: impl Fn(CodecLimits) -> Result<T, BatchError> + Send + Sync + 'static,
     ) -> Result<Result<T, BatchError>, Rejected> {
-        // The future is boxed, so that the state of a request that never gets here stays small.
+        // The future is boxed to keep the caller's future small, because not every request needs this step.
         let ran = Box::pin(self.codecs.run(demand, self.allowance.deadline, job)).await;
         ran.map_err(|CodecPoolBusy| Rejected::CodecPoolBusy)
     }

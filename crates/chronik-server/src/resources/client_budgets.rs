@@ -6,7 +6,7 @@ use super::connection_slots::ConnectionSlots;
 use super::memory_budget::Budget;
 use super::request_budget::RequestBudget;
 
-/// The limits on what a node holds for client connections, one for each purpose.
+/// The limits on the resources that a node uses for client connections. Each purpose has its own limit.
 pub(crate) struct ClientBudgets {
     pub(crate) requests: RequestBudget,
     pub(crate) replies: Budget,
@@ -21,7 +21,7 @@ pub(crate) struct ClientBudgets {
 }
 
 impl ClientBudgets {
-    /// The maximum bytes of records in one Fetch response, which only the first batch may exceed.
+    /// The maximum bytes of records in one Fetch response. The first batch is returned even if it exceeds the limit.
     pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.replies.total() / 4
     }

@@ -21,16 +21,16 @@ use super::pace::Pace;
 
 /// The number of concurrent turns. With two, one read is verified while the device serves the other.
 const TURNS: usize = 2;
-/// A turn starts no further read once it has lasted this long.
+/// Once a turn has lasted this long, its holder starts no further reads.
 pub(crate) const TURN: Duration = Duration::from_millis(20);
 /// A read that hangs loses its turn after this long.
 const TURN_MAX: Duration = Duration::from_millis(250);
 /// If two reads from the device are further apart than this, slow commits between them are not attributed to reads.
 const SAMPLE_MAX: Duration = Duration::from_secs(2);
 /// How long the concurrency of reads stays limited after the last slow commit. Fast commits do not lift the limit at
-/// once, because they may be fast only thanks to the limit.
+/// once, because the limit itself may be the reason why they are fast.
 const CONGESTED_FOR: Duration = Duration::from_secs(30);
-/// The operator's rate applies for this long after a write.
+/// The configured rate limit applies for this long after a producer's write.
 const QUIET: Duration = Duration::from_millis(100);
 
 /// Where a read finds its records, ordered from the cheapest source to the most expensive.
@@ -197,7 +197,8 @@ mod tests {
         )
     }
 
-    /// Returns the milliseconds that six concurrent readers take, each with one read that lasts `millis`.
+    /// Runs six concurrent readers, and returns the elapsed milliseconds. Each reader does one read that lasts
+    /// `millis`.
     async fn six_reads(throttle: &ColdReadThrottle, source: ReadSource, millis: u64) -> u128 {
         let began = tokio::time::Instant::now();
         join_all((0..6).map(|_| async {

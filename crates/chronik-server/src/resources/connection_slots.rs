@@ -14,10 +14,11 @@ const GROWN_RECEIVE_BYTES: usize = 2 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionSlots {
     pub(crate) regular: Budget,
-    /// A small pool for connections beyond the limit. A connection is charged here until it is known whether it belongs
-    /// to an operator.
+    /// A small pool for connections beyond the limit. Such a connection is charged to this pool until the node knows
+    /// whether the client is an operator.
     pub(crate) overflow: Budget,
-    /// The minimum charge of a connection, chosen so that a quarter of the file descriptors is left for the logs.
+    /// The minimum number of bytes that a connection is charged. The minimum caps the number of connections, so that a
+    /// quarter of the file descriptors is left for the logs.
     charge_min: usize,
 }
 
@@ -42,15 +43,15 @@ impl ConnectionSlots {
         })
     }
 
-    /// Returns one connection's share of the kernel memory for socket buffers. The total of that memory equals the size
-    /// of the `regular` pool.
+    /// Returns one connection's share of the kernel memory for socket buffers. The shares of all connections add up to
+    /// the size of the `regular` pool.
     fn socket_share(&self) -> usize {
         self.regular.total() / (self.regular.used() / self.charge(false)).max(1)
     }
 
     /// Returns how many bytes of a response may wait in the socket of a client that does not read. The limit shrinks as
-    /// connections are added, but a client that has stopped reading keeps its old limit. The limit is therefore capped,
-    /// so that the first few clients cannot take all the memory.
+    /// connections are added, but a client that has stopped reading keeps its old limit. The limit is therefore capped
+    /// even when there are few connections, so that the first few clients cannot take all the memory.
     pub(crate) fn unsent_bytes_max(&self) -> usize {
         let bytes = self.socket_share().min(self.regular.total() / 128) / 2;
         1 << bytes.clamp(16 << 10, 4 << 20).ilog2()

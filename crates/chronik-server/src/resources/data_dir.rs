@@ -33,8 +33,8 @@ const SYSTEM_ENTRIES: [&str; 7] = [
     ".gitkeep",
     ".keep",
 ];
-/// The prefix of a comment line with the CRC-32C of the lines before it. Earlier releases do not write this line, and
-/// ignore it.
+/// The prefix of a comment line in `meta.properties` that holds the CRC-32C of the preceding lines. Earlier releases do
+/// not write this line, and ignore it when reading.
 const CHECKSUM: &str = "#chronik.checksum=";
 const FILE_BYTES_MAX: usize = 64 * 1024;
 
@@ -58,8 +58,8 @@ pub(crate) struct DataDir {
 pub(crate) struct Membership {
     /// The cluster that the directory belongs to.
     pub(crate) cluster_id: Option<ClusterId>,
-    /// The member that chose the cluster id, or from which this node learned it. If this node chose the id, the
-    /// initiator is this node itself.
+    /// The member from which this node learned the cluster id, or the member that chose the id. If this node chose the
+    /// id, the initiator is this node itself.
     pub(crate) initiator: Option<Member>,
 }
 
@@ -207,8 +207,8 @@ impl DataDir {
         }
     }
 
-    /// Whether the directory at `path` already belongs to a cluster. This only reads, and leaves reporting errors to
-    /// [`Self::open`].
+    /// Whether the directory at `path` already belongs to a cluster. This function does not modify the directory. It
+    /// ignores errors, because [`Self::open`] reports them.
     pub(crate) fn is_in_cluster(env: &Env, path: &Path) -> bool {
         let file = env.disk.open(&path.join(FILE), OpenMode::Read);
         let text = file.and_then(|file| read_up_to(file.as_ref(), 0, FILE_BYTES_MAX));
@@ -273,8 +273,8 @@ async fn write_identity(
         text += &format!("cluster.id={cluster_id}\n");
     }
     text += &format!("node.id={node}\ndirectory.id={directory_id}\n");
-    // Omit the initiator if it is this directory itself. Files of the first version have no initiator, and are read the
-    // same way.
+    // Omit the initiator if it is this directory itself. A file without an initiator is read as having this directory
+    // as its initiator. That also covers the first version of the file, which has no initiator.
     let is_this_directory = |by: &Member| (by.node_id, by.directory_id) == (node, directory_id);
     if let Some(by) = membership.initiator.filter(|by| !is_this_directory(by)) {
         text += &format!("chronik.formed.by.node={}\n", by.node_id);

@@ -24,8 +24,8 @@ const AGE_MAX_MS: i64 = 1000;
 const AGE_MAX_WHEN_FULL_MS: i64 = 10;
 /// The minimum space that an append is assumed to take, because it may create a directory and several files.
 const APPEND_BYTES_MIN: u64 = 16 << 10;
-/// The minimum number of bytes by which the last admitted batch may extend into the reserve. The disk counts as full
-/// afterwards.
+/// The last admitted batch may extend into the reserve, after which the disk counts as full. The allowed overshoot is a
+/// quarter of the reserve, but at least this many bytes.
 const OVERSHOOT_BYTES_MIN: u64 = 2 << 20;
 /// How often the free space is checked on a node that gets no writes.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -38,7 +38,8 @@ pub(crate) fn reserve_of(set: Option<u64>, space: Space) -> u64 {
     set.unwrap_or_else(|| GIB.min(space.total / 20))
 }
 
-/// The usable bytes below which tiered partitions evict early.
+/// Returns the threshold for early eviction: tiered partitions evict early while the usable space is below this many
+/// bytes.
 pub(crate) fn filling_margin(total: u64) -> u64 {
     (total / 10).min(20 * GIB)
 }
@@ -47,17 +48,18 @@ pub(crate) fn filling_margin(total: u64) -> u64 {
 /// kinds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveUse {
-    /// A follower, in sync or not, appends records of a compacted topic. It needs the new records before compaction can
-    /// free space in that log.
+    /// A follower, in sync or not, appends records of a compacted topic. The follower needs the new records before
+    /// compaction can free space in that log.
     CompactedReplication,
     /// A leader appends tombstones to a compacted topic.
     Tombstones,
-    /// A follower appends records that its leader has already accepted, while the high watermark waits for that
-    /// follower.
+    /// A follower appends records that its leader has already accepted, and the high watermark cannot advance without
+    /// this follower.
     Replication,
     /// Like [`Self::Replication`], for records of a transaction or records that precede a marker.
     TransactionReplication,
-    /// Compaction rewrites a segment, which fits into the space that [`Self::Replication`] leaves.
+    /// Compaction rewrites a segment. The new segment fits into the part of the reserve that [`Self::Replication`] must
+    /// leave free.
     Compaction,
 }
 
@@ -164,8 +166,8 @@ impl DiskSpace {
         })
     }
 
-    /// Returns the bytes that rebuilds may still write. A rebuild that has `size` bytes leaves the same amount free for
-    /// the other partitions, up to half of the reserve.
+    /// Returns the bytes that rebuilds may still write. `size` is the current size of the rebuild. The rebuild must
+    /// leave `size` bytes free for the other partitions, but never more than half of the reserve.
     pub(crate) fn free_bytes_for_rebuild(&self, size: u64) -> u64 {
         // Measure the free space again, because a rebuild writes so fast that the cached value is soon outdated.
         let space = self.env.disk.space(&self.path).ok();
@@ -179,8 +181,9 @@ impl DiskSpace {
             })
     }
 
-    /// While the disk is full, returns the size above which an internal topic's active segment is rolled. It is chosen
-    /// so that the active segments of the default 100 internal partitions take less than half of the reserve.
+    /// While the disk is full, returns the size above which an internal topic's active segment is rolled. There are 100
+    /// internal partitions by default. The size is chosen so that their active segments together take less than half of
+    /// the reserve.
     pub(crate) fn active_segment_bytes_max(&self) -> Option<u64> {
         if !self.is_full() {
             return None;
@@ -247,8 +250,8 @@ impl DiskSpace {
         self.usable(space) / logs.max(1) as u64
     }
 
-    /// Returns the total size of all logs, or the previous result if measuring takes too long. Measuring can block,
-    /// because a hanging write holds its log's lock. So only one thread at a time measures.
+    /// Returns the total size of all logs, or the previous result if measuring takes too long. Only one thread at a
+    /// time measures, because measuring can block on a log whose lock is held by a hanging write.
     pub(crate) async fn log_bytes(self: &Arc<Self>) -> u64 {
         if !self.is_measuring.swap(true, Ordering::AcqRel) {
             let this = Arc::clone(self);

@@ -1,8 +1,9 @@
-//! Pools of the memory budget: everything that a client can make the node hold is charged to one.
+//! The pools of the memory budget. All memory that a client can make the node allocate is charged to one of these
+//! pools.
 //!
 //! Upholds invariant I14. A pool serves its waiters in order, so a large reservation is not starved by small ones.
 //! Requests have a separate pool (`request_budget`) to avoid a deadlock. A request keeps its own bytes while it waits
-//! for response memory, so with one pool the requests could all wait for each other.
+//! for response memory. If requests and responses shared one pool, the requests could all wait for each other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +19,8 @@ pub(crate) struct Budget {
     total: usize,
 }
 
-/// Tracks whether any caller is waiting for a pool. While one is, slow clients that hold memory are disconnected.
+/// Tracks whether any caller is waiting for a pool. While a caller is waiting, slow clients that hold memory are
+/// disconnected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pressure(Arc<PressureState>);
 
@@ -140,7 +142,7 @@ impl Budget {
         Some(Reservation { permit })
     }
 
-    /// Like [`Self::try_reserve`], for memory that the node can do without. Fails unless half of the pool stays free.
+    /// Like [`Self::try_reserve`], but for optional memory. Fails unless half of the pool stays free.
     pub(crate) fn try_reserve_spare(&self, bytes: usize) -> Option<Reservation> {
         let is_spare = self.used() + bytes <= self.total / 2;
         is_spare.then(|| self.try_reserve(bytes)).flatten()

@@ -7,11 +7,11 @@ use chronik_io::Clock;
 use chronik_io::sync::Mutex;
 use chronik_types::{ByteRate, Instant};
 
-/// A waiter notices a new rate within this time.
+/// A waiting caller notices a change of the rate within this time.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// A rate limiter that charges for work afterwards. Each piece of work adds a debt, which time pays off at the
-/// configured rate, and the next piece may begin once the debt is paid. Unused time is not saved up.
+/// A rate limiter that charges for work after it is done. Each piece of work adds its bytes to a debt, and the debt
+/// shrinks at the configured rate. The next piece may begin once the debt is zero. Idle time earns no credit.
 #[derive(Default)]
 pub(crate) struct Pace {
     state: Mutex<ByteRate>,

@@ -1,12 +1,12 @@
-//! Limits the blocking threads that clients' reads take, so that replication, logins and the disk probe always find a
-//! free thread.
+//! Limits the number of blocking threads that serve client reads, so that replication, logins and the disk probe always
+//! find a free thread.
 
 use std::sync::Arc;
 
 use chronik_io::task;
 use tokio::sync::Semaphore;
 
-/// Half the size of the smallest blocking thread pool.
+/// The maximum number of threads for client reads. It is half the size of the smallest blocking thread pool.
 const THREADS_MAX: usize = 64;
 
 /// The threads for reads on behalf of clients.

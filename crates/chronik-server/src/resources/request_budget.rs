@@ -15,15 +15,15 @@ use tokio::sync::oneshot;
 use self::ledger::{Claim, Key, Ledger};
 use super::memory_budget::{Pressure, Waiting};
 
-/// A request of at most this many bytes is small: it is read before it is charged, and larger
-/// requests leave memory free for it.
+/// A request of at most this many bytes counts as small. A small request is read before it is charged. Large requests
+/// must leave some memory free for small requests.
 pub(crate) const SMALL_REQUEST_BYTES: usize = 2048;
 
-/// Returns the maximum bytes of arrays that decoding a request of `size` bytes may allocate.
+/// Returns the maximum memory that may be allocated for arrays while a request of `size` bytes is decoded.
 ///
-/// The factors cover the worst cases. A Produce request expands the most if it has one empty batch per topic: 71 bytes
-/// then decode to 112. In other APIs, a decoded element takes at most 32 times its size on the wire, and a request has
-/// at most a million elements.
+/// The factors cover the worst cases. The worst case for Produce is one empty batch per topic, where 71 bytes on the
+/// wire take 112 bytes in memory. In other APIs, a decoded element takes at most 32 times its size on the wire, and a
+/// request has at most a million elements.
 pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
     if is_produce {
         (size * 2).max(pending_produce_bytes(size, 0))
@@ -33,9 +33,9 @@ pub(crate) fn decode_bytes_max(is_produce: bool, size: usize) -> usize {
     .min(128 << 20)
 }
 
-/// Returns the memory that a Produce request needs for its response and for waiting for acks. It is held, in addition
-/// to the frame, until the request is acknowledged. `size` is the frame's size, and `decoded` the size of its decoded
-/// arrays.
+/// Returns the memory that a Produce request needs to wait for acks and to build its response. The request holds this
+/// memory, in addition to its frame, until it is acknowledged. `size` is the size of the frame, and `decoded` is the
+/// size of the decoded arrays.
 pub(crate) fn pending_produce_bytes(size: usize, decoded: usize) -> usize {
     (size / 2).max(decoded * 2) + 4096
 }
@@ -108,15 +108,15 @@ impl RequestBudget {
         &self.0.pressure
     }
 
-    /// Whether requests wait for memory that incomplete requests hold.
+    /// Signals whether any request is waiting for memory that is held by incomplete requests.
     pub(crate) fn sender_pressure(&self) -> &Pressure {
         &self.0.sender_pressure
     }
 
-    /// The largest frame, in bytes: Kafka's 100 MiB with the default budget.
+    /// Returns the maximum frame size in bytes. With the default budget, this equals Kafka's limit of 100 MiB.
     ///
     /// A request is charged at most three quarters of the pool, even if its frame is larger. Such a frame can take the
-    /// node above its budget, but the pool fits only one of them at a time.
+    /// node above its budget, but only one such frame fits into the pool at a time.
     pub(crate) fn frame_bytes_max(&self) -> usize {
         self.0.total / 24 * 25
     }
@@ -139,8 +139,8 @@ impl RequestBudget {
         let is_large = size > SMALL_REQUEST_BYTES;
         let headroom = match (is_large, is_produce) {
             (true, _) => total / 32 + need.min(total / 16),
-            // Even small Produce requests leave some memory free. They can pile up behind a slow disk, and the requests
-            // that diagnose that disk must still get through.
+            // Even small Produce requests must leave some memory free. Produce requests can pile up behind a slow disk,
+            // and an operator's requests to diagnose that disk must still get memory.
             (false, true) => total / 64,
             (false, false) => 0,
         };
@@ -160,7 +160,7 @@ impl RequestBudget {
         }
     }
 
-    /// Changes the ledger and wakes the waiters that fit afterwards.
+    /// Changes the ledger, and then wakes the waiting requests that can now get their memory.
     fn change<R>(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<usize>>) -> R) -> R {
         let mut state = self.0.state.lock();
         let result = change(&mut state.ledger);
@@ -180,7 +180,8 @@ impl RequestBudget {
 }
 
 impl RequestReservation {
-    /// Notes that the request's connection has sent a complete request before, which shortens its wait.
+    /// Records that the request's connection has sent a complete request before. A request on such a connection waits
+    /// less for memory.
     pub(crate) const fn set_established(&mut self) {
         self.claim.is_established = true;
     }

@@ -14,7 +14,7 @@ use chronik_types::Instant;
 
 use super::{ShareConfig, Shares, dead_letter_topic};
 
-/// Beyond this many groups, the one that has been idle longest is forgotten.
+/// If there are more than this many groups, the group that has been idle longest is forgotten.
 const GROUPS_MAX: usize = 10_000;
 /// Groups with a longer name are not tracked, because they cannot have a configuration.
 const NAME_BYTES_MAX: usize = 255;
@@ -35,15 +35,15 @@ pub(super) struct Activity {
     pub(super) redelivered: i64,
     pub(super) letters_written: i64,
     pub(super) letters_dropped: i64,
-    /// The last drop of dead letters; `None` once a later dead letter was written.
+    /// Describes the last time that dead letters were dropped. Reset to `None` when a later dead letter is written.
     pub(super) last_drop: Option<Dropped>,
 }
 
 #[derive(Clone)]
 pub(super) struct Dropped {
     pub(super) topic: String,
-    /// The error with which the topic refused the dead letters. `None` if the cause is a misconfiguration that the
-    /// metadata shows.
+    /// The error with which the dead-letter topic refused the dead letters. `None` if they were dropped because of a
+    /// misconfiguration that is visible in the metadata.
     pub(super) refusal: Option<String>,
     pub(super) at: Instant,
 }

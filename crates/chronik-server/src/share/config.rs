@@ -1,4 +1,4 @@
-//! The configuration of one share group, as the leaders of its partitions apply it.
+//! The configuration of one share group, in the form that partition leaders use.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct ShareConfig {
     pub(super) isolation: IsolationLevel,
     pub(super) reset: OffsetReset,
     pub(super) dead_letter_topic: Option<String>,
-    /// Whether a dead letter has the key, the value and the schema ids of its record.
+    /// Whether a dead letter includes the key, the value and the schema ids of the original record.
     pub(super) copies_records: bool,
 }
 

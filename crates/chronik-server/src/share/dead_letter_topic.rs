@@ -38,8 +38,8 @@ pub(super) fn check(node: &Broker, image: &MetadataImage, name: &str) -> Result<
     }
 }
 
-/// Returns an error phrase if the topic is compacted. Such a topic requires keys, and dead letters have none unless the
-/// group copies the original records.
+/// Returns an error phrase if the topic is compacted. A compacted topic requires keys, but dead letters have keys only
+/// if the group copies the original records.
 pub(super) fn needs_keys(node: &Broker, image: &MetadataImage, name: &str) -> Option<String> {
     let config = log_config(image, &node.config, &image.topic(name)?.name);
     config

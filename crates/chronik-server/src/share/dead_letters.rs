@@ -26,7 +26,7 @@ use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::{Partition, ReadRequest};
 use crate::replica::validator::{Allowance, AppendRequest};
 
-/// The name prefixes of the headers that carry a schema id: Confluent's two, and Apicurio's.
+/// The name prefixes of the headers that carry a schema id. Confluent uses the first two, and Apicurio uses the third.
 const SCHEMA_HEADERS: [&str; 3] = ["__key_schema_id", "__value_schema_id", "apicurio."];
 /// The maximum number of dead letters in one batch.
 const LETTERS_MAX: usize = 1000;
@@ -236,8 +236,9 @@ impl Shares {
         }
     }
 
-    /// Reads the original records of the first `letters`, as far as one read goes. Returns the dead letters that were
-    /// covered, and those of their original records that the log still has, by offset.
+    /// Reads the original records for as many of `letters` as a single read covers, starting with the first. Returns
+    /// the covered dead letters and a map of their original records by offset. The map omits records that are no longer
+    /// in the log.
     async fn read_originals<'a>(
         &self,
         source: &Arc<Partition>,
@@ -344,8 +345,8 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
             .into_iter()
             .flatten();
         for mut record in records.map_while(Result::ok) {
-            // Count the size of every record, wanted or not, because a kept record holds its whole decompressed batch
-            // in memory.
+            // Count the size of every record, even if it is not wanted. Keeping any one record keeps its whole
+            // decompressed batch in memory.
             kept += 16 + content_bytes(&record);
             if offsets.binary_search(&record.offset).is_ok() {
                 let has_id = |key: &[u8]| {

@@ -1,4 +1,4 @@
-//! Delivers the records of one partition that this node leads to one share group. This file has the lock around the
+//! Delivers records from one partition to one share group, on the partition's leader. This file has the lock around the
 //! delivery state machine, the waiting fetches, and the reads from the log.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::resources::memory_budget::{Budget, Reservation};
 
 /// The memory that a loaded partition takes besides its delivery window, in bytes.
 pub(super) const OWN_BYTES: usize = 1024;
-/// A partition without requests and acquired records is unloaded after this time.
+/// A partition is unloaded after it has had no requests and no acquired records for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The bytes per record that the first read assumes.
 const FIRST_RECORD_BYTES: usize = 256;
@@ -38,7 +38,7 @@ pub(crate) struct SharePartition {
     state: Mutex<State>,
 }
 
-/// The sizes that the last read found, from which the size of the next read is estimated.
+/// The record size and batch size in the last read. They are used to estimate the size of the next read.
 struct ReadSizes {
     record_bytes: usize,
     batch_bytes: usize,
@@ -52,9 +52,9 @@ struct State {
     snapshot_at: Instant,
     /// How often [`SharePartition::require_save`] has forced a save without a change to the delivery state.
     checks: u64,
-    /// [`Self::changes`] of the newest committed snapshot.
+    /// The value of [`Self::changes`] when the newest committed snapshot was taken.
     saved_changes: u64,
-    /// Whether the partition was unloaded, or another owner has replaced this one.
+    /// Whether the partition was unloaded, or another owner has taken it over from this node.
     is_closed: bool,
     used_at: Instant,
     /// The node's acquisition counter at the last acquisition in this partition.
@@ -142,7 +142,7 @@ impl SharePartition {
         self.state.lock().close();
     }
 
-    /// Changes the delivery, and wakes the fetches if they can acquire records that they could not before.
+    /// Changes the delivery state, and wakes the waiting fetches if the change has made more records available.
     fn change<T>(
         &self,
         shares: &Shares,
@@ -246,7 +246,8 @@ impl SharePartition {
     }
 
     /// Expires record locks, skips the records that retention has deleted, and closes the partition if it is idle.
-    /// Returns whether the caller should save the state: it has unsaved changes, and no save was tried within `pause`.
+    /// Returns true if the caller should save the state. A save is due if the state has unsaved changes and no save was
+    /// attempted within `pause`.
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
         let now = shares.node.env.clock.now();
         let start = self.log.known_start();
@@ -287,8 +288,8 @@ impl SharePartition {
         Parked(Arc::clone(self), ticket, in_log)
     }
 
-    /// Acquires records for a member. Records that are never delivered, such as markers and aborted records, are
-    /// skipped until `deadline`.
+    /// Acquires records for a member. The method skips records that are never delivered, such as markers and aborted
+    /// records, but stops skipping at `deadline`.
     pub(crate) async fn acquire(
         &self,
         shares: &Shares,
@@ -321,8 +322,8 @@ impl SharePartition {
                 return Ok(None);
             };
             let records = wanted.limit.records.min(config.delivery.locks_max);
-            // Read a quarter more than the estimate, because a read stops before the batch that would exceed its size
-            // limit and could otherwise return too few records.
+            // Read a quarter more than the estimate. A read stops before the batch that would exceed its size limit, so
+            // a read of exactly the estimate could return too few records.
             let bytes = usize::try_from(records)
                 .unwrap_or(0)
                 .saturating_mul(sizes.record_bytes);
@@ -341,8 +342,9 @@ impl SharePartition {
             let budget = &node.budgets.replies;
             let needed = bytes.max(sizes.batch_bytes).clamp(1, budget.total());
             let Some(mut memory) = awaited.take().or_else(|| budget.try_reserve(needed)) else {
-                // Wait for memory only while holding nothing that other fetches need. A fetch that already holds memory
-                // returns instead, and the turn to read is released first.
+                // A fetch must not wait for memory while it holds anything that other fetches need. If this fetch
+                // already holds memory, it returns without waiting. If not, it releases its turn to read and then
+                // waits.
                 if wanted.held.is_some() {
                     return Ok(None);
                 }
@@ -412,7 +414,7 @@ impl State {
     }
 
     /// Adjusts the memory reservation to the size of the delivery window. If the budget has too little spare memory for
-    /// the window, all of it is reserved, so that no further partitions are loaded.
+    /// the window, all remaining spare memory is reserved, so that no further partitions are loaded.
     fn charge(&mut self, budget: &Budget) {
         let bytes = OWN_BYTES + self.delivery.weight();
         let missing = bytes.saturating_sub(self.memory.bytes());

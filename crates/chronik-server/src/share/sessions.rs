@@ -1,6 +1,8 @@
-//! Share sessions: for each member, the partitions that it fetches from this node and its next epoch.
+//! Share sessions. A member's session holds the partitions that the member fetches from this node, and the next session
+//! epoch.
 //!
-//! A session ends when the connection that used it last is closed. The member's acquired records are then released.
+//! A session belongs to the connection that used it last, and ends when that connection is closed. The member's
+//! acquired records are then released.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -40,7 +42,7 @@ pub(crate) struct SessionRequest<'a> {
     pub(crate) forgotten: &'a [PartitionKey],
 }
 
-/// Closes the sessions of a connection when it is dropped.
+/// Represents a client connection. Dropping this value closes the connection's share sessions.
 pub(crate) struct ShareConnection {
     shares: Arc<Shares>,
     id: u64,
@@ -66,7 +68,7 @@ impl Drop for ShareConnection {
 }
 
 impl Shares {
-    /// Whether a member's session is open, and no other connection has used it since this one.
+    /// Whether a member's session is open, and `connection` is the connection that used it last.
     pub(crate) fn has_session(
         &self,
         connection: &OnceLock<ShareConnection>,
@@ -87,7 +89,8 @@ impl Shares {
         partitions
     }
 
-    /// Applies a request to its session. Returns the session's partitions, each with whether it is new.
+    /// Applies a request to its session. Returns the session's partitions, each with a flag that says whether the
+    /// partition is new in the session.
     pub(crate) fn use_session(
         self: &Arc<Self>,
         connection: &OnceLock<ShareConnection>,

@@ -1,7 +1,7 @@
 //! Loads and saves the state of a share group's partitions through the group's coordinator.
 //!
-//! Upholds invariant I16: a save succeeds only if a snapshot that was taken after the call began is committed under
-//! this node's ownership. All partitions of a request go into one batch of `__consumer_offsets`.
+//! Upholds invariant I16: a save takes a new snapshot, and succeeds only if that snapshot is committed while this node
+//! owns the partition. All partitions of a request go into one batch of `__consumer_offsets`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,20 +21,21 @@ use crate::replica::partition::{Partition, TimeQuery};
 
 /// How long a save is retried. It is long enough to outlast the election of a new coordinator.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a load waits for the first offset of a partition whose evicted records cannot be read.
+/// If a partition's evicted records cannot be read, a load waits only this long for the partition's first offset.
 const FAILING_START_MAX: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(50);
 /// The snapshots of one request are split into batches of about this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// The maximum number of partitions in one load request. It is limited because the coordinator writes their complete
-/// states in one batch.
+/// The maximum number of partitions in one load request. The number is limited because the coordinator writes the
+/// complete state of all these partitions in one batch.
 const LOADS_MAX: usize = 256;
 
 pub(super) type Operations = Vec<(TopicId, PartitionId, ShareOperation)>;
 
 impl Shares {
-    /// Loads a group's state for partitions that this node leads, which makes this node their owner. Returns the
-    /// partitions that the group may not read. Any other partition that is not loaded afterwards may be retried later.
+    /// Loads a group's state for partitions that this node leads. Loading makes this node the owner of that state.
+    /// Returns the partitions that the group may not read. If any other partition is still not loaded after the call,
+    /// the caller may retry it later.
     pub(crate) async fn load(
         &self,
         group: &ShareGroup,
@@ -57,8 +58,8 @@ impl Shares {
             starts.push(async move {
                 let leader_epoch = log.led_since()?;
                 let start = Box::pin(self.first_offset(log, config));
-                // Limit the lookup to a short timeout if the partition's reads are known to fail, so that it does not
-                // delay the group's other partitions on every load.
+                // Use a short timeout for the lookup if the partition's reads are known to fail. The failing partition
+                // then does not delay the group's other partitions on every load.
                 let start = if self.remote.has_read_problem(log) {
                     tokio::time::timeout(FAILING_START_MAX, start).await.ok()?
                 } else {
@@ -139,7 +140,8 @@ impl Shares {
         }
     }
 
-    /// Returns the offset at which a group without state starts, or `None` until this leader knows it.
+    /// Returns the start offset for a group that has no state for this partition. Returns `None` if the leader does not
+    /// know that offset yet.
     async fn first_offset(&self, log: &Arc<Partition>, config: &ShareConfig) -> Option<Offset> {
         let positions = log.positions(None).ok()?;
         let end = positions
@@ -269,7 +271,7 @@ impl Shares {
         }
     }
 
-    /// Serves the request of a partition's leader on another node.
+    /// Serves a request to load or save share state. The request comes from a partition leader on another node.
     pub(crate) async fn serve_state(&self, body: &[u8]) -> Result<Bytes, String> {
         let (group, operations) =
             wire::decode_operations(body).map_err(|error| error.to_string())?;

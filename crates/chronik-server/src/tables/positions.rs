@@ -1,8 +1,9 @@
-//! Requests each table's position from its writer: the offsets up to which the table has its topic's records.
-//! Compaction, retention and deletions need the position so that they keep the records that the table lacks (I21).
+//! Requests each table's position from the table's writer. The position is the offset in each partition up to which the
+//! records are in the table. Compaction, retention and deletions need the position, so that they keep the records that
+//! are not in the table yet (I21).
 //!
-//! The requests are DescribeTables, sent as the writer's principal. A writer of an older release reports no positions,
-//! so the replicas of its topics keep all records.
+//! The position is requested with DescribeTables, sent as the writer's principal. A writer on an older release reports
+//! no positions, so the replicas of that writer's topics keep all records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,13 +18,13 @@ use tokio::time::{sleep, timeout};
 
 use super::Tables;
 
-/// The writers are polled as often as the cleaner or retention may run, within these bounds.
+/// The writers are polled at the interval at which the log cleaner or retention may run, clamped to these bounds.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(5);
-/// The longest wait for a table before a deletion, which is half of the clients' default timeout.
+/// The maximum time that a deletion waits for a table to catch up. This is half of the clients' default timeout.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The lower bound on the time limit for a table to catch up before a deletion. It is needed because a client may send
-/// no timeout.
+/// The minimum timeout for a table to catch up before a deletion. A minimum is needed because a client may send no
+/// timeout.
 const DELETION_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// The records that are about to be deleted: for each topic, the offset in each partition below which records are
@@ -159,8 +160,9 @@ impl Tables {
     }
 }
 
-/// Whether the deletion may proceed because the table has the records. That is the case if the table has reached
-/// `ends`, or if it has every record that was committed before the wait began, `waited` ago.
+/// Whether the table has the records, so that the deletion may proceed. That is the case if the table has reached
+/// `ends`, or if it has every record that was committed before the wait began. `waited` is the time since the wait
+/// began.
 fn has_records(
     report: &TableReport,
     topic: TopicId,

@@ -52,7 +52,8 @@ pub(crate) async fn run(node: Arc<Broker>) {
         if node.replicas.broker_epoch(&image).is_none() {
             continue;
         }
-        // While the wall clock is not trusted, the stored times stay unchanged and only the monotonic clock counts.
+        // While the wall clock is not trusted, the stored times are not updated, and only the monotonic clock is used
+        // to measure a replica's absence.
         let now = node.env.clock.trusted_wall().map(Timestamp::as_millis);
         let fenced = image.brokers().filter(|broker| !broker.is_active());
         let current =

@@ -104,8 +104,8 @@ async fn remove_expired_tokens(node: &Broker) {
     let Some(config) = &node.config.sasl.tokens else {
         return;
     };
-    // Run the first check within a minute. Otherwise nodes that restart more often than the configured interval would
-    // never check.
+    // Run the first check within a minute. If the first check waited for the configured interval, a node that restarts
+    // more often than that would never run a check.
     let mut pause = config.expiry_check.min(Duration::from_secs(60));
     loop {
         tokio::time::sleep(pause).await;

@@ -14,10 +14,11 @@ use chronik_types::{ChronikVersion, CollectBTree};
 
 use crate::broker::{Broker, log_tails};
 
-/// How long an election waits for replicas that may be starting too.
+/// How long an election waits for replicas that have not responded, because their nodes may still be starting.
 const REPLICA_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
-/// The maximum number of partitions in one request, whose records must fit into one entry of the metadata log.
+/// The maximum number of partitions in one request. The metadata records for all these partitions must fit into one
+/// entry of the metadata log.
 const ELECTIONS_MAX: usize = 2000;
 
 /// Runs for ever. A timer runs only while an election is pending.

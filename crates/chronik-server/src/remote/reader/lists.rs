@@ -45,8 +45,8 @@ impl Objects<'_> {
         Ok(self.lists.indexes.lock().insert(*chunk, index, bytes))
     }
 
-    /// Finds the first chunk that ends after `from` and matches `is_wanted`. A page is read only if its own entry
-    /// matches.
+    /// Finds the first chunk that ends after `from` and matches `is_wanted`. A manifest page is read only if the page's
+    /// entry in the manifest meets the same two conditions.
     pub(super) async fn find_chunk(
         self,
         manifest: &Manifest,
@@ -65,7 +65,7 @@ impl Objects<'_> {
     }
 }
 
-/// A cache of the most recently read objects, keyed by their entries.
+/// A cache of the most recently read objects. The key of an object is its `Entry` in the manifest.
 struct Recent<T>(VecDeque<(Entry, Arc<T>, u64)>);
 
 impl<T> Default for Recent<T> {

@@ -53,8 +53,8 @@ pub(super) fn not_in_manifest(offset: Offset) -> ReadProblem {
     }
 }
 
-/// Describes a problem with one chunk. The text names the chunk's end offset, to which an operator should trim the
-/// partition if the chunk is lost.
+/// Describes a problem with one chunk. The text includes the chunk's end offset. If the chunk is lost, an operator
+/// should delete the partition's records up to that offset.
 pub(super) fn unreadable(offset: Offset, chunk: &Entry, error: &ArchiveError) -> ReadProblem {
     ReadProblem {
         text: format!("the records before offset {}: {error}", chunk.end),
@@ -126,8 +126,8 @@ impl Remote {
         partition.wake_fetches();
     }
 
-    /// Runs requests to the store, and reports a read problem for as long as they are overdue. Overdue requests are not
-    /// cancelled, because cancelling would stop neither their thread nor their transfer.
+    /// Runs requests to the store, and reports a read problem for as long as they are overdue. An overdue request is
+    /// not cancelled, because its thread and its transfer would keep running anyway.
     async fn run_reporting_delays<T>(
         &self,
         partition: &Partition,
@@ -146,7 +146,8 @@ impl Remote {
         }
     }
 
-    /// Loads one part. Returns `None` if the part is not needed, or if it is a read-ahead for which no memory is free.
+    /// Loads one part of a chunk. Returns `None` if the part is not needed, or if the load is a read-ahead and no
+    /// memory is free.
     async fn load(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -237,8 +238,9 @@ impl Remote {
             .map_err(|error| unreadable(from, &chunk, &error))
     }
 
-    /// Returns the partition's newest manifest. If the partition's upload has not loaded it yet, it is read from the
-    /// store here, so that readers do not have to wait for the upload. A failure is reported as a problem at `offset`.
+    /// Returns the partition's newest manifest. If the partition's upload job has not loaded the manifest yet, this
+    /// method reads it from the store, so that readers need not wait for that job. A failure is reported as a read
+    /// problem at `offset`.
     pub(super) async fn load_manifest(
         &self,
         partition: &Partition,

@@ -40,9 +40,9 @@ impl Search {
 }
 
 impl Remote {
-    /// Runs requests to the store, and waits for them until `deadline`. They run in a separate task that outlives a
-    /// timeout, so a hanging request keeps counting towards the concurrency limits. A timeout or a failure of the task
-    /// is reported as a problem at `offset`.
+    /// Runs requests to the store, and waits for them until `deadline`. The requests run in a separate task that
+    /// continues after the deadline. A hanging request therefore still counts towards the concurrency limits. If the
+    /// task times out or fails, a read problem is reported at `offset`.
     async fn request_from_store<T: Send + 'static>(
         &self,
         partition: &Partition,

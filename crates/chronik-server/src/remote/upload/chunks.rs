@@ -20,11 +20,11 @@ const READS_PER_CHUNK: u64 = 16;
 const SMALL_WEIGHT: u32 = 2;
 /// The most full chunks of one partition that are uploaded concurrently.
 const CHUNKS_AT_ONCE: usize = 4;
-/// Under a rate limit, a chunk holds at most the bytes that the rate allows in this many seconds. While other
-/// partitions are waiting, it holds only one second's worth.
+/// Under a rate limit, a chunk is limited to the bytes that can be uploaded in this many seconds. If other partitions
+/// are waiting to upload, the limit is one second instead.
 const PACED_SECONDS: u64 = 8;
 
-/// The upload slot of one chunk, and its permit to read backlog records.
+/// The permits for one chunk: an upload slot and, for a large chunk of old records, a permit to read those records.
 struct Permits<'a> {
     slot: Slot,
     _backlog: Option<SemaphorePermit<'a>>,

@@ -14,7 +14,8 @@ use crate::replica::partition::Partition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 
 impl ReplicaManager {
-    /// Applies the broker's configuration to log maintenance and to all topics, for which it supplies the defaults.
+    /// Applies the broker's configuration to log maintenance and to all topics. The broker's configuration supplies the
+    /// defaults for the topics.
     pub(crate) async fn apply_configs(&self, image: &MetadataImage) {
         self.has_pending_durability.store(false, Ordering::Relaxed);
         let config = &*self.config;
@@ -66,8 +67,8 @@ impl ReplicaManager {
         self.has_pending_durability.load(Ordering::Relaxed)
     }
 
-    /// Changes a partition's durability. Waits until the records written under the old durability are durable, so that
-    /// the first acknowledgement under a stronger durability also holds for all earlier records.
+    /// Changes a partition's durability. Waits until the records that were written with the old setting are durable. If
+    /// the new setting is stronger, its first acknowledgement then also covers all earlier records.
     async fn apply_durability(&self, held: &Partition, wanted: Durability) {
         if held.log.durability() == wanted || held.log.is_offline() {
             return;

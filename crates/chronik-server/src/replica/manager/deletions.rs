@@ -1,4 +1,5 @@
-//! Removes partitions and their logs: those of deleted topics, those reassigned to other nodes, and damaged logs.
+//! Removes partitions and their logs when a topic is deleted, a partition is reassigned to other nodes, or a log is
+//! damaged.
 
 use std::sync::Arc;
 
@@ -44,8 +45,8 @@ impl ReplicaManager {
             topic.is_none_or(|topic| topic.partition(log.key().partition).is_none())
         });
         if image.brokers().nth(1).is_none() {
-            // A single node keeps these logs as stray directories. No topic can be deleted while the only node is down,
-            // so the likely cause is that the metadata is an older copy.
+            // A single-node cluster keeps these logs as stray directories. No topic can be deleted while the only node
+            // is down, so the topics are probably missing because the metadata is an older copy.
             return self
                 .set_aside(
                     logs,
@@ -69,11 +70,16 @@ impl ReplicaManager {
         self.delete_logs(strays).await;
     }
 
-    /// Stops the partitions that were reassigned to other nodes, and deletes their logs. A log is kept as a stray
-    /// directory instead if the other nodes may lack its records. That is the case if it is damaged, if it has
-    /// committed records that its leader lacks, or, as in Kafka, if it was reassigned while this node was down or
-    /// fenced. Call this only once the metadata has this process's registration. With older metadata, it could remove
-    /// the log of a partition that has since been assigned back to this node.
+    /// Stops the partitions that were reassigned to other nodes, and deletes their logs.
+    ///
+    /// If the other nodes may lack some records of a log, that log is kept as a stray directory instead. There are
+    /// three such cases:
+    /// - The log is damaged.
+    /// - The log has committed records that the leader lacks.
+    /// - The partition was reassigned while this node was down or fenced. Kafka also keeps such logs.
+    ///
+    /// Call this only once the metadata has this process's registration. With older metadata, the call could remove the
+    /// log of a partition that has since been assigned back to this node.
     pub(super) async fn remove_reassigned(
         &self,
         partitions: &[(&TopicImage, PartitionId)],
@@ -155,8 +161,9 @@ impl ReplicaManager {
     }
 
     /// Deletes a damaged log, so that the partition is replicated again. In two cases the log is kept as a stray
-    /// directory instead, because other replicas may lack its records: after an unclean election, and when the
-    /// partition is being assigned back to this node, so that the log is from an earlier assignment.
+    /// directory instead, because other replicas may lack its records:
+    /// - The partition has had an unclean election.
+    /// - The partition is being assigned back to this node, so the log is left over from an earlier assignment.
     pub(super) async fn remove_damaged_log(
         &self,
         key: TopicIdPartition,

@@ -59,7 +59,7 @@ async fn a_partition_whose_log_cannot_be_opened_is_offline_until_the_stray_of_it
     let name = TopicName::new("taken").unwrap();
     let id = TopicId::new(Uuid::from_bytes([1; 16]));
     let other = TopicId::new(Uuid::from_bytes([2; 16]));
-    // A stray log of an earlier topic with the same name, which no metadata record mentions.
+    // Create a stray log that belongs to an earlier topic with the same name. No metadata record mentions that topic.
     let key = PartitionKey {
         topic: name.clone(),
         topic_id: other,
@@ -216,8 +216,8 @@ fn led_with(
     }
 }
 
-/// A leader that is alone in the ISR with `min.insync.replicas=2`, and the receiver of its uncommitted `acks=all`
-/// write.
+/// Creates a leader that is alone in the ISR, with `min.insync.replicas=2` and an uncommitted `acks=all` write. Returns
+/// the leader, and the receiver for the result of that write.
 async fn lone_leader(
     manager: &ReplicaManager,
     image: &mut MetadataImage,
@@ -406,7 +406,8 @@ async fn end_after(what: impl FnOnce(&Partition), unclean_epoch: Option<LeaderEp
     held.log.offsets().log_end
 }
 
-/// A record that makes the other node the leader and only ISR member of a partition that this node has led.
+/// Returns a metadata record that moves the leadership from this node to the other node, and makes the other node the
+/// only ISR member.
 fn led_by_other(
     (topic, partition): TopicIdPartition,
     unclean_epoch: Option<LeaderEpoch>,

@@ -25,8 +25,8 @@ impl Partition {
         }
     }
 
-    /// On the leader: returns the throttles of a follower. A follower that the high watermark waits for is not
-    /// throttled, because that would delay producers.
+    /// On the leader: returns the throttles of a follower. A follower is not throttled while the high watermark waits
+    /// for it, because the throttle would delay producers.
     pub(crate) fn follower_throttles(&self, follower: NodeId) -> ThrottleSet {
         let mut state = self.lock();
         let throttles = state.throttled.get(follower);
@@ -54,9 +54,9 @@ impl Partition {
         self.lock().leader().ok()?.follower_progress(follower)
     }
 
-    /// On the follower: whether the records in `part` were committed before this replica had them. Call this before
-    /// appending them. The result is never true for an in-sync follower, because it has every record below the high
-    /// watermark.
+    /// On the follower: whether the records in `part` were already committed when this replica received them. Call this
+    /// before appending the records. The result is never true for an in-sync follower, because such a follower already
+    /// has every record below the high watermark.
     pub(crate) fn receives_backlog(&self, part: &ReplicaFetchPartition) -> bool {
         !part.records.is_empty() && Some(self.log.offsets().log_end) < part.answer.high_watermark
     }
@@ -79,8 +79,8 @@ impl Partition {
         self.replication.bulk.record(Transfer::CatchUp, now, bytes);
     }
 
-    /// Called after the follower has appended the records of `response` to a log that ended at `start`. Starts syncing
-    /// the backlog if that is due.
+    /// Called after the follower has appended the records of `response`. `start` is the log end offset before the
+    /// append. Starts syncing the backlog if a sync is due.
     pub(super) fn on_replicated(
         self: &Arc<Self>,
         state: &mut State,

@@ -19,11 +19,11 @@ const RETRY: Duration = Duration::from_secs(1);
 /// A partition's state for removing tombstones and markers, and for rebuilds.
 #[derive(Default)]
 pub(super) struct Cleanup {
-    /// This replica's report at the last [`Partition::review_cleanup`].
+    /// The cleanup report that this replica had at the last call of [`Partition::review_cleanup`].
     reported: CleanupReport,
     /// On the leader: whether a follower outside the ISR holds the removal offset back.
     is_held: bool,
-    /// On the leader: the removal offset of which the followers were last notified.
+    /// On the leader: the last removal offset that was announced to the followers.
     announced: Offset,
     /// How often this process has begun to replace the log's records.
     pub(super) rebuilds: u64,
@@ -90,9 +90,9 @@ impl Partition {
         waits
     }
 
-    /// Whether a rebuild must discard a fetch response with `bytes` of records, because it is not this rebuild's turn
-    /// or the records do not fit on the disk. Space can run out during a turn, because the leader's log may be larger
-    /// than this replica's old log.
+    /// Whether a rebuild must discard a fetch response that has `bytes` bytes of records. The response is discarded if
+    /// it is not this rebuild's turn, or if the records do not fit on the disk. Space can run out during a turn,
+    /// because the leader's log may be larger than this replica's old log.
     pub(super) fn must_drop_rebuild_response(&self, state: &mut State, bytes: usize) -> bool {
         if bytes > 0 && state.cleanup.has_turn && self.is_rebuilding() {
             let bytes = bytes as u64;
@@ -104,8 +104,8 @@ impl Partition {
         self.waits_for_turn(state)
     }
 
-    /// Returns the rebuild counter, which changes whenever records that were read from this replica may have been
-    /// replaced.
+    /// Returns the rebuild counter. A reader can compare two values: if they differ, a rebuild may have replaced the
+    /// records that were read in between.
     pub(crate) fn rebuilds(&self) -> u64 {
         self.lock().cleanup.rebuilds
     }
@@ -126,16 +126,17 @@ impl Partition {
         self.lock().cleanup.backup_hold = (offset, self.replication.clock.now());
     }
 
-    /// Makes the log keep tombstones and markers for the backup from `offset` on, if that is below the current hold.
-    /// Unlike [`Self::hold_removal`], this does not count as backup progress, so the hold's timeout is not extended.
+    /// Lowers the offset from which the log keeps tombstones and markers for the backup. The call has no effect unless
+    /// `offset` is below the current value. Unlike [`Self::hold_removal`], this call does not count as backup progress,
+    /// so it does not extend the time for which the log waits for the backup.
     pub(crate) fn lower_removal_hold(&self, offset: Offset) {
         let held = &mut self.lock().cleanup.backup_hold.0;
         *held = offset.min(*held);
     }
 
     /// Returns the offset from which tombstones and markers are kept for the backup. Returns `None` if there is no
-    /// backup, or if it has made no progress within its timeout. As with an absent replica, the log then stops waiting,
-    /// and the backup must upload the whole log again.
+    /// backup, or if the backup has made no progress within its timeout. After that timeout the log stops waiting for
+    /// the backup, just as it stops waiting for an absent replica. The backup must then upload the whole log again.
     fn backup_hold(&self, state: &State) -> Option<Offset> {
         let timeout = state.rules.backup_wait_max?;
         let (offset, since) = state.cleanup.backup_hold;
@@ -166,8 +167,8 @@ impl Partition {
         }
     }
 
-    /// On the leader: returns the cleanup notice to send to a follower. Call this after reading the records that the
-    /// notice is sent with.
+    /// On the leader: returns the cleanup notice to send to a follower. Call this after reading the records for the
+    /// same response.
     pub(in crate::replica) fn cleanup_notice(
         &self,
         follower: NodeId,
@@ -246,7 +247,8 @@ impl Partition {
         self.is_rebuilding() && self.log.offsets().log_end >= notice.join_offset
     }
 
-    /// Whether truncating to `to` would remove records whose older versions compaction has already deleted.
+    /// Whether `to` is below the cleaned offset. Truncating to `to` could then remove the newest record of a key whose
+    /// older records were already removed by compaction.
     pub(super) fn is_compacted_beyond(&self, to: Offset) -> bool {
         self.replication.coordinates_cleanup() && to < self.compacted().cleaned
     }
@@ -329,9 +331,11 @@ impl Partition {
         Ok(())
     }
 
-    /// Chooses the log to lead with if a rebuild is in progress, and returns whether the replica may lead. Only an
-    /// unclean election chooses a replica during its rebuild. That replica restores its old log, unless the new log has
-    /// overtaken it. Call this between [`Self::stop_following`] and [`Self::lead`].
+    /// Prepares the log for leadership, and returns whether the replica may lead. Call this between
+    /// [`Self::stop_following`] and [`Self::lead`].
+    ///
+    /// A replica that is being rebuilt can become the leader only through an unclean election. The replica then
+    /// restores its old log, unless the new log is already further ahead than the old log.
     pub(crate) async fn prepare_to_lead(&self) -> bool {
         if self.is_rebuilding() && !self.log.is_offline() {
             let _guard = self.changing.lock().await;
@@ -363,7 +367,8 @@ impl Partition {
         let log_end = self.log.offsets().log_end;
         if self.compacted().removal > log_end {
             // Lower the removal offset to the log end offset, because this incomplete replica would otherwise append
-            // new records below its removal offset. A failure is ignored: the followers are then rebuilt.
+            // new records below its removal offset. If the change fails, the followers will be rebuilt, so the error is
+            // ignored.
             let _ = self.log.set_removal_offset(log_end).await;
         }
         true

@@ -25,7 +25,7 @@ impl Partition {
         self.log.finding_at(offset)
     }
 
-    /// Whether batches that were read at `from` show no sign of damage.
+    /// Whether the batches in `read`, which were read at the offset `from`, show no sign of damage.
     pub(crate) fn looks_intact(&self, from: Offset, read: &LogRead) -> bool {
         self.log.looks_intact(from, read)
     }
@@ -45,13 +45,13 @@ impl Partition {
         self.log.survey_damage()
     }
 
-    /// Returns the next offset after the corrupt `offset` from which the log can be read. May wait for the disk.
+    /// Returns the first readable offset after the corrupt `offset`. May wait for the disk.
     pub(crate) fn offset_after_corrupt(&self, offset: Offset) -> Result<Offset, ReadError> {
         self.log.next_indexed(offset)
     }
 
-    /// Returns the damage that remains at `from`, and the offset up to which another replica has to supply batches to
-    /// repair it.
+    /// Returns the damage that remains at `from`, and an end offset. To repair the damage, another replica has to
+    /// supply the batches up to that end offset.
     pub(crate) async fn plan_repair(
         &self,
         from: Offset,
@@ -64,9 +64,9 @@ impl Partition {
         }))
     }
 
-    /// Raises the removal offset to `removal`, the removal offset of the replica that supplies a repair. That replica's
-    /// batches may lack tombstones and markers below `removal`, so this log may lack them too after the repair. The
-    /// repair persists the offset before it writes the batches.
+    /// Raises this log's removal offset to `removal`, which is the removal offset of the source replica of a repair.
+    /// The source's batches may lack tombstones and markers below `removal`, so this log may lack them too after the
+    /// repair. The repair persists the new removal offset before it writes the batches.
     pub(crate) fn note_source_removal(&self, removal: Offset) {
         self.log.raise_removal_offset(removal);
     }

@@ -8,15 +8,15 @@ use chronik_types::{Offset, Timestamp};
 use super::Partition;
 
 const MISSES_MAX: usize = 16;
-/// For how many runs of the diagnostics a miss (a fetch below the log start offset) is remembered. The time is long
-/// because a consumer that has skipped to the log end commits only after the next record arrives.
+/// A miss (a fetch below the log start offset) is remembered for this many runs of the diagnostics. The time is long
+/// because a consumer that has skipped to the log end does not commit until the next record arrives.
 const MISS_ROUNDS: i64 = 120;
 
 /// The deletions and out-of-range fetches seen since this node became the leader.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// Deletions below this offset are not attributed to retention, because a request made them or they precede this
-    /// leadership. `None` until the log start offset of a tiered log is known.
+    /// Deletions below this offset are not attributed to retention. Either a client requested them, or they happened
+    /// before this node became the leader. `None` until the log start offset of a tiered log is known.
     trimmed: Option<Offset>,
     /// The fetches below the log start offset, each with its time in milliseconds, newest first.
     misses: Vec<(i64, Miss)>,
@@ -102,7 +102,7 @@ impl Partition {
         Expiry::of(now.since(newest.as_millis()), later_bytes, self.retention())
     }
 
-    /// Adds this replica to the disk usage of its topic.
+    /// Adds this replica's disk usage to `usage`, the total for the topic.
     pub(crate) fn add_usage(&self, now: Now, usage: &mut TopicUsage) {
         let size = self.size_bytes();
         let segment = self.rules().segment_bytes as u64;

@@ -28,11 +28,11 @@ pub(crate) enum NextFetch {
     From(FetchPosition),
     /// The log is changing, or fetching is paused.
     Later,
-    /// This replica no longer follows the node that the fetcher fetches from.
+    /// This replica no longer follows the fetcher's leader node.
     Elsewhere,
 }
 
-/// The outcome of a fetch response, for the fetcher.
+/// Tells the fetcher what applying a fetch response has done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AfterFetch {
     /// The log has grown, which the fetcher must report.
@@ -95,8 +95,8 @@ impl Partition {
         matches!(&self.lock().role, Role::Follower { follower, .. } if follower.is_ahead())
     }
 
-    /// Becomes a follower that replicates through `source`. In the same leader epoch, it only updates the ISR. For a
-    /// new epoch, call [`Self::stop_following`] first.
+    /// Makes this replica a follower that replicates through `source`. If the leader epoch is unchanged, the call only
+    /// updates the ISR. For a new leader epoch, call [`Self::stop_following`] first.
     pub(crate) fn follow(
         self: &Arc<Self>,
         registration: &PartitionRegistration,
@@ -115,9 +115,9 @@ impl Partition {
         if !BrokenVariant::CommittedForgotten.is_active() {
             committed = committed.max(state.high_watermarks.take(&self.log));
         }
-        // A replica that is being added treats no records as committed, so that it may truncate any records that the
-        // leader lacks. It can have an old log with an outdated high watermark, if its node was down while the
-        // partition was reassigned away and back.
+        // A replica that a reassignment is adding treats no records as committed, so that it can truncate any records
+        // that the leader lacks. Such a replica can have an old log with an outdated high watermark. That happens if
+        // the partition was moved away from this node and back again while the node was down.
         let known = if registration.adding.contains(&self.replication.node) {
             Offset::ZERO
         } else {
@@ -342,10 +342,12 @@ impl Partition {
         })
     }
 
-    /// Whether the disk has space for the records. With a full disk, a follower accepts the same records as a leader:
-    /// internal topics, markers, and the records of compacted topics, which may be tombstones. While too few other
-    /// replicas have space, the follower also accepts ordinary records, which the leader appended before it learned of
-    /// the full disk. Refusing those would keep every later marker from being committed.
+    /// Whether the disk has space for the records.
+    ///
+    /// With a full disk, a follower still accepts the same kinds of records as a leader does: records of internal
+    /// topics, markers, and records of compacted topics (which may be tombstones). If too few other replicas have
+    /// space, the follower also accepts ordinary records. The leader appended those records before it learned of the
+    /// full disk. If the follower refused them, no later marker could be committed.
     fn has_disk_space(
         &self,
         records: &Bytes,
@@ -373,8 +375,9 @@ impl Partition {
         if progress.log_start > self.log.stable_view(progress.high_watermark).log_start {
             let partition = Arc::clone(self);
             let source = state.source.clone();
-            // Move the log start offset before waking consumers. They must not read the records below it, because those
-            // were never compared with the leader's log (I2). An error is ignored here, because the task below logs it.
+            // Move the log start offset before waking consumers. Consumers must not read the records below the new log
+            // start offset, because those records were never compared with the leader's log (I2). An error is ignored
+            // here, because the task below logs it.
             let _ = self.log.begin_log_start(progress.log_start);
             // Make the new log start offset durable and report it to the leader, because a DeleteRecords request may be
             // waiting for all replicas to do so.
@@ -409,7 +412,8 @@ impl Partition {
     ) -> AfterFetch {
         // The guard is taken under the partition's lock, so that a role change waits for the truncation.
         let Ok(guard) = Arc::clone(&self.changing).try_lock_owned() else {
-            // A change of the log's durability holds the guard. Pause and retry: the next fetch gets the same response.
+            // Another task holds the guard while it changes the log's durability. Pause and retry; the next fetch gets
+            // the same response from the leader.
             return AfterFetch::Pause(follower.on_failed(self.replication.clock.now()));
         };
         let partition = Arc::clone(self);

@@ -105,8 +105,8 @@ impl Partition {
             });
         }
         if let Some(last) = begin.last_fetched_epoch {
-            // The leader adds its own epoch to the log before it serves fetches, so the follower's last epoch is never
-            // above the last epoch in this log.
+            // The leader adds its own epoch to its log before it serves fetches. The follower's last epoch is therefore
+            // never higher than the last epoch in the leader's log.
             let (epoch, end_offset) = self
                 .log
                 .epoch_end(last)
@@ -129,10 +129,10 @@ impl Partition {
         }
         let node = handle.node;
         let broker_epoch = handle.broker_epoch;
-        // Make an empty follower restart at the leader's log start offset if it may have deleted too much. An empty log
-        // has no epoch, so the divergence check above does not apply. After an unclean election, this leader may have
-        // acknowledged new records at offsets that the follower has already deleted, and the follower would never fetch
-        // them (I1).
+        // If a follower's log is empty and may have deleted too much, make the follower restart at the leader's log
+        // start offset. The divergence check above misses this case, because an empty log has no epoch. After an
+        // unclean election, this leader may have acknowledged new records at offsets that the follower has already
+        // deleted. Without the restart, the follower would never fetch those records (I1).
         let has_deleted_more =
             offsets.log_start == offsets.log_end && offsets.log_start > log_start;
         if has_deleted_more && state.had_unclean_election && !state.leader()?.counts_on(node) {
@@ -148,8 +148,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Hands the leadership to a follower with a longer log if this log may have lost the extra records. This does not
-    /// apply after an unclean election, which explains the difference. Returns whether this node yields.
+    /// Hands the leadership to a follower that has a longer log, if this node may have lost the follower's extra
+    /// records. The leadership is kept after an unclean election, because the leader's log is then expected to be
+    /// shorter. Returns whether this node gives up the leadership.
     fn yields_to(&self, state: &mut State, longer: &LongerLog) -> bool {
         let now = self.replication.clock.now();
         let live = self.replication.all_live_brokers();
@@ -247,8 +248,8 @@ impl Partition {
     }
 
     /// Deletes the records below `start` on this node, and returns whether there were any. Consumers and followers are
-    /// notified at once; the change is durable after the logs are flushed. A tiered partition deletes them some seconds
-    /// later, with its next manifest.
+    /// notified at once, and the change is durable after the logs are flushed. In a tiered partition, the records are
+    /// deleted a few seconds later, when the next manifest is stored.
     pub(crate) fn delete_records(&self, start: Offset) -> Result<bool, ErrorCode> {
         if self.store().is_some() {
             let log_start = self.log.offsets().log_start;
@@ -284,7 +285,7 @@ impl Partition {
         }
     }
 
-    /// Removes the follower of a session.
+    /// Unregisters a follower's fetch session, which is identified by its `records` set.
     pub(crate) fn remove_follower(&self, records: &Arc<DirtySet<u32>>) {
         let mut state = self.lock();
         state
@@ -292,7 +293,7 @@ impl Partition {
             .retain(|handle| !Arc::ptr_eq(&handle.records, records));
     }
 
-    /// Checks the ISR, at its deadline or after a broker was registered, fenced or unfenced.
+    /// Checks the ISR. Called at the deadline of the ISR check, and after a broker was registered, fenced or unfenced.
     pub(crate) fn check_followers(&self) {
         let live = self.isr_candidates(&mut self.lock(), None);
         self.with_leader(|leader| {
@@ -333,8 +334,8 @@ impl Partition {
     }
 
     /// Returns the brokers that may join the ISR. `isr` is the new ISR, if one is about to be applied. A broker with a
-    /// full disk may join only while the ISR is below `min.insync.replicas`, because transaction markers cannot be
-    /// committed below that size.
+    /// full disk may join only while the ISR is smaller than `min.insync.replicas`. The broker is needed then, because
+    /// an ISR that small cannot commit transaction markers.
     pub(super) fn isr_candidates(&self, state: &mut State, isr: Option<&[NodeId]>) -> LiveBrokers {
         let min_isr = state.rules.min_isr.0;
         let isr = isr.or_else(|| state.leader().ok().map(|leader| leader.isr()));
@@ -355,7 +356,8 @@ impl Partition {
         let mut state = self.lock();
         let min_isr = state.rules.min_isr.0;
         state.leader().is_ok_and(|leader| {
-            // The leader's own disk is left out, because this node has newer information about it than the metadata.
+            // The leader's own disk is not counted here, because the metadata may be outdated and this node checks its
+            // own disk directly.
             let is_full = |node: &&NodeId| **node != leader.node() && full.contains(node);
             let full = leader.isr().iter().filter(is_full).count();
             full > 0 && leader.isr().len() - full < min_isr
@@ -369,8 +371,8 @@ impl Partition {
             let effects = event(leader);
             self.apply_effects(&mut state, effects);
             if !state.throttled.is_empty() {
-                // Make the follower sessions check the partition again, because a throttled follower is no longer
-                // throttled once the high watermark waits for it.
+                // Make the follower sessions check the partition again. The high watermark may have begun to wait for a
+                // throttled follower, which lifts that follower's throttles.
                 state.mark_followers();
             }
         }
@@ -393,8 +395,8 @@ impl Partition {
         let Some(next) = leader.next_check() else {
             return;
         };
-        // Only move the deadline earlier. Moving it later as well would update the timer queue on every append, while a
-        // check that runs too early is cheap.
+        // Move the deadline only to an earlier time. Moving it to a later time would update the timer queue on every
+        // append. A check that runs too early costs little.
         if state.isr_check_at.is_none_or(|at| next < at) {
             let deadlines = &self.replication.deadlines;
             deadlines.set(state.isr_check_at, next, self.key());

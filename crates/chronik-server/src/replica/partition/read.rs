@@ -99,8 +99,8 @@ impl Records {
 }
 
 impl Partition {
-    /// Reads at least one batch exactly as it is stored. A coordinator uses this to replay the log, and must know that
-    /// `offsets` are committed. May wait for the disk.
+    /// Reads at least one batch exactly as it is stored. Coordinators use this method to replay the log. The caller
+    /// must ensure that `offsets` are committed. May wait for the disk.
     pub(crate) fn read_for_replay(
         &self,
         offsets: Range<Offset>,
@@ -182,8 +182,9 @@ impl Partition {
         Ok(positions.end(isolation))
     }
 
-    /// Reads committed batches, up to the high watermark or the last stable offset in `positions`. Cold reads are
-    /// charged to `throttle`. This method does not wait for the throttle, because the caller has already done so.
+    /// Reads committed batches, up to the high watermark or the last stable offset in `positions`. Reads of old records
+    /// (cold reads) are charged to `throttle`. The caller must already have waited for the throttle; this method does
+    /// not wait for it.
     pub(crate) async fn read(
         &self,
         request: ReadRequest,
@@ -222,8 +223,8 @@ impl Partition {
                 throttle.note_write(self.replication.clock.now());
             }
             throttle.spend(records.len());
-            // Read ahead if the next records are not in the page cache. A read from the disk has started the
-            // read-ahead, and this hint keeps it in front of the consumer.
+            // If the next records are not in the page cache, ask the kernel to read them ahead. An earlier read from
+            // the disk has started the read-ahead, and this hint keeps the read-ahead in front of the consumer.
             let ahead = 2 * records.len();
             if let Records::ZeroCopy(region) = records
                 && self.log.needs_device(region.next_offset(), ahead)
@@ -242,7 +243,7 @@ impl Partition {
         };
         match read {
             // The records were evicted or deleted after the fetch checked the partition. Return no records, so that the
-            // fetch checks again and finds out which of the two happened.
+            // fetch checks the partition again and learns whether they were evicted or deleted.
             Err(ReadError::OutOfRange { log_start, .. })
                 if from < log_start && self.tiering().is_some() =>
             {
@@ -327,8 +328,8 @@ impl Partition {
         code
     }
 
-    /// Replaces batches that were just copied from `offsets` with their file region, if the log can provide one. The
-    /// copying read has brought the batches into the page cache.
+    /// Replaces batches that were just copied from `offsets` with a file region for the same batches, if the log can
+    /// provide one. The batches are in the page cache, because they were just read.
     pub(crate) fn prefer_zero_copy(&self, records: Records, offsets: Range<Offset>) -> Records {
         let Records::Copied(copy) = &records else {
             return records;
@@ -343,9 +344,10 @@ impl Partition {
         region.map_or(records, Records::ZeroCopy)
     }
 
-    /// Reads at least one batch for a follower. The first read of a stream (`has_sent` is false) is verified in full,
-    /// while later reads of recent appends leave the CRC check to the follower. Damage on this node's disk is still
-    /// found, because a follower that receives a corrupt batch begins a new stream.
+    /// Reads at least one batch for a follower. The first read of a stream (`has_sent` is false) is verified in full.
+    /// Later reads of recently appended records skip the CRC check, because the follower does that check. Damage on
+    /// this node's disk is still found: a follower that receives a corrupt batch begins a new stream, whose first read
+    /// is verified.
     pub(crate) async fn read_for_follower(
         &self,
         offsets: Range<Offset>,
@@ -382,7 +384,7 @@ impl Partition {
         .await
     }
 
-    /// Reports the corrupt range for repair, and serves the request if its own batches are intact.
+    /// Reports the corrupt range for repair, and serves the request if the requested batches themselves are intact.
     async fn read_past_damage(
         &self,
         request: ReadRequest,

@@ -15,8 +15,8 @@ pub struct ReplicaStatus {
     pub leads: bool,
     /// The leader epoch in which the replica leads or follows.
     pub leader_epoch: LeaderEpoch,
-    /// On the leader: the partition epoch that it uses, which may be newer than the one in the published metadata
-    /// image.
+    /// On the leader: the partition epoch that the leader is using. This epoch may be newer than the epoch in the
+    /// published metadata image.
     pub partition_epoch: Option<PartitionEpoch>,
     /// The exclusive end of the records that this node knows to be committed.
     pub high_watermark: Offset,

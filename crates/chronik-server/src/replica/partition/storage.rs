@@ -1,4 +1,4 @@
-//! The accessors through which other layers query a partition's log, and the log's retention.
+//! Gives other layers read access to a partition's log, and applies retention to the log.
 //!
 //! The log is private to `replica`, so that every append and truncation goes through the replica state.
 
@@ -127,8 +127,8 @@ impl Partition {
     }
 
     /// Rolls an internal topic's active segment while the disk is full, so that compaction can reach the newest
-    /// records. This is needed because internal topics keep growing into the disk reserve. Returns whether it rolled;
-    /// the segment can then be compacted after a checkpoint.
+    /// records. Internal topics need this because they keep growing into the disk reserve. Returns whether the segment
+    /// was rolled. A rolled segment can be compacted after the next checkpoint.
     pub(crate) fn roll_if_in_reserve(&self) -> Result<bool, LogError> {
         let limit = self.replication.disk_space.active_segment_bytes_max();
         match limit.filter(|_| self.topic.is_internal()) {
@@ -140,8 +140,8 @@ impl Partition {
     }
 
     /// Deletes committed segments that are past retention. A follower deletes only the segments below its log start
-    /// offset, which the leader sets. In a tiered partition, the leader too deletes only the segments below its log
-    /// start offset.
+    /// offset, which it gets from the leader. The leader of a tiered partition also deletes only the segments below its
+    /// own log start offset.
     pub(crate) async fn apply_retention(&self, now: Timestamp) -> Result<Retained, LogError> {
         self.log.note_committed(self.high_watermark());
         let is_tiered = self.store().is_some();

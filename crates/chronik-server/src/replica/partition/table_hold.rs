@@ -1,9 +1,9 @@
-//! Protects records from compaction and retention until they are in the topic's table (I21).
+//! Protects records from compaction and retention until they are in the topic's Iceberg table (I21).
 //!
 //! Every replica keeps these records, because any replica may become the leader. A replica keeps all records until it
-//! learns the table's position from the table writer. It stops keeping them if the table makes no progress within a
-//! timeout, as for the backup, or if the disk is nearly full. Out of scope: requesting the position from the writer
-//! (`tables/positions.rs`).
+//! learns the table's position from the table writer. The protection ends if the disk is nearly full, or if the table
+//! makes no progress within a timeout (the backup has a similar timeout). Out of scope: requesting the position from
+//! the writer (`tables/positions.rs`).
 
 use chronik_types::{Instant, Offset};
 
@@ -47,9 +47,9 @@ impl Partition {
         }
     }
 
-    /// Whether the disk is nearly full and this log is at least as large as its even share of the usable space. Smaller
-    /// logs keep their records, because removing them would leave a gap in the table and free almost no space.
-    /// Together, those logs are smaller than the remaining free space.
+    /// Whether the disk is nearly full and this log is large. A log counts as large if its size is at least the usable
+    /// space divided by the number of logs. A small log keeps its records, because removing them would leave a gap in
+    /// the table and free almost no space. All small logs together take less than the remaining free space.
     fn fills_disk(&self) -> bool {
         let disk = &self.replication.disk_space;
         disk.latest().is_some_and(|space| {

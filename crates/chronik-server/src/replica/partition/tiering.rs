@@ -23,7 +23,7 @@ use crate::resources::disk_space::filling_margin;
 
 /// An import waits while the bytes due for eviction exceed one segment plus this amount.
 const IMPORT_SLACK_BYTES: u64 = 128 << 20;
-/// While the disk is filling up, an import also waits if its partition has more than this many local bytes.
+/// While the disk is filling up, an import also waits if its partition has more than this many bytes on the local disk.
 const IMPORT_SLACK_BYTES_MIN: u64 = 32 << 20;
 
 /// The leader's view of the partition in the store.
@@ -54,23 +54,23 @@ impl State {
         }
     }
 
-    /// Returns the log start offset that a follower reports to clients, or `None` if records may have been evicted.
-    /// This checks the tiering setting instead of the store, because a follower may learn of an eviction before it
-    /// learns of the topic's store.
+    /// Returns the log start offset that a follower reports to clients, or `None` if records may have been evicted. The
+    /// method checks whether tiering is enabled, not whether the topic has a store id. A follower may learn of an
+    /// eviction before the store id appears in its metadata.
     pub(super) fn follower_start(&self, log_start: Offset) -> Option<Offset> {
         (self.rules.tiering.is_none() || log_start == Offset::ZERO).then_some(log_start)
     }
 
-    /// Queues the deletion of the records below `start`, which the next manifest applies. Returns whether it covers
-    /// records that no earlier deletion covered.
+    /// Queues the deletion of the records below `start`. The deletion takes effect with the next manifest. Returns
+    /// whether the deletion covers any records that no earlier deletion covered.
     pub(super) fn request_trim(&mut self, start: Offset, log_start: Offset) -> bool {
         let before = self.remote.trim_wanted;
         self.remote.trim_wanted = before.max(start);
         start > before && Some(start) > self.start(log_start)
     }
 
-    /// Whether the deletion of the records below `start` is not durable in the store yet, so that a leader change could
-    /// undo it.
+    /// Whether the deletion of the records below `start` has yet to become durable in the store. Until then, a leader
+    /// change could undo the deletion.
     pub(super) fn awaits_trim(&self, start: Offset) -> bool {
         self.store().is_some() && self.remote.trimmed < start
     }
@@ -86,8 +86,8 @@ impl Partition {
         self.lock().store()
     }
 
-    /// Returns the first offset that clients can read, on a leader or a follower. Returns `None` if the offset is
-    /// stored in the manifest and this replica has not read it.
+    /// Returns the first offset that clients can read, on a leader or a follower. Returns `None` if only the manifest
+    /// has that offset and this replica has not read the manifest.
     pub(crate) fn known_start(&self) -> Option<Offset> {
         let log_start = self.log.offsets().log_start;
         let mut state = self.lock();
@@ -98,8 +98,8 @@ impl Partition {
         }
     }
 
-    /// Returns what [`Self::known_start`] will be once the requested deletions are done, or 0 if the start is unknown
-    /// and no deletion is requested.
+    /// Returns the value that [`Self::known_start`] will have once the requested deletions are done. Returns 0 if the
+    /// start offset is unknown and no deletion is requested.
     pub(crate) fn promised_start(&self) -> Offset {
         self.known_start()
             .unwrap_or_default()
@@ -184,7 +184,8 @@ impl Partition {
         Some(self.log.evictable(now, keep, is_short_of_space))
     }
 
-    /// Whether an import should wait for eviction, so that it needs no more disk space than the local retention.
+    /// Whether an import should wait for eviction. The wait keeps the import from using more disk space than the local
+    /// retention allows.
     ///
     /// Records after the start of an open transaction are not counted. They cannot be evicted until the import itself
     /// appends that transaction's marker.

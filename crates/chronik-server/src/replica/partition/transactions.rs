@@ -9,8 +9,9 @@ use chronik_types::TransactionMarker;
 use super::{Append, Partition, ProduceError};
 
 impl Partition {
-    /// Call this before verifying the transaction with the coordinator, and append with the returned guard. Returns
-    /// `None` if the producer's transaction is already open on this partition, so that no verification is needed.
+    /// Begins the verification of a transactional write. Call this before asking the coordinator, and pass the returned
+    /// guard to the append. Returns `None` if the producer's transaction is already open on this partition, in which
+    /// case no verification is needed.
     pub(crate) fn begin_verification(
         &self,
         write: TransactionalWrite,

@@ -55,8 +55,8 @@ impl Watch {
         self.partition.upgrade()
     }
 
-    /// Registers `waiter`, so that `index` is marked at the partition's next change. The caller reads the offsets
-    /// afterwards, and so misses no change.
+    /// Registers `waiter`, so that `index` is marked at the partition's next change. The caller must read the
+    /// partition's offsets after this call, so that no change is missed.
     pub(crate) fn arm(&self, waiter: &Arc<FetchWaiter>, index: usize) -> Option<Arc<Partition>> {
         let partition = self.partition()?;
         partition

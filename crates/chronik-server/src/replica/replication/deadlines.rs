@@ -33,7 +33,8 @@ impl Deadlines {
         }
     }
 
-    /// Returns the partitions with a deadline, which include every partition that has begun to wait for a follower.
+    /// Returns the partitions that have a deadline. Every partition that has begun to wait for a follower has a
+    /// deadline.
     pub(crate) fn partitions(&self) -> Vec<TopicIdPartition> {
         self.lock().iter().map(|(_, key)| *key).collect()
     }

@@ -31,16 +31,17 @@ use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::replica::partition::{AfterFetch, NextFetch, Partition};
 
-/// How many requests may be in flight beyond those that the leader parks.
+/// How many requests may be in flight in addition to the requests that are parked at the leader.
 const UNPARKED_MAX: usize = 3;
 /// How many requests are kept parked. The leader can send this many responses in one round trip.
 const PARKED_MIN: usize = PARKED_MAX * 3 / 4;
-/// Once this many received bytes are unconfirmed, a request confirms them without waiting for a sync.
+/// Once the follower has received this many bytes without confirming them, it sends a confirming request and does not
+/// wait for a sync.
 const UNCONFIRMED_BYTES_MAX: u64 = 256 << 10;
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
-/// How soon the fetcher checks the journal again after it has withheld a grant because the journal was nearly full.
+/// If a nearly full journal made the fetcher withhold a grant, the fetcher checks the journal again after this time.
 const JOURNAL_POLL: Duration = Duration::from_millis(50);
 
 /// The partitions that are replicated from one leader.
@@ -80,7 +81,7 @@ pub(crate) struct Fetchers {
     running: Mutex<Option<BTreeMap<NodeId, Running>>>,
 }
 
-/// The memory for records in flight, which the connections to all leaders share equally.
+/// The memory for records in flight. The memory is divided equally among this node's connections to leaders.
 #[derive(Default)]
 struct Windows {
     memory_budget: OnceLock<usize>,
@@ -175,7 +176,7 @@ struct Stream {
     is_open: bool,
     /// The end of this stream's backlog: the first high watermark that the leader sent on it.
     backlog_end: Option<Offset>,
-    /// The leader epoch in which the last response had a batch with a wrong CRC.
+    /// Set if the last response had a batch with a wrong CRC. Holds the leader epoch of that response.
     corrupt_in: Option<LeaderEpoch>,
 }
 
@@ -192,8 +193,8 @@ struct Session {
     in_flight: VecDeque<TransportFuture>,
     /// Whether any response has arrived.
     has_response: bool,
-    /// When to send a new grant of throttled bytes to the leader, if a throttle or a nearly full journal withheld it
-    /// from the last request.
+    /// When to send the leader a new grant of throttled bytes. Set if the last request granted no bytes, because of a
+    /// throttle or a nearly full journal.
     grant_at: Option<Instant>,
     /// The address to which the first request was sent.
     address: Option<String>,
@@ -221,8 +222,8 @@ impl Fetcher {
             };
             let why = self.replicate(&mut session, &mut share).await;
             pauses = session.pauses;
-            // Closes the connection, so that the leader sends no records to parked requests whose responses would never
-            // be read.
+            // Close the connection, so that the leader stops sending records for the parked requests. This session
+            // would never read those responses.
             self.peers.hang_up(self.leader, Channel::Replication);
             if session.has_response {
                 pause = RETRY_MIN;
@@ -260,16 +261,18 @@ impl Fetcher {
                 let now = clock.now();
                 session.end_pauses(now);
                 let mut request = session.request(self);
-                // A connection without partitions is polled too, so that it is known to work at the next failover.
+                // Keep polling the leader even if no partitions are left on the connection, so that the connection is
+                // known to work at the next failover.
                 let is_in_use = !session.streams.is_empty() || session.has_response;
                 // Send an empty request if too few requests are parked at the leader, or if the leader needs a grant or
-                // a confirmation. Usually the requests that report synced offsets keep enough parked.
+                // a confirmation. Usually there are enough parked requests, because each report of synced offsets adds
+                // one.
                 let sends_empty_request =
                     is_in_use && (session.in_flight.len() < parked_min || session.needs_request);
                 let is_grant_due = session.grant_at.is_some_and(|at| at <= now);
                 if !request.is_empty() || sends_empty_request || is_grant_due {
-                    // Compute the time of the next grant before the grant itself. In the other order, a withheld grant
-                    // could be left without a timer to send it later.
+                    // Compute the time of the next grant first, and the current grant second. In the reverse order, the
+                    // current grant could be withheld with no timer set to send a grant later.
                     session.grant_at = share.next_turn(now, ThrottleSet::RECEIVING);
                     request.grant = share.grant(now);
                     if session.is_journal_low_on_space() {
@@ -440,8 +443,8 @@ impl Session {
         self.has_response = true;
         let leader = fetcher.leader;
         let now = fetcher.env.clock.now();
-        // A response without records uses up a parked request, so send a new one. The exception is a response that the
-        // leader sent because too many requests were parked.
+        // A response without records uses up a parked request, so send a new request to replace it. No replacement is
+        // needed if the leader responded only because too many requests were parked.
         let has_window = fetcher.windows.memory_budget.get().is_some();
         self.needs_request |= has_window
             && parts.iter().all(|part| part.records.is_empty())
@@ -475,8 +478,8 @@ impl Session {
             let after = stream
                 .partition
                 .on_fetch_response(leader, stream.epoch, &part);
-            // Count a corrupt message if the same leader now sends intact a batch that had a wrong CRC before. The
-            // network must have corrupted it, because a leader with a corrupt batch on its disk hands over the
+            // If a batch had a wrong CRC and the same leader now sends it intact, count a corrupt network message. The
+            // batch cannot have been corrupt on the leader's disk, because the leader would then have handed over the
             // leadership.
             if after == AfterFetch::Appended && stream.corrupt_in.take() == Some(stream.epoch) {
                 fetcher.peers.corrupt_messages().add(leader);

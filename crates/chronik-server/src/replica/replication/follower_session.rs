@@ -41,9 +41,9 @@ pub(super) const PARKED_MAX: usize = 64;
 const PARTITION_BYTES: usize = 1 << 20;
 /// An idle connection gets an empty response this often, which shows that it works.
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// After this long without a request, the leader responds to all parked requests at once. A follower whose requests are
-/// being lost then gets no more responses, so it notices the failure and reconnects. Otherwise the parked requests
-/// would supply one keepalive response per second, and hide the failure for a minute.
+/// After this long without a request, the leader responds to all parked requests at once. If the follower's requests
+/// are being lost, the follower then gets no more responses, notices the failure, and reconnects. Without this rule,
+/// the leader would answer one parked request per second as a keepalive, which would hide the failure for a minute.
 const REQUEST_SILENCE_MAX: Duration = Duration::from_millis(2500);
 /// How long a new high watermark or log start offset is delayed, so that it can be sent together with records.
 const OFFSETS_DELAY: Duration = Duration::from_millis(50);
@@ -62,8 +62,8 @@ struct Stream {
     next: Offset,
     /// The high watermark and the log start offset that the follower knows.
     known_offsets: (Offset, Offset),
-    /// The removal offset in the last cleanup notice that was sent without records, and whether that notice declared
-    /// the follower stale.
+    /// Describes the last cleanup notice that was sent without records: its removal offset, and whether it declared the
+    /// follower stale.
     notified: Option<(Offset, bool)>,
     /// When a read last reached the log end.
     caught_up_at: Option<Instant>,
@@ -157,8 +157,8 @@ pub(crate) async fn serve(
                 }
             }
         }
-        // Compute the time of the next backlog read before trying to start one. In the other order, a throttled read
-        // could be left without a timer to retry it.
+        // Compute the time of the next backlog read first, and try to start a read second. In the reverse order, a read
+        // could be throttled with no timer set to retry it.
         let turn = session.backlog.next_turn(now);
         reading = reading.or_else(|| session.start_turn(now));
         let read = async {
@@ -181,8 +181,8 @@ pub(crate) async fn serve(
                 parked.push_back(correlation);
                 let request = ReplicaFetchRequest::decode(&body)?;
                 if std::mem::take(&mut is_new) && request.continues_session() {
-                    // The follower has reconnected, and still assumes its old session. Closing the connection makes it
-                    // open its streams again.
+                    // The follower has reconnected, but its request continues the session of the old connection. Close
+                    // the connection, so that the follower opens its streams again.
                     return Ok(());
                 }
                 last_request_at = clock.now();
@@ -277,8 +277,8 @@ impl Session {
             self.offset_updates.mark(index);
         }
         if self.backlog.queue.contains(index) {
-            // Check the queued stream again: these offsets may make the high watermark wait for the follower, which
-            // lifts its throttles.
+            // Check the queued stream again. With these offsets, the high watermark may begin to wait for the follower,
+            // and the follower is then no longer throttled.
             self.records.mark(index);
         }
         let partition = Arc::clone(&stream.partition);
@@ -336,7 +336,7 @@ impl Session {
         parts
     }
 
-    /// Adds a stream's next records or its error to `parts`, and returns the bytes of those records.
+    /// Adds a stream's next records or its error to `parts`, and returns the size of the records in bytes.
     async fn read(
         &mut self,
         now: Instant,

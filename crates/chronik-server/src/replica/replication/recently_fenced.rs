@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use chronik_types::{BrokerEpoch, Instant, NodeId};
 
-/// How long a fenced broker is still advertised to clients. When a broker is no longer listed, librdkafka drops it
-/// together with the partitions that it is still moving to other brokers. It retries those partitions only after a
-/// second. This time is longer than a second, because librdkafka may delay its first Metadata request by a second if
-/// the lost leader was the only broker that it knew.
+/// How long a fenced broker is still advertised to clients.
+///
+/// When Metadata stops listing a broker, librdkafka drops that broker. It also drops any partitions that it is still
+/// moving to other brokers, and retries those partitions only after a second. This constant is longer than a second
+/// because librdkafka may delay its first Metadata request by a second. That delay occurs if the lost leader was the
+/// only broker that the client knew.
 const ADVERTISED_AFTER_FENCING: Duration = Duration::from_millis(1200);
 
 /// The brokers that were fenced a moment ago.

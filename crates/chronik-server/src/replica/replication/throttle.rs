@@ -118,9 +118,9 @@ impl Throttles {
         }
     }
 
-    /// Returns the subset of a replica's `throttles` that applies to records written after its replication began. The
-    /// default rate for replica moves does not apply to those records, because a partition whose write rate exceeds it
-    /// would never catch up.
+    /// Returns the subset of a replica's `throttles` that applies to new records, which are the records written after
+    /// its replication began. The default rate for replica moves does not apply to new records. If it did, a replica
+    /// could never catch up with a partition that is written faster than that rate.
     pub(crate) fn of_new_records(&self, throttles: ThrottleSet) -> ThrottleSet {
         if self.has_default_move_rate.load(Ordering::Relaxed) {
             return throttles.intersection(

@@ -11,8 +11,10 @@ const CONFIRMED_BYTES_MAX: usize = 4 << 20;
 
 /// The appends that wait for a sync. `T` identifies an append.
 pub(super) struct Unsynced<T> {
-    /// One entry for each append: its id, the connection's count of received bytes before the response that carried it,
-    /// and its size.
+    /// One entry for each append, with three values:
+    /// - the id of the append
+    /// - the bytes that the connection had received before the response with these records
+    /// - the size of the append
     appends: VecDeque<(T, u64, usize)>,
 }
 

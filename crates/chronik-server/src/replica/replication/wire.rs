@@ -61,14 +61,14 @@ impl Window {
     /// The smallest window. It is also the size limit of a response to a request without a window.
     pub(crate) const BYTES_MIN: usize = 4 << 20;
 
-    /// Returns the window limit for each of `connections`, which share a quarter of the memory budget.
+    /// Returns the window limit for one connection. All `connections` together get a quarter of the memory budget.
     pub(crate) fn bytes_max(memory_budget: usize, connections: usize) -> usize {
         (memory_budget / 4 / connections.max(1)).max(Self::BYTES_MIN)
     }
 }
 
-/// The maximum bytes of throttled replicas that the follower accepts in one response. If the grant is above 0, the
-/// first batch is sent regardless of its size. Each request's grant replaces the previous one.
+/// The maximum bytes that the follower accepts in one response for its throttled replicas. If the grant is above 0, the
+/// first batch is sent regardless of its size. The grant in a request replaces the previous grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Grant {
     /// The bytes that `follower.replication.throttled.rate` allows.
@@ -101,8 +101,8 @@ pub(crate) struct Begin {
 pub(crate) struct FollowerOffsets {
     pub(crate) log_start: Offset,
     pub(crate) log_end: Offset,
-    /// The end of the synced records. With `quorum-memory` it is normally `None`, but zero while the follower has a
-    /// backlog that is not synced yet.
+    /// The end offset of the synced records. With `quorum-memory` durability, the value is normally `None`. It is zero
+    /// while the follower has a backlog that is not synced yet.
     pub(crate) durable_end: Option<Offset>,
     pub(crate) high_watermark: Offset,
     pub(crate) cleanup: CleanupReport,
@@ -274,15 +274,15 @@ fn offset(r: &mut Reader<'_>) -> Result<Offset, DecodeError> {
     Ok(Offset::new(r.i64()?))
 }
 
-/// Like [`encode_parts`], but also returns the positions of the large batches' payloads in the response. The follower
-/// verifies those payloads with each batch's CRC, so the frame's checksum leaves them out. The frame's checksum does
-/// cover the batch headers, because no other checksum protects their base offset and leader epoch.
+/// Like [`encode_parts`], but also returns the byte range of each large batch's payload in the response. The frame's
+/// checksum skips these ranges, because the follower verifies each payload with the batch CRC. The frame's checksum
+/// still covers the batch headers, because no other checksum protects the base offset and the leader epoch.
 pub(crate) fn encode_response(
     parts: Vec<ReplicaFetchPartition>,
 ) -> (Vec<Bytes>, Vec<Range<usize>>) {
     const HEADER_BYTES: usize = 61;
-    /// Batches below this size stay in the frame's checksum, because checksumming them is faster than listing them as
-    /// exceptions.
+    /// The frame's checksum covers batches below this size, because computing their checksum is faster than listing
+    /// them as ranges to skip.
     const LARGE_BYTES: usize = 1024;
     let mut payloads = Vec::new();
     let mut position = 0;

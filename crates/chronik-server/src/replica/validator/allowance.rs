@@ -11,7 +11,7 @@ use chronik_types::Instant;
 /// The maximum number of record errors listed in one response.
 const ERRORS_MAX: usize = 1_000;
 
-/// How long a request waits for codec memory: the default of `request.timeout.ms`.
+/// How long a request waits for codec memory. The value equals the default of `request.timeout.ms`.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How many bytes are decompressed on a worker thread before the task yields to the thread's other connections.
@@ -24,7 +24,7 @@ pub(crate) struct Allowance {
     pub(crate) errors: usize,
     /// After this time, a batch that would have to wait for codec memory is refused.
     pub(crate) deadline: Instant,
-    /// The total size of the request's batches, which all stay in memory while any of them waits.
+    /// The total size of the request's batches. All of these batches stay in memory while one of them waits.
     pub(crate) request_bytes: usize,
     /// The bytes decompressed since the last yield.
     inline_bytes: usize,

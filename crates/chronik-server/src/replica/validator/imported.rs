@@ -26,7 +26,7 @@ const OFFSET_MAX: i64 = 1 << 62;
 pub(crate) enum InvalidImport {
     /// The batch at or after this offset is malformed.
     Batch(i64, BatchError),
-    /// The header of the batch at this offset breaks this rule.
+    /// A batch header is invalid. The fields are the batch's offset and the rule that the header breaks.
     Header(i64, &'static str),
     CodecPoolBusy,
 }

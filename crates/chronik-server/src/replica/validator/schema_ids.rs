@@ -29,8 +29,8 @@ pub(crate) struct UsedSchemas {
     pub(crate) lacks_id: bool,
     /// The index of the first record whose id would take the number of distinct ids above [`SCHEMAS_MAX`].
     pub(crate) excess: Option<i32>,
-    /// The latest numeric id of a key and of a value, each with its magic byte. They are cached because most records
-    /// repeat them.
+    /// The most recent numeric schema id of a key, and the same for a value. Each id is stored with its magic byte. The
+    /// ids are cached because most records use the same ids as the previous record.
     latest: [Option<[u8; 5]>; 2],
 }
 
@@ -96,8 +96,8 @@ impl UsedSchemas {
 }
 
 impl RecordPart {
-    /// Returns the schema id header and the data of the record's key or value, whichever `self` selects. Returns `None`
-    /// if the data is null or the topic does not check it.
+    /// Returns the schema id header and the data for one part of the record. `self` selects the key or the value.
+    /// Returns `None` if the data is null, or if the topic does not validate this part.
     #[inline]
     pub(crate) fn checked<'a>(
         self,

@@ -61,10 +61,11 @@ pub(super) struct Ledger<T> {
     /// The large waiter that has the turn. After [`Self::grant`], it is `None` only if no large request is waiting.
     turn: Option<Turn>,
     next_rule: Rule,
-    /// Whether a large request has completed, or has gained or released memory, since the queue was last searched for
-    /// waiters that may overtake. Small requests do not trigger that search, because its cost grows with the queue.
+    /// Whether the queue should be searched again for waiters that may overtake. The flag is set when a large request
+    /// completes, or gains or releases memory. Small requests do not set the flag, because the cost of the search grows
+    /// with the length of the queue.
     may_overtake: bool,
-    /// The order in which waiters overtake, which is reversed after each search that grants memory.
+    /// Whether the newest waiters overtake first. The order is reversed after each search that grants memory.
     is_newest_first: bool,
 }
 
@@ -119,8 +120,8 @@ impl<T> Ledger<T> {
         self.used
     }
 
-    /// Whether disconnecting slow senders would free memory for a waiter. It would not if the pool is full of complete
-    /// requests, which happens when producers are faster than the disk.
+    /// Whether disconnecting slow senders would free memory for a waiter. Disconnecting does not help if the pool is
+    /// full of complete requests, which happens when producers are faster than the disk.
     pub(super) fn is_waiting_for_senders(&self) -> bool {
         self.turn.is_some() && (!self.is_draining() || self.incomplete > self.total / 4)
     }
@@ -184,8 +185,8 @@ impl<T> Ledger<T> {
         self.used -= bytes;
     }
 
-    /// Grows the waiters that the rules allow now. Returns their tokens, each with the bytes that its request then
-    /// holds.
+    /// Grants memory to each waiter that the rules now allow to grow. Returns the token of each such waiter, with the
+    /// bytes that its request now holds.
     pub(super) fn grant(&mut self) -> Vec<(T, usize)> {
         let mut granted = Vec::new();
         if self.waiters.is_empty() {
@@ -221,7 +222,8 @@ impl<T> Ledger<T> {
         Some((self.waiters.remove(&key)?.token, held))
     }
 
-    /// Gives the turn to a waiter if none has it, and grants that waiter all that it needs if that much is free.
+    /// Gives the turn to a waiter if no waiter has the turn. If enough memory is free, grants the waiter with the turn
+    /// all the memory that it needs.
     fn try_grant_turn(&mut self) -> Option<(T, usize)> {
         if self.turn.is_none() {
             let first_large = Key {
@@ -260,8 +262,8 @@ impl<T> Ledger<T> {
         held
     }
 
-    /// Whether the waiter with the turn is blocked only by complete requests, so that it gets its memory once they have
-    /// been processed.
+    /// Whether the waiter with the turn is blocked only by complete requests. If so, the waiter gets its memory once
+    /// those requests have been processed.
     fn is_draining(&self) -> bool {
         let turn = self.turn.as_ref();
         turn.is_some_and(|turn| turn.claim.required() <= self.total - self.incomplete)
@@ -353,7 +355,7 @@ mod tests {
                     grown.extend(ledger.grant());
                     running = Vec::from_iter(grown.into_iter().map(holding));
                 }
-                // A round ends when the senders that have their memory are disconnected.
+                // At the end of each round, disconnect the senders that were granted memory.
                 for claim in &holders {
                     end(&mut ledger, *claim, claim.held);
                     running.extend(ledger.grant().into_iter().map(holding));

@@ -248,8 +248,8 @@ async fn a_follower_gets_the_high_watermark_and_log_start_without_new_records() 
             cleanup: chronik_replication::CleanupReport::default(),
         },
     });
-    // This request simulates a follower whose log was busy when it learned of the deletion, so it reports an unchanged
-    // log start.
+    // This request simulates a follower whose log was too busy to apply the deletion. The follower therefore reports
+    // its old log start offset.
     let mut unmoved = ReplicaFetchRequest::new(BrokerEpoch::new(2));
     unmoved.offsets.push((1, request.begin[0].offsets));
     let mut received = Vec::new();

@@ -1,4 +1,5 @@
-//! Tests that a log which may have records that other nodes lack is kept as a stray directory instead of being deleted.
+//! Tests that a log is kept as a stray directory, instead of being deleted, if other nodes may lack some of its
+//! records.
 
 use bytes::Bytes;
 use chronik_replication::Diverging;
@@ -36,7 +37,7 @@ async fn moved_away(
     (is_here, set_aside(dir))
 }
 
-/// A restarted manager whose log of the partition is damaged.
+/// Returns a restarted replica manager that finds the partition's log damaged.
 async fn with_damaged_log(dir: &std::path::Path) -> Arc<ReplicaManager> {
     let before = manager(dir).await;
     let led = led(&before, &mut MetadataImage::default()).await;
@@ -67,7 +68,8 @@ async fn a_damaged_log_is_kept_as_a_stray_when_its_partition_is_reassigned() {
 
 #[tokio::test]
 async fn a_log_ahead_of_its_leader_is_kept_as_a_stray_when_its_partition_is_reassigned() {
-    // The leader's log ends either at the same offset as this node's, or before it.
+    // In the first case, the leader's log is as long as this node's log. In the second case, the leader's log is
+    // shorter.
     for (end, kept) in [(1, 0), (0, 1)] {
         let dir = tempfile::tempdir().unwrap();
         let manager = manager(dir.path()).await;

@@ -302,8 +302,8 @@ async fn a_planned_move_needs_the_followers_grant_and_the_leaders_rate() {
 #[tokio::test]
 async fn with_a_window_new_records_wait_for_neither_a_request_nor_a_backlog() {
     let mut link = Link::new().await;
-    // The number of batches that fit into the smallest flow control window for backlog. The follower in this test never
-    // acknowledges them, so the window stays full.
+    // The number of batches that fill the smallest flow control window for a backlog. The follower in this test never
+    // confirms the batches, so the window stays full.
     let window_batches = (2 << 20) / batch().batch.len();
     (0..2 * window_batches).for_each(|_| link.append(1));
     // The records are synced, because only committed records count as backlog.

@@ -17,8 +17,8 @@ use crate::replica::partition::ReplicaFetchError;
 use crate::replica::replication::throttle::{BacklogQueue, ThrottleSet, ThrottleShare};
 use crate::replica::replication::wire::{Grant, ReplicaFetchPartition};
 
-/// How long a stream is treated as in sync after it has reached the log end. It bypasses the backlog queue for this
-/// time, because its follower can join the ISR only if it gets new records at once.
+/// How long a stream is treated as in sync after it has reached the log end. During this time the stream bypasses the
+/// backlog queue, because the follower can join the ISR only if it gets new records at once.
 const CAUGHT_UP_FOR: Duration = Duration::from_secs(1);
 
 /// The running reads of one turn. A turn reads from the queued streams that have the same throttles.
@@ -59,8 +59,8 @@ impl Backlog {
         }
     }
 
-    /// Returns when this node's own throttles allow the next turn. The follower's throttles need no timer here, because
-    /// the follower sends a request when they allow more bytes.
+    /// Returns the time at which the leader's own throttles allow the next turn. The follower's throttles need no timer
+    /// here, because the follower sends a request as soon as it can accept more bytes.
     pub(super) fn next_turn(&self, now: Instant) -> Option<Instant> {
         if self.queue.is_empty() {
             return None;
@@ -100,8 +100,8 @@ impl Session {
         true
     }
 
-    /// Starts reading the next turn of queued streams. Returns `None` until the previous turn has been sent, and the
-    /// flow-control window and the throttles allow more bytes.
+    /// Starts reading the next turn of queued streams. Returns `None` if the previous turn has not been sent yet, or if
+    /// the flow-control window or the throttles allow no more bytes.
     pub(super) fn start_turn(&self, now: Instant) -> Option<Reading> {
         let backlog = &self.backlog;
         if backlog.queue.is_empty() || backlog.read.is_some() {
@@ -132,8 +132,8 @@ impl Session {
             let stream = stream.filter(|s| s.number == read.stream.number && s.next == read.from);
             let Some(stream) = stream else { continue };
             self.backlog.queue.remove(index);
-            // The stream is marked again, because a mark from an append during the read was ignored while the stream
-            // was queued.
+            // Mark the stream again. An append during the read may have marked the stream, but marks are ignored while
+            // a stream is queued.
             self.records.mark(index);
             match read.result {
                 Ok(None) => stream.on_read(now, false),
@@ -176,8 +176,8 @@ async fn read_turn(throttles: ThrottleSet, bytes: usize, streams: Vec<(u32, Stre
             stream,
             result,
         });
-        // End the turn when few bytes remain. Otherwise the next stream would get only those bytes, and lose its
-        // position in the queue.
+        // End the turn when few of its bytes remain. If the turn continued, the next stream would get only those few
+        // bytes, and would still move to the back of the queue.
         if left == 0 || (has_more && left < PARTITION_BYTES) {
             break;
         }

@@ -1,9 +1,11 @@
-//! Flow control: how many bytes a leader may send before its follower has confirmed earlier ones.
+//! Flow control: how many bytes a leader may send before its follower has confirmed the earlier bytes.
 //!
-//! A record queues behind all records that were sent before it, so the window should hold only what the link carries in
-//! one round trip. The window therefore grows until confirmations start to take longer. In-sync partitions and backlogs
-//! have one such window each. Out of scope: detecting a network route that becomes slower during a catch-up. In that
-//! case the window stays at its minimum until the link is idle.
+//! A record waits behind all records that were sent before it. The window should therefore hold only as many bytes as
+//! the link carries in one round trip. To find that size, the window grows until confirmations start to take longer.
+//! The window applies separately to in-sync partitions and to backlogs.
+//!
+//! Out of scope: detecting that the network route has become slower during a catch-up. In that case the window stays at
+//! its minimum until the link is idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,16 +15,17 @@ use chronik_types::Instant;
 use crate::replica::replication::throttle::{Throttle, ThrottleSet};
 use crate::replica::replication::wire::{Grant, Window};
 
-/// The size limit for in-sync records in one response, which only the first batch may exceed.
+/// The size limit for in-sync records in one response. The first batch is sent even if it exceeds the limit.
 const RESPONSE_BYTES: usize = 1 << 20;
-/// The size limit for backlog records in one response, which only the first batch may exceed.
+/// The size limit for backlog records in one response. The first batch is sent even if it exceeds the limit.
 const BACKLOG_RESPONSE_BYTES: usize = 512 << 10;
 /// The minimum window of a backlog. In-sync partitions always have at least [`Window::BYTES_MIN`].
 const BACKLOG_WINDOW_MIN: usize = 2 << 20;
-/// The link counts as idle with fewer than this many bytes in flight. A response that is sent then is used to measure
-/// the idle round-trip time.
+/// The link counts as idle while fewer than this many bytes are in flight. A response that is sent on an idle link is
+/// used to measure the idle round-trip time.
 const IDLE_BYTES: usize = 128 << 10;
-/// The queueing delay that a window may cause. A quarter of the round-trip time applies instead if that is longer.
+/// The queueing delay that a window may cause. If a quarter of the idle round-trip time is longer than this value, the
+/// longer delay is allowed.
 const QUEUE_TIME: Duration = Duration::from_millis(10);
 
 /// Records that the follower has not confirmed.
@@ -63,8 +66,8 @@ impl Flow {
         }
     }
 
-    /// Returns the maximum bytes of backlog records in the next response. If the in-sync partitions alone would fill
-    /// the link, the backlog gets half of it.
+    /// Returns the maximum bytes of backlog records in the next response. If the in-sync partitions alone could fill
+    /// the link, the backlog still gets half of the link's capacity.
     pub(super) fn backlog_bytes_max(&self) -> usize {
         match self.window {
             None => Window::BYTES_MIN,
@@ -75,7 +78,8 @@ impl Flow {
         }
     }
 
-    /// Returns the newest grant minus the bytes in flight, which the follower has not counted yet.
+    /// Returns the unused part of the newest grant. The bytes in flight are subtracted, because the follower had not
+    /// received them when it computed the grant.
     pub(super) fn unused(&self, grant: Grant) -> Grant {
         let unused = |bytes: u32, throttle: Throttle| {
             let counted = self

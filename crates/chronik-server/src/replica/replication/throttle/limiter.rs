@@ -15,18 +15,20 @@ use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The smallest allowance, expressed as time at the full rate. It is small so that other traffic is not held up.
+/// The smallest allowance is the number of bytes that the rate permits in this time. The allowance is small so that
+/// other traffic is not held up.
 const TURN: Duration = Duration::from_millis(10);
-/// The limit on saved unused tokens, expressed as time at the full rate. Saved tokens make up for the time that round
-/// trips and slow reads take.
+/// The limiter saves at most the unused tokens that accrue in this time. Saved tokens make up for the time that is lost
+/// in round trips and slow reads.
 const SAVED_MAX: Duration = Duration::from_millis(100);
 /// After this long without use, the saved tokens are discarded, so that a replica move starts without a burst.
 const IDLE: Duration = Duration::from_secs(1);
 /// Amounts are in billionths of a byte, so that a rate times nanoseconds is exact.
 const UNITS_PER_BYTE: u128 = 1_000_000_000;
 
-/// A connection's position in the limiter's queue: the total tokens that all connections had spent after this
-/// connection last sent. The connection may send again once that many tokens have been earned.
+/// A connection's position in the limiter's queue. The value is the total number of tokens that all connections had
+/// spent just after this connection's last send. The connection may send again once the limiter has earned that many
+/// tokens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ticket(u128);
 
@@ -74,8 +76,8 @@ impl RateLimiter {
         self.ticket()
     }
 
-    /// Returns the time after `now` at which enough tokens will have been earned for the holder of `ticket` to
-    /// continue. Returns `None` if it may already continue, or if the rate is 0.
+    /// Returns the time at which the connection with this `ticket` may send again. Returns `None` if the connection may
+    /// already send at `now`, or if the rate is 0.
     pub(super) fn paid_at(&mut self, now: Instant, ticket: Ticket) -> Option<Instant> {
         self.earn(now);
         let rate = self.rate.filter(|rate| *rate > 0)?;

@@ -10,7 +10,7 @@ use super::{Throttle, ThrottleSet};
 /// The maximum number of streams in one turn.
 const TURN_STREAMS_MAX: usize = 64;
 
-/// A stream's throttles, and its number in the order of arrival.
+/// A stream's position in the queue: its throttles, and a sequence number that gives the order of arrival.
 type Position = (ThrottleSet, u64);
 
 /// The streams that wait for their turn. A stream is known by its index on the connection.
@@ -56,8 +56,8 @@ impl BacklogQueue {
         self.streams.is_empty()
     }
 
-    /// Returns the next turn: the longest-waiting streams whose throttles all have an allowance. The streams stay
-    /// queued until they are removed.
+    /// Returns the next turn, which consists of the streams that have waited longest. A stream is eligible only if each
+    /// of its throttles allows some bytes. The streams stay queued until they are removed.
     pub(crate) fn next_turn(&self, allowance: impl Fn(Throttle) -> usize) -> Option<Turn> {
         let queued = |set: ThrottleSet| self.streams.range((set, 0)..=(set, u64::MAX));
         let allowed = ThrottleSet::all().filter_map(|set| {
