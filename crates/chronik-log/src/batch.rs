@@ -16,7 +16,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 /// Bytes of a batch header.
 pub(crate) const HEADER_BYTES: usize = 61;
-/// The size of the base offset and length fields, which the length does not include.
+/// The combined size of the base offset field and the length field. A batch's length does not count these bytes.
 const LENGTH_ENDS: usize = 12;
 /// The position of the attributes, where the range covered by the CRC begins.
 pub(crate) const ATTRIBUTES_AT: usize = 21;
@@ -124,7 +124,7 @@ pub(crate) struct Assignment {
 /// client's batch are not copied out of the receive buffer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batches {
-    /// The rewritten header, which is empty for unchanged batches, and the remaining bytes.
+    /// Two pieces: the rewritten header, and then the remaining bytes. The first piece is empty for unchanged batches.
     pieces: [Bytes; 2],
 }
 

@@ -16,9 +16,9 @@ use chronik_protocol::{BatchError, CodecDemand, CodecLimits};
 use chronik_types::Instant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The most bytes that a job may decompress on the caller's own thread: about a millisecond of gzip.
+/// The maximum number of bytes that a job may decompress on the caller's thread. With gzip, this takes about 1 ms.
 const INLINE_BYTES: usize = 256 << 10;
-/// The most bytes that a job may decompress in the first lane, and in the second lane.
+/// A job may decompress at most `SMALL_BYTES` in the first lane, and at most `LARGE_BYTES` in the second lane.
 const SMALL_BYTES: usize = 4 << 20;
 const LARGE_BYTES: usize = 64 << 20;
 /// The maximum number of requests that may wait for the last lane. The queue is bounded because each waiting request
@@ -43,12 +43,12 @@ struct Lane {
     /// One permit per byte.
     memory: Arc<Semaphore>,
     total: usize,
-    /// The minimum number of bytes that a job reserves. It limits how many jobs, and so how many threads, run in the
-    /// lane at once.
+    /// The minimum number of bytes that a job reserves. This minimum limits the number of concurrent jobs in the lane,
+    /// and therefore the number of threads.
     reservation_min: usize,
     /// The limits of one job.
     limits: CodecLimits,
-    /// The number of requests that wait for `memory`, and the limit of that number.
+    /// `queued` counts the requests that are waiting for `memory`. At most `queued_max` requests may wait.
     queued: AtomicUsize,
     queued_max: usize,
 }
@@ -67,7 +67,8 @@ impl Drop for Queued<'_> {
 }
 
 impl CodecPool {
-    /// A pool of `bytes`: a quarter for the first lane, half for the second, a quarter for the last.
+    /// Creates a pool with `bytes` of memory. The second lane gets half of the memory, and the first and last lanes get
+    /// a quarter each.
     #[must_use]
     pub fn new(clock: Clock, waits: Waits, bytes: usize) -> Self {
         let quarter = (bytes / 4).clamp(1, 1 << 29);
@@ -132,7 +133,8 @@ impl CodecPool {
         let pool = self.clone();
         let job = Arc::new(job);
         // Run the job in its own task, because a connection does not poll its request while it writes to a slow client.
-        // Otherwise, memory granted to the job during such a write would stay unused and unavailable to other jobs.
+        // Without a separate task, memory granted during such a write would sit unused, and other jobs could not use
+        // it.
         task::detached(async move {
             for lane in pool.lanes_for(demand) {
                 let (permits, limits) = lane.grant(demand);
@@ -176,7 +178,7 @@ impl CodecPool {
         Err(BatchError::OverBudget)
     }
 
-    /// The lanes in which a job may fit. The last is always among them.
+    /// Returns the lanes in which a job may fit. The last lane is always included.
     fn lanes_for(&self, demand: CodecDemand) -> impl Iterator<Item = &Lane> {
         self.lanes.iter().filter(move |lane| {
             let limits = lane.limits;

@@ -12,7 +12,7 @@ pub struct LogConfig {
     pub segment_ms: u64,
     /// `segment.jitter.ms`: the maximum time by which a time-based roll happens early.
     pub segment_jitter_ms: u64,
-    /// `segment.index.bytes`: when an index would outgrow this the segment is rolled.
+    /// `segment.index.bytes`: the segment is rolled when one of its indexes would exceed this size.
     pub segment_index_bytes: u64,
     /// `index.interval.bytes`: bytes of log between two index entries.
     pub index_interval_bytes: u64,
@@ -81,14 +81,14 @@ pub struct LogManagerOptions {
     pub journal_frame_bytes_max: usize,
     /// The threshold for bypassing the journal. If one log has at least this many bytes in a group commit, those bytes
     /// are not written to the journal. With `None`, everything is journaled. On a saturated device, the threshold can
-    /// drop to a sixteenth of this value.
+    /// drop to a sixteenth of the configured value.
     pub bypass_bytes: Option<u64>,
     /// The size to which the journal may grow to absorb bursts; `None` disables burst absorption.
     pub burst_bytes: Option<u64>,
-    /// The write rate from which the journal treats the load as a burst.
+    /// At this write rate or above, the journal treats the load as a burst.
     pub burst_bytes_per_second: u64,
-    /// The number of bytes written to the journal after which a checkpoint begins. It does not apply while the journal
-    /// absorbs a burst.
+    /// A checkpoint begins after this many bytes have been written to the journal. This threshold does not apply while
+    /// the journal absorbs a burst.
     pub checkpoint_bytes: u64,
     /// [`crate::LogManager::wait_for_journal_space`] waits while more than this many bytes are queued for the journal.
     pub pending_bytes_max: u64,
@@ -97,8 +97,8 @@ pub struct LogManagerOptions {
     pub idle_cover: Duration,
     /// The maximum number of open log files, apart from those that must stay open.
     pub open_files_max: usize,
-    /// How long appended data counts as recent, measured in bytes appended on the whole node since then. Recent data is
-    /// assumed to be still in the page cache. The tail cache's size is a sixteenth of this value.
+    /// Appended data counts as recent until the whole node has appended this many further bytes. Recent data is assumed
+    /// to be still in the page cache. The tail cache's size is a sixteenth of this value.
     pub recent_bytes: u64,
     /// Whether recovery salvages a log that the journal cannot prove to be complete. Salvaging rebuilds the log from
     /// its own files, so records may be missing afterwards.
@@ -108,18 +108,20 @@ pub struct LogManagerOptions {
     /// A file is deleted by truncating it in steps of this many bytes and then unlinking it. On a real disk, the value
     /// is a multiple of the page cache's largest folio, which is 2 MiB with 4 KiB pages.
     pub delete_step_bytes: u64,
-    /// Bytes of the [`crate::CodecPool`].
+    /// The memory size of the [`crate::CodecPool`], in bytes.
     pub codec_memory_bytes: usize,
-    /// The memory limit for producer state, above which producers expire early.
+    /// The memory limit for producer state. Above this limit, producers expire early.
     pub producer_memory_bytes: usize,
     /// The number of logs that are recovered concurrently at startup.
     pub recovery_threads: usize,
-    /// Whether the cleaner runs automatically. Otherwise it runs only when [`crate::LogManager::clean`] is called.
+    /// Whether the cleaner runs automatically. If false, the cleaner runs only when [`crate::LogManager::clean`] is
+    /// called.
     pub cleaner_enable: bool,
-    /// `producer.id.expiration.check.interval.ms`: the grace period after a log is recovered, during which none of its
-    /// producers expires.
+    /// `producer.id.expiration.check.interval.ms`: a grace period that follows the recovery of a log. None of the log's
+    /// producers expires during this period.
     pub producer_grace: Duration,
-    /// The disk space that a compaction, or the journal file written by a recovery, must leave free.
+    /// The disk space that a compaction must leave free. Recovery must leave the same amount free when it writes its
+    /// journal file.
     pub cleaner_free_bytes_min: u64,
     /// The disk space that an additional journal file must leave free.
     pub journal_free_bytes_min: u64,
@@ -176,10 +178,10 @@ pub struct MaintenanceOptions {
     /// `log.cleaner.dedupe.buffer.size`: the maximum size of the key map, which is allocated only while a log is
     /// compacted.
     pub cleaner_dedupe_bytes: usize,
-    /// `log.cleaner.backoff.ms`: how long the cleaner waits before it rechecks a log that is not due yet. It is greater
-    /// than 0.
+    /// `log.cleaner.backoff.ms`: how long the cleaner waits before it rechecks a log that is not yet due for
+    /// compaction. The value is greater than 0.
     pub cleaner_backoff: Duration,
-    /// `log.cleaner.io.max.bytes.per.second`, read and written together; `None` is unbounded.
+    /// `log.cleaner.io.max.bytes.per.second`: the limit for the sum of bytes read and written. `None` means no limit.
     pub cleaner_bytes_per_second: Option<u64>,
 }
 

@@ -22,9 +22,11 @@ pub(crate) struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// Records that `epoch` starts at `start`, unless the epoch has started earlier. Existing entries that start at or
-    /// after `start` are removed, even if their epoch is higher: the leader of such an epoch wrote no record, and
-    /// another leader has now written at that offset. Returns whether the entries changed.
+    /// Records that `epoch` starts at `start`, unless the epoch has started earlier. Returns whether the entries
+    /// changed.
+    ///
+    /// Existing entries that start at or after `start` are removed, even if their epoch is higher. The leader of such
+    /// an epoch wrote no record, and another leader has since written at that offset.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if self.entries.last() == Some(&(epoch, start)) {
             return false;
@@ -48,9 +50,9 @@ impl LeaderEpochs {
         &self.entries
     }
 
-    /// The largest epoch not above `requested` and its exclusive end offset, as in Kafka's OffsetForLeaderEpoch.
-    /// Returns `None` if `requested` is later than all known epochs. If it is earlier than all, returns `requested`
-    /// with the start offset of the first known epoch.
+    /// Returns the largest known epoch that is not above `requested`, with that epoch's exclusive end offset, as in
+    /// Kafka's OffsetForLeaderEpoch. If `requested` is later than all known epochs, returns `None`. If `requested` is
+    /// earlier than all known epochs, returns `requested` with the start offset of the first known epoch.
     pub(crate) fn end_of(
         &self,
         requested: LeaderEpoch,
@@ -84,7 +86,8 @@ impl LeaderEpochs {
         self.entries.len() != before
     }
 
-    /// Removes the epochs that end at or before `start`. The epoch that contains `start` then starts there.
+    /// Removes the epochs that end at or before `start`. If an epoch contains `start`, its start offset is raised to
+    /// `start`.
     pub(crate) fn truncate_start(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.1 <= start);
         if after == 0 || (after == 1 && self.entries[0].1 == start) {
@@ -95,8 +98,8 @@ impl LeaderEpochs {
         true
     }
 
-    /// Corrects the entries to agree with the epoch of a repaired batch. They can be wrong if they were rebuilt from
-    /// the log while that batch was corrupt. Returns whether they changed.
+    /// Corrects the entries to agree with the epoch of a repaired batch. The entries can be wrong if they were rebuilt
+    /// from the log while that batch was corrupt. Returns whether the entries changed.
     pub(crate) fn correct(&mut self, batch: &Header) -> bool {
         let epoch = batch.leader_epoch;
         let base = batch.base_offset;

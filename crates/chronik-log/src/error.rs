@@ -50,7 +50,7 @@ impl FileError {
     }
 }
 
-/// Returns `None` instead of an out-of-space error, for a write that may be skipped on a full disk.
+/// Converts an out-of-space error to `None`. Use this for a write that may be skipped on a full disk.
 pub(crate) fn unless_out_of_space<T>(
     written: Result<T, FileError>,
 ) -> Result<Option<T>, FileError> {
@@ -144,7 +144,8 @@ pub enum LogError {
     Exists(TopicPartition),
     /// The log's directory belongs to another topic with the same name, which still exists.
     NameTaken(TopicPartition),
-    /// The filesystem ignores case, and another partition, named in the second field, already uses the directory.
+    /// The filesystem is case-insensitive, and another partition already uses the directory. The second field names
+    /// that partition.
     CaseConflict(TopicPartition, String),
     /// Recovery found the log corrupt. The reason is in the recovery report.
     Offline(TopicPartition),
@@ -212,7 +213,8 @@ impl std::error::Error for LogError {}
 /// Why a batch was not appended.
 #[derive(Debug)]
 pub enum AppendError {
-    /// The bytes are not exactly one batch (leader) or not consecutive batches (follower).
+    /// The bytes are malformed. A leader's append requires exactly one batch, and a follower's append requires
+    /// consecutive batches.
     Malformed,
     /// A follower's batch, or an import, does not start at the log's end.
     NotContiguous {
@@ -221,7 +223,7 @@ pub enum AppendError {
         /// The batch's base offset.
         base_offset: Offset,
     },
-    /// Idempotence: the sequence does not follow the last one.
+    /// An idempotent producer's batch does not have the next expected sequence number.
     OutOfOrderSequence {
         /// The producer.
         producer_id: ProducerId,
@@ -230,7 +232,7 @@ pub enum AppendError {
         /// The batch's base sequence.
         got: Sequence,
     },
-    /// Idempotence: a newer instance of the producer has written.
+    /// A newer instance of this idempotent producer has already written to the log.
     InvalidProducerEpoch {
         /// The producer.
         producer_id: ProducerId,
@@ -239,8 +241,8 @@ pub enum AppendError {
         /// The batch's epoch.
         got: ProducerEpoch,
     },
-    /// The batch is transactional but its transaction is not verified, or it is not transactional while its producer
-    /// has an open transaction.
+    /// The batch does not match its producer's transaction state. Either a transactional batch belongs to an unverified
+    /// transaction, or a producer with an open transaction sent a non-transactional batch.
     InvalidTxnState {
         /// The producer.
         producer_id: ProducerId,

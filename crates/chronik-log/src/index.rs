@@ -199,7 +199,7 @@ impl<E: Entry> Index<E> {
         self.dirty || self.cut || !self.tail.is_empty()
     }
 
-    /// Opens the index file. The file is created if it does not exist, which is the case for an index without entries.
+    /// Opens the index file, and creates it if necessary. An index without entries has no file yet.
     pub(crate) fn whole_file(&self, disk: &dyn Disk) -> Result<Arc<dyn File>, FileError> {
         disk.open(&self.path, OpenMode::CreateOrOpen)
             .map_err(|e| FileError::new("open", &self.path, e))
@@ -225,8 +225,8 @@ impl<E: Entry> Index<E> {
         self.cut
     }
 
-    /// Validates the file after a crash, when its unsynced part may contain zeros. Truncates it at the first entry that
-    /// is out of order or does not satisfy `predicate`.
+    /// Validates the file after a crash, because the unsynced part of the file may contain zeros. Truncates the file at
+    /// the first entry that is out of order or does not satisfy `predicate`.
     pub(crate) fn retain_checked(
         &mut self,
         disk: &dyn Disk,
@@ -283,7 +283,8 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
-    /// The last entry in the tail that satisfies `predicate`, which must be true for a prefix of the entries.
+    /// Returns the last entry in the tail that satisfies `predicate`. The predicate must be true for a prefix of the
+    /// entries.
     pub(crate) fn last_in_tail(&self, predicate: impl Fn(&E) -> bool) -> Option<E> {
         let count = self.tail.partition_point(predicate);
         count
@@ -300,14 +301,14 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// The last entry that satisfies `predicate`, which must be true for a prefix of the entries.
+    /// Returns the last entry that satisfies `predicate`. The predicate must be true for a prefix of the entries.
     pub(crate) fn last_where(
         &self,
         disk: &dyn Disk,
         predicate: impl Fn(&E) -> bool,
     ) -> Result<Option<E>, FileError> {
-        // Check the cached last entry first. At startup the last entry of every segment is looked up, and the cache
-        // avoids reading each index file for that.
+        // Check the cached last entry first. Startup looks up the last entry of every segment, and the cache saves one
+        // read of each index file.
         let last = self.last.filter(&predicate);
         match last.or_else(|| self.last_in_tail(&predicate)) {
             Some(entry) => Ok(Some(entry)),
@@ -315,7 +316,8 @@ impl<E: Entry> Index<E> {
         }
     }
 
-    /// The first entry that does not satisfy `predicate`, which must be true for a prefix of the entries.
+    /// Returns the first entry that does not satisfy `predicate`. The predicate must be true for a prefix of the
+    /// entries.
     pub(crate) fn first_where_not(
         &self,
         disk: &dyn Disk,
@@ -373,7 +375,7 @@ pub(crate) struct WrittenPart<E> {
 }
 
 impl<E: Entry> WrittenPart<E> {
-    /// The last entry that satisfies `predicate`, which must be true for a prefix of the entries.
+    /// Returns the last entry that satisfies `predicate`. The predicate must be true for a prefix of the entries.
     pub(crate) fn last_where(
         &self,
         disk: &dyn Disk,

@@ -59,8 +59,8 @@ pub struct Inspection {
     /// The files that a crash has left incomplete. They do not count as corrupt, because startup does not need the
     /// missing part.
     pub incomplete: Vec<PathBuf>,
-    /// The compacted logs whose offset gaps between segments could not be verified. These logs have no valid list of
-    /// the gaps that compaction created.
+    /// The compacted logs in which the offset gaps between segments could not be verified. Verification needs a list of
+    /// the gaps that compaction created, and these logs have no valid list.
     pub unverified: BTreeSet<PathBuf>,
 }
 
@@ -430,7 +430,7 @@ impl Reader<'_> {
         Ok(frame.fits(&head, &payload).then_some((frame, payload)))
     }
 
-    /// Finds the position of a later frame which proves that the missing frame was durable.
+    /// Searches for a later frame that proves that the missing frame was durable. Returns the later frame's position.
     fn proof_of_hole(
         &self,
         at: u64,

@@ -122,7 +122,7 @@ impl PartitionKey {
 pub struct LogOffsets {
     /// The first offset that may be read.
     pub log_start: Offset,
-    /// The exclusive end of the synced records; in `quorum-memory`, the log end offset.
+    /// The exclusive end of the synced records. For a `quorum-memory` log, this equals the log end offset.
     pub durable_end: Offset,
     /// The offset of the next record.
     pub log_end: Offset,
@@ -136,7 +136,7 @@ pub struct PartitionLog {
     dir: PathBuf,
     shared: Arc<Shared>,
     state: Mutex<State>,
-    /// Held while a compaction renames files, so that truncations and resets wait until it has finished.
+    /// Held while a compaction renames files, so that truncations and resets wait until the renaming has finished.
     rewriting: tokio::sync::Mutex<()>,
     /// The greatest operation number the journal writer has put into a frame.
     written: AtomicU64,
@@ -248,8 +248,8 @@ impl PartitionLog {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
 
-    /// Whether the journal is nearly full while the housekeeper finishes a checkpoint or prepares a file. All appends
-    /// stop when the journal is full, so callers should postpone appends that can wait.
+    /// Whether the journal is nearly full and the housekeeper is still busy with a checkpoint or with preparing a file.
+    /// All appends stop when the journal is full, so callers should postpone appends that can wait.
     #[must_use]
     pub fn is_journal_low_on_space(&self) -> bool {
         self.shared.housekeeper.is_busy() && self.shared.journal.files.is_low_on_space()
@@ -288,7 +288,8 @@ impl PartitionLog {
         self.lock().epochs.latest()
     }
 
-    /// The largest epoch not above `epoch` and its exclusive end offset, as OffsetForLeaderEpoch returns them.
+    /// Returns the largest known epoch that is not above `epoch`, with that epoch's exclusive end offset. This is the
+    /// answer to an OffsetForLeaderEpoch request.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let state = self.lock();
@@ -344,8 +345,8 @@ impl PartitionLog {
         self.lock().segments.iter().map(Segment::info).collect()
     }
 
-    /// Whether the record at `offset` was appended so recently that its bytes are in the page
-    /// cache, so that a runtime worker may read from there without blocking.
+    /// Whether the record at `offset` was appended so recently that its bytes are still in the page cache. If so, a
+    /// runtime worker may read the log from that offset without blocking.
     #[must_use]
     pub fn is_recent(&self, offset: Offset) -> bool {
         let state = self.lock();
@@ -373,8 +374,9 @@ impl PartitionLog {
         }
     }
 
-    /// Records that `operation` is being written to the journal, and stores the latest such number in a state record.
-    /// The journal writer calls this just before it puts a record into a frame.
+    /// Records that `operation` is being written to the journal. If `record` is a state record, this also stores the
+    /// greatest operation number written so far in the record. The journal writer calls this just before it puts a
+    /// record into a frame.
     pub(crate) fn note_written(&self, operation: u64, record: &mut Record) {
         let before = self.written.fetch_max(operation, Ordering::Relaxed);
         assert!(
@@ -388,7 +390,8 @@ impl PartitionLog {
         }
     }
 
-    /// Applies a record that is now durable in the journal file `sequence`. Returns the durable end if it has advanced.
+    /// Applies a record that has become durable in the journal file `sequence`. Returns the durable end offset if that
+    /// offset has advanced.
     pub(crate) fn journaled(
         self: &Arc<Self>,
         operation: u64,
@@ -483,7 +486,9 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Counters that change with every truncation or compaction, because both invalidate a reader's file position.
+    /// Counters that detect whether a reader's file position has become invalid. The first changes when data is
+    /// removed, for example by a truncation. The second changes when a segment is rewritten, for example by a
+    /// compaction.
     fn generations(&self) -> (u64, u64) {
         (self.changes.generation, self.changes.rewrites)
     }
@@ -499,9 +504,9 @@ impl State {
             .checked_sub(1)
     }
 
-    /// Whether a restart would not need to replay the segment that ends at offset `next`. The segment must be below
-    /// both the in-memory and the journaled recovery point, and be covered by the producer snapshot that a restart
-    /// would load.
+    /// Whether a restart could skip replaying the segment that ends at offset `next`. The segment must be below the
+    /// in-memory recovery point and below the journaled recovery point. It must also be covered by the producer
+    /// snapshot that a restart would load.
     fn is_below_recovery_point(&self, next: Offset) -> bool {
         let below = |segment: Option<Offset>| segment.is_some_and(|segment| next <= segment);
         below(self.checkpoints.recovery_point.segment)

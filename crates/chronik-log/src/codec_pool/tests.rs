@@ -1,4 +1,4 @@
-//! Tests of which lane a job runs in, and of which jobs it delays.
+//! Tests which lane a job runs in, and which other jobs have to wait for it.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn pool() -> CodecPool {
     CodecPool::new(Clock::real(), Waits::default(), 32 << 20)
 }
 
-/// A job that decompresses `bytes`; returns the limit that it succeeded with.
+/// Creates a job that decompresses `bytes`. On success, the job returns the decompression limit that it ran under.
 fn job(bytes: usize) -> impl Fn(CodecLimits) -> Result<usize, BatchError> + Copy {
     move |limits| {
         if bytes <= limits.decompressed_bytes {

@@ -21,8 +21,8 @@ pub(super) struct Directories {
     /// The journal's state for each partition directory.
     journaled: BTreeMap<PathBuf, RecoveryPlan>,
     is_after_crash: bool,
-    /// The segments read in each directory: the base offset, the size and, if the segment is intact, the offset after
-    /// its last batch.
+    /// The segments read in each directory. Each tuple holds the segment's base offset, its size, and the offset after
+    /// its last batch. The last value is `None` unless the segment is intact.
     segments: BTreeMap<PathBuf, Vec<(Offset, u64, Option<Offset>)>>,
     found: Inspection,
 }

@@ -23,7 +23,7 @@ use crate::error::{FileError, OpenError};
 
 /// Where the first frame of a file begins.
 pub(crate) const FRAMES_AT: u64 = FRAME_ALIGN;
-/// The format version that is written, which is also the newest that can be read.
+/// The format version that this release writes. Newer versions cannot be read.
 const VERSION: u32 = 1;
 const MAGIC: u32 = 0x4348_524a;
 const HEADER_BYTES: usize = 36;
@@ -165,15 +165,16 @@ impl JournalFile {
         Ok(files)
     }
 
-    /// Overwrites the whole file with zeros. An interrupted recovery or file switch may have left frames in it, and
-    /// those would appear valid if the file were given the same sequence number again. The zeros are durable once the
-    /// file is synced.
+    /// Overwrites the whole file with zeros. An interrupted recovery or file switch may have left frames in the file.
+    /// Those frames would appear valid if the file were given the same sequence number again. The zeros are durable
+    /// once the file is synced.
     pub(crate) fn clear(&self) -> Result<(), FileError> {
         write_zeros(&*self.file, 0..self.bytes).map_err(|e| FileError::new("write", &self.path, e))
     }
 
-    /// Rewrites the last block of an unused file, so that the next sync makes the file's size durable. This is needed
-    /// because an earlier sync of the file may have failed, and a later sync does not retry the writes of a failed one.
+    /// Rewrites the last block of an unused file, so that the next sync makes the file's size durable. The rewrite is
+    /// needed because an earlier sync of the file may have failed. A later sync does not retry the writes of a failed
+    /// sync.
     pub(crate) fn rewrite_end(&self) -> Result<(), FileError> {
         write_zeros(&*self.file, self.bytes - FRAME_ALIGN..self.bytes)
             .map_err(|e| FileError::new("write", &self.path, e))

@@ -1,11 +1,11 @@
-//! The set of journal files: the live files, whose operations are still needed, and the free files.
+//! The set of journal files. Live files hold operations that are still needed, and free files are ready for use.
 //!
 //! The journal must keep working on a completely full disk, so it always has at least three files: the file being
-//! written, a file to switch to, and a spare file for the output of recovery. The last two stay small until the journal
-//! holds more than its startup records. The writer takes the spare only as a last resort.
+//! written, the next file to switch to, and a spare file for the output of recovery. The next file and the spare stay
+//! small until the journal holds more than its startup records. The writer takes the spare only as a last resort.
 //!
-//! Files beyond `journal_files_max` are burst files, which absorb bursts of writes. No disk space is reserved for them,
-//! and they are removed while the volume is nearly full.
+//! Files beyond `journal_files_max` are burst files, which absorb bursts of writes. No disk space is reserved for burst
+//! files, and they are removed while the volume is nearly full.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -49,11 +49,12 @@ struct Inner {
     last_slot: u32,
     /// The space that remained in the current file after the last write.
     unwritten_bytes: u64,
-    /// Whether more than the startup records were written, so that full-size files are worth preparing.
+    /// Whether the journal holds more than its startup records. Only then is it worth preparing full-size files.
     in_use: bool,
     /// Whether the writer cannot continue without a new file or a checkpoint.
     is_writer_blocked: bool,
-    /// The size of the catalog: the state records of all partitions, with which every file begins.
+    /// The size of the catalog. The catalog consists of the state records of all partitions, and is written at the
+    /// start of every file.
     catalog_bytes: usize,
 }
 
@@ -104,15 +105,15 @@ impl Files {
         spare_bytes(&self.options, bytes) > spare_bytes(&self.options, before)
     }
 
-    /// Whether a checkpoint is needed. That is the case if the writer is blocked, or if it has no file to switch to and
-    /// a checkpoint could free one.
+    /// Whether a checkpoint is needed. A checkpoint is needed if the writer is blocked. It is also needed if the writer
+    /// has no file to switch to and a checkpoint could free a file.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         let inner = self.inner.lock();
         inner.is_writer_blocked || (inner.next().is_none() && inner.live.len() > 1)
     }
 
-    /// Records the writer's position after a write. Returns true only the first time that enough has been written for
-    /// the journal to count as in use. The journal then needs a further file.
+    /// Records the writer's position after a write. Returns true only once: when enough has been written for the
+    /// journal to count as in use. The journal then needs an additional file.
     pub(crate) fn note_use(&self, at: u64, file_bytes: u64) -> bool {
         /// The records written at startup fit within this size.
         const AT_REST_BYTES: u64 = 256 << 10;
@@ -141,7 +142,7 @@ impl Files {
         self.inner.lock().next().is_some()
     }
 
-    /// Whether the file being written and the next one have less than half a full-size file left.
+    /// Whether the space left in the current file and the next file totals less than half of a full-size file.
     pub(crate) fn is_low_on_space(&self) -> bool {
         let inner = self.inner.lock();
         let next_bytes = inner.next().map_or(0, |next| next.bytes);
@@ -195,7 +196,7 @@ impl Files {
         }
     }
 
-    /// Adds the file that the writer switches to; returns the oldest sequence still needed.
+    /// Adds the file that the writer switches to. Returns the sequence of the oldest file that is still needed.
     pub(crate) fn push_live(&self, sequence: u64, file: JournalFile) -> u64 {
         let mut inner = self.inner.lock();
         assert!(
@@ -219,8 +220,8 @@ impl Files {
         self.inner.lock().live.back().map_or(0, |current| current.0)
     }
 
-    /// Frees the files with sequences below `needed_from`, except the one being written, and returns their number.
-    /// Their headers are erased, so that recovery ignores them.
+    /// Frees the files with sequences below `needed_from`, except the file being written. Their headers are erased, so
+    /// that recovery ignores them. Returns the number of files freed.
     pub(crate) async fn recycle(&self, needed_from: u64) -> Result<usize, FileError> {
         let mut count = 0;
         while let Some(file) = self.oldest_covered(needed_from) {
@@ -269,7 +270,7 @@ impl Files {
         }
     }
 
-    /// Whether the burst files must be removed, because the volume has only `available` bytes free.
+    /// Whether the burst files must be removed, given that the volume has `available` bytes free.
     pub(crate) fn must_shrink(&self, available: u64) -> bool {
         available < self.burst_floor() && self.has_burst_files()
     }
@@ -279,7 +280,7 @@ impl Files {
         inner.growing.is_some() || inner.full_size_count(&self.options) > files_max(&self.options)
     }
 
-    /// The amount of free space below which the volume cannot afford burst files.
+    /// The minimum free disk space that is required to keep burst files.
     fn burst_floor(&self) -> u64 {
         let burst_bytes = self.options.burst_bytes.unwrap_or(0);
         self.options
@@ -287,8 +288,8 @@ impl Files {
             .saturating_add(burst_bytes)
     }
 
-    /// Performs one step of preparing a burst file. Returns false if no such file is missing, or the volume lacks the
-    /// space.
+    /// Performs one step of preparing a burst file. Returns false if the journal has all its burst files, or if the
+    /// volume lacks the space.
     pub(crate) async fn grow(&self) -> Result<bool, FileError> {
         let growing = self.inner.lock().growing.clone();
         let Some((file, filled)) = growing else {
@@ -375,7 +376,7 @@ impl Files {
             let Some(file) = self.inner.lock().take_surplus(&self.options) else {
                 return Ok(());
             };
-            // The file may be gone already, because a burst file is deleted when a write that prepares it fails.
+            // The file may be gone already, because a burst file is deleted if a write fails during its preparation.
             remove_obsolete(&*self.disk, &file.path)
                 .map_err(|e| FileError::new("remove", &file.path, e))?;
         }
@@ -389,8 +390,8 @@ impl Files {
         (inner.live.len(), inner.free.len(), bytes)
     }
 
-    /// The total size of the full-size files that do not exist yet, but that the journal will prepare once it is under
-    /// load.
+    /// The number of bytes by which the journal will grow under load. This is the total size of the full-size files
+    /// that have not been prepared yet.
     pub(crate) fn growth_bytes(&self) -> u64 {
         let inner = self.inner.lock();
         let options = &self.options;
@@ -419,7 +420,8 @@ impl Inner {
         self.free.insert(at, file);
     }
 
-    /// The file that the writer switches to: the largest free file, provided that another one remains as the spare.
+    /// The next file for the writer, which is the largest free file. Returns `None` unless a second free file remains
+    /// as the spare.
     fn next(&self) -> Option<&JournalFile> {
         self.free.last().filter(|_| self.free.len() > 1)
     }
@@ -453,8 +455,8 @@ impl Inner {
             return Some(Missing::Small(spare_bytes(options, self.catalog_bytes)));
         }
         let full_size = self.full_size(options);
-        // Prepare a full-size file only once the journal is in use. An idle node does not need one, and its startup
-        // should not wait for one to be zeroed.
+        // Prepare a full-size file only once the journal is in use. An idle node does not need such a file, and startup
+        // should not have to wait until the file is zeroed.
         let is_missing = self.in_use
             && self.next().is_none_or(|next| next.bytes < full_size)
             && self.full_size_count(options) < files_max(options);
@@ -468,7 +470,7 @@ impl Inner {
         files_max(options).max(usize::try_from(for_bursts).unwrap_or(usize::MAX))
     }
 
-    /// The size and the number of the files that the journal lacks to absorb the largest burst.
+    /// Returns the file size and the number of additional files that the journal needs to absorb the largest burst.
     fn missing_for_bursts(&self, options: &LogManagerOptions) -> (u64, usize) {
         let full_size = self.full_size(options);
         let wanted = usize::try_from(options.burst_bytes.unwrap_or(0) / full_size).unwrap_or(0);
@@ -486,8 +488,8 @@ impl Inner {
         let full_size = self.full_size(options);
         let spare = self.spare(options)?;
         let large_enough = self.large_enough_count(options);
-        // While older live files still wait for a checkpoint, keep two free files besides the spare, even above the
-        // limit. The writer needs them to continue until the checkpoint has freed the older files.
+        // As long as older live files are waiting for a checkpoint, keep two free files besides the spare, even if that
+        // exceeds the file limit. The writer uses these two files until the checkpoint has freed the older files.
         let has_too_many = self.full_size_count(options) > self.files_allowed(options)
             && (self.live.len() == 1 || self.free.len() > FILES_MIN);
         let is_surplus = |bytes: u64| match bytes {

@@ -23,8 +23,8 @@ pub(crate) struct JournalMark {
     pub(crate) slot: u64,
     pub(crate) file_bytes: u64,
     pub(crate) header: FileHeader,
-    /// The frame sequence just after a synced frame that contains records. Empty frames do not advance it, because
-    /// losing them is harmless.
+    /// The sequence after that of the last synced frame that contains records. Empty frames do not advance this value,
+    /// because losing them is harmless.
     pub(crate) next_frame: u64,
 }
 

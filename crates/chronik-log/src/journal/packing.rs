@@ -57,7 +57,7 @@ impl Frames {
         }
         record.encode(id, operation, &mut self.payload);
         // Count the record's maximum encoded size instead of its actual size. `Fit` predicts frame boundaries from the
-        // maximum size, and the two must agree.
+        // maximum size, and the actual boundaries must match that prediction.
         self.payload_bytes += bytes;
         self.records += 1;
     }

@@ -53,8 +53,8 @@ struct Inner<L> {
     wanted: (usize, u64),
 }
 
-/// The default for [`Inner::wanted`], with which the first entry wakes the writer. Only [`Queue::gather`] sets other
-/// thresholds.
+/// The default for [`Inner::wanted`]. With this default, the first queued entry wakes the writer. Only
+/// [`Queue::gather`] sets other thresholds.
 const ANY: (usize, u64) = (1, u64::MAX);
 
 /// The operations that wait for the next group commit.
@@ -63,7 +63,7 @@ pub(crate) struct Queue<L> {
     inner: Mutex<Inner<L>>,
     work: Notify,
     space_freed: Notify,
-    /// How many entries, in the order they were queued, are durable.
+    /// The number of durable entries, counted from the first entry that was queued.
     durable: watch::Sender<u64>,
     pending_bytes_max: u64,
 }
@@ -92,7 +92,7 @@ impl<L> Queue<L> {
         self.inner.lock()
     }
 
-    /// Queues an entry. Returns false, dropping it, once the queue is closed.
+    /// Queues an entry. If the queue is closed, drops the entry and returns false.
     pub(crate) fn push(&self, mut entry: Entry<L>) -> bool {
         let is_wanted = {
             let mut inner = self.lock();
@@ -191,8 +191,8 @@ impl<L> Queue<L> {
         done
     }
 
-    /// Fails the pending requests for a file switch, to avoid a deadlock: the checkpoint would wait for the switch,
-    /// while the writer waits for the checkpoint to free a file.
+    /// Fails the pending requests for a file switch. This avoids a deadlock in which the checkpoint waits for the
+    /// switch, and the writer waits for the checkpoint to free a file.
     pub(crate) fn refuse_next_file(&self) {
         self.lock().next_file.clear();
     }

@@ -52,8 +52,8 @@ pub(crate) struct State {
     pub(crate) offline: bool,
     /// Operations up to this number need not be replayed.
     pub(crate) covered: u64,
-    /// The greatest operation number of this partition that was journaled before this record. If corruption leaves a
-    /// hole in the journal before this record, recovery can use the number to prove that the hole contained no
+    /// The greatest operation number of this partition that was journaled before this record. Recovery uses this number
+    /// if corruption has left a hole in the journal before this record. The number can prove that the hole contained no
     /// operation of this partition.
     pub(crate) journaled: u64,
     pub(crate) recovery_point: RecoveryPoint,

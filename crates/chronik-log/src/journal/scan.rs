@@ -62,13 +62,13 @@ pub(crate) struct JournaledPartition {
     pub(crate) state: Option<State>,
     /// The operations that `state` does not cover, by operation number.
     pub(crate) operations: BTreeMap<u64, Operation>,
-    /// The greatest operation number that any record shows to have been journaled.
+    /// The greatest operation number that is known to have been journaled, according to the records that were read.
     pub(crate) journaled: u64,
     /// Whether a record of this partition follows the hole.
     pub(crate) seen_after_hole: bool,
 }
 
-/// A position at which the journal lacks frames that had been durable.
+/// A hole in the journal: a position at which frames are missing although they had been synced.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JournalHole {
     /// The file's name.
@@ -92,12 +92,12 @@ pub(crate) struct Scanned {
     pub(crate) partitions: BTreeMap<LogId, JournaledPartition>,
     pub(crate) deleted: BTreeMap<LogId, TopicName>,
     pub(crate) hole: Option<JournalHole>,
-    /// If the journal has lost synced frames at its end, a description of how the loss was detected.
+    /// Set if the journal has lost synced frames at its end. The text describes how the loss was detected.
     pub(crate) lost_end: Option<String>,
     /// Whether the newest file's header is corrupt, and was replaced by the copy in the sync mark.
     pub(crate) has_restored_header: bool,
-    /// The logs for which an operation was read before any create or state record. Only those records give a log's
-    /// topic name.
+    /// The logs whose topic name was not known when one of their operations was read. Only a create record or a state
+    /// record gives the topic name.
     unnamed: BTreeSet<LogId>,
     /// The sequence after the last valid frame.
     pub(crate) next_frame: u64,
@@ -138,7 +138,7 @@ impl Scanned {
             by_sequence.insert(header.sequence, (header, scanned.dead.remove(at)));
             scanned.has_restored_header = true;
         }
-        // Collects the live files from the newest downwards, until a file is superseded or missing.
+        // Collect the live files from newest to oldest, and stop at the first file that is superseded or missing.
         let first_live = by_sequence
             .last_key_value()
             .map_or(0, |(_, (header, _))| header.first_live);
@@ -222,8 +222,8 @@ impl Scanned {
         Ok(at.1)
     }
 
-    /// Finds the first frame after an invalid one which proves that the invalid frame had been durable. Returns its
-    /// position and sequence.
+    /// Searches after an invalid frame for proof that the invalid frame had been durable. Returns the position and
+    /// sequence of the first frame that provides this proof.
     fn find_frame_after_hole(
         &mut self,
         at: FilePosition,
@@ -241,8 +241,8 @@ impl Scanned {
             }
             position += FRAME_ALIGN;
         }
-        // This file has no such frame, but a next file also proves that the invalid frame was durable: the writer
-        // starts a new file only after everything before it is durable.
+        // No frame in this file provides the proof. However, the existence of a next file also proves that the invalid
+        // frame was durable, because the writer starts a new file only after all earlier frames are durable.
         let next = self
             .live
             .get(at.0 + 1)

@@ -24,15 +24,15 @@ use crate::transactions::ControlRecord;
 /// offsets that were appended recently.
 const RECENT_STEP: u64 = 256 << 10;
 
-/// A batch to append by the partition's leader.
+/// A batch that the partition's leader appends.
 #[derive(Debug)]
 pub struct AppendAsLeader {
     /// Wall-clock time of the append.
     pub now: Timestamp,
     /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// One validated batch of format v2. The append sets its base offset and leader epoch, and with `LogAppendTime` its
-    /// timestamp.
+    /// One validated batch of format v2. The append sets the batch's base offset and leader epoch. With
+    /// `LogAppendTime`, the append also sets the timestamp.
     pub batch: Bytes,
 }
 
@@ -41,7 +41,7 @@ pub struct AppendAsLeader {
 pub struct Appended {
     /// Offset of its first record.
     pub base_offset: Offset,
-    /// Offset of its last record. Durable once the durable end is greater.
+    /// The offset of the batch's last record. The batch is durable once the durable end offset has passed this offset.
     pub last_offset: Offset,
     /// The size of the batch.
     pub bytes: usize,
@@ -57,9 +57,9 @@ pub struct Appended {
 /// Which topic owns a partition directory, according to the topic id in its `partition.metadata` file.
 #[derive(Debug)]
 pub(super) enum DirOwner {
-    /// The id of this log's topic.
+    /// The file has the id of this log's topic.
     Own,
-    /// The id of another topic.
+    /// The file has the id of another topic.
     Another,
     /// The file has no readable id.
     Torn,
@@ -157,8 +157,8 @@ impl PartitionLog {
         })
     }
 
-    /// Appends the leader's batches unchanged, and returns the new log end offset. They must start at the log end
-    /// offset, or beyond it if the leader's log was compacted.
+    /// Appends the leader's batches unchanged, and returns the new log end offset. The batches must start at the log
+    /// end offset. They may start later if the leader's log was compacted.
     pub fn append_as_follower(
         self: &Arc<Self>,
         now: Timestamp,
@@ -194,7 +194,8 @@ impl PartitionLog {
         Ok(state.log_end)
     }
 
-    /// Starts a leader epoch at the log's end, so that its start is known before its first batch.
+    /// Starts a leader epoch at the log end offset, so that the epoch's start offset is known before a batch is written
+    /// in that epoch.
     pub fn start_epoch(self: &Arc<Self>, epoch: LeaderEpoch) {
         let mut state = self.lock();
         let start = state.log_end;
@@ -264,8 +265,8 @@ impl PartitionLog {
         Err(AppendError::Storage(error))
     }
 
-    /// Writes and indexes whole batches in the active segment, after rolling it if that is due. An error leaves the log
-    /// unchanged.
+    /// Writes whole batches to the active segment and indexes them. Rolls the segment first if a roll is due. An error
+    /// leaves the log unchanged.
     pub(super) fn write_batches(
         &self,
         state: &mut State,
@@ -286,8 +287,8 @@ impl PartitionLog {
         let shared = &*self.shared;
         let interval = state.config.index_interval_bytes;
         let active = state.active().expect("rolling has made a segment");
-        // The segment's file is created by its first write, which may be long after the roll. That write therefore
-        // makes the directory need a sync.
+        // The segment's file is created by the first write, which may happen long after the roll. The directory must
+        // therefore be synced after that write.
         let appears = active.size == 0;
         active.write(shared, batches)?;
         active.written_at = now.as_millis();
@@ -368,11 +369,12 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Moves an existing directory with this log's name out of the way. The remains of a creation that never became
-    /// durable are deleted. A directory with another topic id is kept as a stray, as in Kafka.
+    /// Moves an existing directory with this log's name out of the way. If the directory is left over from a log
+    /// creation that never became durable, it is deleted. If it has another topic id, it is kept as a stray directory,
+    /// as in Kafka.
     fn clear_leftover_dir(&self) -> Result<(), FileError> {
-        // Treat a `partition.metadata` without an id, or an empty directory, as the remains of a creation that a crash
-        // interrupted.
+        // An empty directory, or a `partition.metadata` without an id, means that a crash interrupted the creation of a
+        // log.
         let is_empty = || {
             self.shared
                 .env
@@ -438,8 +440,9 @@ impl PartitionLog {
         };
         if due {
             // Compaction on the leader may have left an offset gap before this batch. Start the new segment at the
-            // current log end, so that it includes the gap: the log start or a truncation may later fall within the
-            // gap. If the index's 32-bit relative offsets cannot span the gap, start the segment at the batch instead.
+            // current log end offset, so that the segment includes the gap. This matters because the log start offset
+            // or a truncation target may later fall within the gap. If the index's 32-bit relative offsets cannot span
+            // the gap, start the segment at the batch instead.
             let reach = last.last_offset().get() - state.log_end.get();
             let base = match i32::try_from(reach) {
                 Ok(_) => state.log_end,
@@ -460,8 +463,8 @@ impl PartitionLog {
     ) -> Result<(), FileError> {
         let shared = &*self.shared;
         if let Some(active) = state.segments.back_mut() {
-            // Ignore a full disk when writing the indexes, because retention and recovery must be able to roll even
-            // then. A later checkpoint writes the indexes.
+            // Ignore an out-of-space error when writing the indexes, because retention and recovery must be able to
+            // roll a segment on a full disk. A later checkpoint writes the indexes.
             unless_out_of_space(active.finish(shared))?;
             self.snapshot_for_roll(state)?;
             if state.segments.len() == 1 {

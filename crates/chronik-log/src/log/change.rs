@@ -21,18 +21,20 @@ use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
 use crate::shared::remover::WaitsForDirectory;
 
-/// The most segments that one journal record deletes. It is limited because all logs wait while the journal writer
-/// renames files.
+/// The maximum number of segments that one journal record deletes. The number is limited because all logs wait while
+/// the journal writer renames files.
 const DELETIONS_MAX: usize = 128;
 
 impl PartitionLog {
-    /// Removes all records at and after `to`. A batch that spans `to` is removed entirely, and if the log start offset
-    /// lies within that batch, it is lowered to the batch's base offset. Returns the new log end offset once the files
-    /// are truncated. With `quorum-fsync`, a crash after that cannot bring the records back.
+    /// Removes all records at and after `to`. A batch that spans `to` is removed entirely. If the log start offset lies
+    /// within that batch, the log start offset is lowered to the batch's base offset.
+    ///
+    /// Returns the new log end offset once the files are truncated. With `quorum-fsync`, a later crash cannot bring the
+    /// records back.
     pub async fn truncate(self: &Arc<Self>, to: Offset) -> Result<Offset, LogError> {
         self.check_intact_before(to)?;
-        // Run the truncation in its own task. It marks the log as busy, and must finish and reopen the log even if the
-        // caller drops this future.
+        // Run the truncation in its own task. The truncation marks the log as busy, so it must finish and reopen the
+        // log even if the caller drops this future.
         detached(Arc::clone(self).run_truncation(to)).await
     }
 
@@ -96,15 +98,15 @@ impl PartitionLog {
     }
 
     /// Clones the producer state if it is large. The caller holds the clone while the journal writer replaces the
-    /// state, so that the memory is freed later by the caller and not by the journal writer.
+    /// state. As a result, the caller pays the cost of freeing the memory, and the journal writer does not.
     fn copy_if_large(&self, state: &State) -> Option<Producers> {
         let is_large = self.has_large_producer_state(state);
         is_large.then(|| state.producers.clone())
     }
 
-    /// Raises the log start offset, for DeleteRecords or to follow the leader's. Returns false, and changes nothing, if
-    /// `start` is not above the current value. Readers see the new offset at once. When the future completes, it is
-    /// durable and the segments below it may be deleted.
+    /// Raises the log start offset, either for DeleteRecords or to match the leader's log start offset. Returns false,
+    /// and changes nothing, if `start` is not above the current value. Readers see the new offset at once. When the
+    /// future completes, the new offset is durable and the segments below it may be deleted.
     pub async fn set_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         let Some(done) = self.raise_log_start(start)? else {
             // Flush even though this call changed nothing. Another caller may have raised the log start offset, and
@@ -116,9 +118,9 @@ impl PartitionLog {
         Ok(true)
     }
 
-    /// Like [`Self::set_log_start`], but without waiting, for a caller that changes many logs. One
-    /// [`LogManager::flush`](crate::LogManager::flush) makes all their log start offsets durable, including those that
-    /// other callers have raised.
+    /// Like [`Self::set_log_start`], but does not wait. This is for a caller that changes many logs. A single
+    /// [`LogManager::flush`](crate::LogManager::flush) then makes the log start offsets of all logs durable, including
+    /// offsets that other callers have raised.
     pub fn begin_log_start(self: &Arc<Self>, start: Offset) -> Result<bool, LogError> {
         Ok(self.raise_log_start(start)?.is_some())
     }
@@ -173,7 +175,8 @@ impl PartitionLog {
     }
 
     async fn switch_durability(self: &Arc<Self>, class: Durability) -> Result<(), LogError> {
-        // Flush first, so that the log's create record is durable. Until then, a checkpoint skips the log.
+        // Flush first, so that the log's create record is durable. A checkpoint skips a log whose create record is not
+        // durable.
         self.shared.journal.queue.flush().await;
         let _alone = self.shared.housekeeper.checkpointing.lock().await;
         {
@@ -208,8 +211,8 @@ impl PartitionLog {
                 return Err(LogError::NotFound);
             }
             if work.is_some_and(|work| !self.cover(&mut state, &work)) {
-                // Repeat the checkpoint, because a segment was deleted while it ran. The deletion comes from a change
-                // of the log start offset that was queued before the log was marked busy.
+                // Repeat the checkpoint, because a segment was deleted while the checkpoint ran. This happens if a
+                // change of the log start offset was queued before the log was marked busy.
                 continue;
             }
             state.class = class;
@@ -225,8 +228,9 @@ impl PartitionLog {
         };
         done.await.map_err(|_| LogError::Closed)?;
         if class == Durability::QuorumMemory {
-            // Accept appends again only now that the state record is durable. Before that, the journal still shows
-            // `quorum-fsync`, so recovery would truncate any append that was not journaled.
+            // The state record is durable, so the log can accept appends again. Accepting them earlier would be unsafe:
+            // the journal would still show `quorum-fsync`, so recovery would truncate any append that was not
+            // journaled.
             let mut state = self.lock();
             state.durable_end = state.log_end;
             if state.gate == Gate::Busy {
@@ -246,8 +250,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Like [`Self::end_use`], but also renames the directory as a stray, so that it is no longer found as this log.
-    /// Returns the new name, if there is a directory.
+    /// Like [`Self::end_use`], but also renames the directory as a stray, so that the directory is not associated with
+    /// this log. Returns the new name, or `None` if the log has no directory.
     pub(crate) async fn leave_directory(&self) -> Result<Option<String>, LogError> {
         let _no_swap = self.rewriting.lock().await;
         let mut state = self.lock();
@@ -260,8 +264,8 @@ impl PartitionLog {
         Ok(renamed)
     }
 
-    /// Queues the delete record of a log that is out of use; called by the manager. Once the record is durable, the
-    /// directory is renamed, and it is removed later.
+    /// Queues the delete record of a log that is out of use. The manager calls this. Once the record is durable, the
+    /// log's directory is renamed. The directory is removed later.
     pub(crate) fn begin_delete(self: &Arc<Self>) -> Result<oneshot::Receiver<()>, LogError> {
         let (sender, done) = oneshot::channel();
         let name = self.key.topic.clone();
@@ -432,15 +436,16 @@ impl PartitionLog {
         Ok(false)
     }
 
-    /// Called by the journal writer: deletes some segments, and queues another record for the rest.
+    /// Deletes a limited number of segments, and queues another journal record to delete the remaining segments. The
+    /// journal writer calls this.
     pub(super) fn continue_deletion(
         self: &Arc<Self>,
         state: &mut State,
         start: Offset,
     ) -> Result<(), FileError> {
         let has_more = self.delete_segments_below(state, start, DELETIONS_MAX)?;
-        // Queue the next record only while the log is open, so not during a truncation or reset. Queued behind either
-        // one, the record could raise a log start offset that the truncation or reset had just lowered.
+        // Queue the next record only if the log is open, which excludes a running truncation or reset. A truncation or
+        // reset may lower the log start offset, and a record queued behind it could raise that offset again.
         if has_more && state.gate == Gate::Open && !self.shared.is_closing.load(Ordering::Relaxed) {
             let start = start.min(state.log_start);
             self.enqueue(state, Record::LogStart { start }, None);

@@ -1,12 +1,15 @@
-//! A checkpoint of one log: syncs the log's files, then records that in the journal.
+//! A checkpoint of one log: syncs the log's files, and then records the sync in the journal.
 //!
 //! A checkpoint has three steps. `begin` captures the log's state and collects its dirty files under the lock. The
 //! files are then synced without the lock. Finally, `finish` raises the recovery point and queues the state record. The
-//! journal files that hold the covered operations may be reused only once that record is durable. A file is marked
-//! clean as soon as it is collected, which is safe because a failed sync ends the process. Index files are opened only
-//! for the sync, a few at a time, because a backfill can close thousands of segments between two checkpoints. A
-//! checkpoint must work on a full disk, because the journal needs checkpoints to reuse its files. On a full disk it
-//! therefore skips data that can be derived from the log, and a later checkpoint writes that data.
+//! journal files that hold the covered operations may be reused only once that record is durable.
+//!
+//! A file is marked clean as soon as it is collected, which is safe because a failed sync ends the process. Index files
+//! are opened only for the sync, a few at a time, because a backfill can close thousands of segments between two
+//! checkpoints.
+//!
+//! A checkpoint must work on a full disk, because the journal needs checkpoints to reuse its files. On a full disk, a
+//! checkpoint therefore skips data that can be derived from the log. A later checkpoint writes that data.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -41,7 +44,7 @@ pub(crate) enum Scope {
     Everything,
 }
 
-/// The files that one log's checkpoint must sync, and the state that it may record afterwards.
+/// The work of one log's checkpoint: the files to sync, and the state to record after the sync.
 #[derive(Debug)]
 pub(crate) struct CheckpointWork {
     pub(crate) log: Arc<PartitionLog>,
@@ -61,12 +64,12 @@ pub(crate) struct CheckpointWork {
     covered: u64,
     log_start: Offset,
     generation: u64,
-    /// Whether a full disk kept an index, the producer snapshot or the epochs from being written.
+    /// Whether a full disk prevented the checkpoint from writing an index, the producer snapshot or the leader epochs.
     pub(crate) is_partial: bool,
 }
 
-/// Syncs the collected files of all logs together. A failure ends the process, unless its cause is that a log was
-/// deleted meanwhile and its directory renamed.
+/// Syncs the collected files of all logs together. A failure ends the process. The exception is a failure that occurs
+/// because a log was deleted meanwhile and its directory was renamed.
 pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     write_large_snapshots(shared, works).await;
     let disk = &shared.env.disk;
@@ -113,8 +116,8 @@ pub(crate) async fn sync(shared: &Shared, works: &mut [CheckpointWork]) {
     }
 }
 
-/// Syncs the files that are already open together with the first chunk of index files. The remaining index files are
-/// then opened and synced one chunk at a time.
+/// Syncs the files in steps. The first step covers the files that are already open and the first chunk of index files.
+/// Each further step opens and syncs one more chunk of index files.
 async fn sync_files(shared: &Shared, works: &[CheckpointWork]) {
     if BrokenVariant::CheckpointWithoutSync.is_active() {
         return;
@@ -197,13 +200,14 @@ async fn fatal(shared: &Shared, error: FileError) -> ! {
 
 impl PartitionLog {
     /// Collects the files to sync. Returns `None` for a log that is deleted, offline or not yet journaled. The caller
-    /// must sync the returned work, because its files now count as clean. After an error, no file was marked clean.
+    /// must sync the collected files, because this call marks them as clean. If the call fails, it marks no file as
+    /// clean.
     pub(crate) fn begin_checkpoint(
         self: &Arc<Self>,
         scope: Scope,
     ) -> Result<Option<CheckpointWork>, FileError> {
         let mut state = self.lock();
-        // Skip the log until its create record is durable. Before that, the checkpoint's state record would have to
+        // Skip the log until its create record is durable. If the checkpoint ran sooner, its state record would have to
         // wait behind the create record in the journal queue.
         if !state.journal.is_created || matches!(state.gate, Gate::Deleted | Gate::Offline) {
             return Ok(None);
@@ -211,9 +215,9 @@ impl PartitionLog {
         self.begin(&mut state, scope).map(Some)
     }
 
-    /// Returns the files to sync so that the log's replayed operations become durable, or `None` if there were no such
-    /// operations. Used when recovery cannot write them to the journal again. After the sync, the caller must call
-    /// [`Self::finish_recovery_checkpoint`].
+    /// Returns the files that must be synced to make the log's replayed operations durable. Returns `None` if no
+    /// operations were replayed. Recovery uses this when it cannot write the operations to the journal again. After the
+    /// sync, the caller must call [`Self::finish_recovery_checkpoint`].
     pub(crate) fn begin_recovery_checkpoint(
         self: &Arc<Self>,
     ) -> Result<Option<CheckpointWork>, FileError> {
@@ -224,7 +228,8 @@ impl PartitionLog {
             .transpose()
     }
 
-    /// Marks all of the log's operations as covered, so that its state record includes them from now on.
+    /// Marks all of the log's operations as covered by a checkpoint. The log's later state records report them as
+    /// covered.
     pub(crate) fn finish_recovery_checkpoint(&self, work: &CheckpointWork) {
         let is_covered = self.cover(&mut self.lock(), work);
         assert!(is_covered, "nothing changes a log during recovery");
@@ -262,8 +267,9 @@ impl PartitionLog {
         let take_snapshot = !files.is_empty();
         let lacks_space = wants_snapshot && !take_snapshot && large_snapshot.is_none();
         if lacks_space {
-            // The disk is too full for the snapshot, so treat the log as covered without it. Otherwise segment
-            // deletion, which frees space, would wait for a snapshot that needs free space.
+            // The disk is too full for the snapshot, so treat the log as if a snapshot covered it. Without this,
+            // segment deletion would wait for the snapshot, and the snapshot would wait for the space that the deletion
+            // frees.
             state.snapshots.cover(state.log_end);
         }
         files.extend(state.snapshot_files.rolled.clone());
@@ -384,8 +390,9 @@ impl PartitionLog {
     fn next_recovery_point(&self, state: &State, with_active: bool) -> RecoveryPoint {
         match (with_active, state.segments.back()) {
             (true, _) => self.point_at_end(state),
-            // The active segment is not synced by this checkpoint. Keep a recovery point that is already inside it, so
-            // that the records synced before a change to `quorum-memory` stay below that point.
+            // This checkpoint does not sync the active segment. If the recovery point is already inside that segment,
+            // keep it there. Records that were synced before a change to `quorum-memory` then stay below the recovery
+            // point.
             (false, Some(active))
                 if state.checkpoints.recovery_point.segment == Some(active.base) =>
             {
@@ -400,8 +407,8 @@ impl PartitionLog {
         }
     }
 
-    /// Writes the leader epochs to a temporary file. On a full disk the outdated file is removed
-    /// instead, so that recovery rebuilds it from the log.
+    /// Writes the leader epochs to a temporary file. On a full disk, this removes the outdated
+    /// `leader-epoch-checkpoint` file instead, so that recovery rebuilds the epochs from the log.
     fn write_epochs(&self, state: &State) -> Result<Option<Written>, FileError> {
         let temporary = format!("{}.tmp", epochs::FILE_NAME);
         let bytes = state.epochs.encode().into_bytes();

@@ -11,10 +11,10 @@ use super::segment::Segment;
 #[derive(Debug, Default)]
 pub(super) struct ClosedSegments {
     versions: Option<Versions>,
-    /// The number of segments, from the oldest, that are included in `bytes`.
+    /// `bytes` is the total size of this many segments, starting with the oldest.
     counted: usize,
     bytes: u64,
-    /// The number of segments, from the oldest, that have nothing to write or sync.
+    /// This many segments, starting with the oldest, have nothing to write or sync.
     synced: usize,
 }
 

@@ -75,7 +75,7 @@ pub struct Compaction {
     pub running: Option<CompactionProgress>,
     /// The most recent run since the node started.
     pub last_run: Option<CompactionRun>,
-    /// Why the log is no longer compacted, if a segment was found corrupt.
+    /// If compaction of this log has stopped because a segment was found corrupt, this text gives the reason.
     pub uncleanable: Option<String>,
 }
 
@@ -93,8 +93,8 @@ impl Compaction {
 pub struct CompactionProgress {
     /// The bytes read so far.
     pub read_bytes: u64,
-    /// The total bytes that the run is expected to read. This grows if the keys do not all fit into the key map at
-    /// once.
+    /// The total bytes that the run is expected to read. The estimate grows if the keys do not all fit into the key map
+    /// at once.
     pub total_bytes: u64,
 }
 
@@ -109,7 +109,7 @@ pub struct CompactionRun {
     pub upto: Offset,
     /// Bytes of the segments read.
     pub bytes_before: u64,
-    /// The size of the segments that replaced the ones read.
+    /// The total size of the segments after the rewrite.
     pub bytes_after: u64,
     /// The number of records read.
     pub records: u64,
@@ -124,7 +124,7 @@ pub(crate) enum Cleanability {
     Now(u32),
     /// Compaction must wait for time to pass, for a sync, or for the high watermark to advance.
     Later {
-        /// Whether a checkpoint would bring compaction closer, because some closed segment is still waiting for one.
+        /// Whether a closed segment needs a checkpoint before it can be compacted.
         wants_checkpoint: bool,
     },
     /// There is nothing to compact until another segment is closed.
@@ -330,8 +330,9 @@ impl PartitionLog {
 
     fn plan(&self, stable: Offset, standing: ReplicaStanding) -> Option<Plan> {
         let now = self.now_ms();
-        // While the clock is not trusted, `now` is 0, so add the latest wall-clock time to the tombstone retention
-        // instead. The delete horizon is stored in its batch permanently, so it must be based on the real time.
+        // If the clock is not trusted, `now` is 0, and the delete horizon (`now` plus the tombstone retention) would be
+        // too early. Compensate by adding the latest wall-clock time to the retention. The horizon must be based on the
+        // real time, because it is stored permanently in the batch.
         let horizon_delay = match now {
             0 => self.shared.env.clock.latest_wall().as_millis(),
             _ => 0,
@@ -365,8 +366,8 @@ impl PartitionLog {
                 .segment_of(segment.base)
                 .and_then(|at| state.required_end(at)),
         };
-        // Compaction preserves the start of each leader epoch, because replicas use it to find where their logs
-        // diverge. Epoch 0 is exempt, because no earlier epoch ends at its start.
+        // Compaction preserves the start of each leader epoch, because replicas use these offsets to find where their
+        // logs diverge. Epoch 0 is exempt, because no earlier epoch ends where epoch 0 starts.
         let later_epochs = state
             .epochs
             .entries()
@@ -449,7 +450,7 @@ impl PartitionLog {
         Ok(run)
     }
 
-    /// Finds the records that the dirty part supersedes.
+    /// Finds the records that are superseded by a later record in the dirty part of the log.
     async fn build(self: &Arc<Self>, plan: &Plan, pace: &mut Pace) -> Result<Build, CleanError> {
         let disk = &self.shared.env.disk;
         let rng = &self.shared.env.rng;
@@ -461,7 +462,7 @@ impl PartitionLog {
                 .collect()
         };
         let all_bytes = plan.dirty.dirty_bytes + plan.dirty.clean_bytes;
-        // The run reads the dirty part for its keys, and then all closed segments to rewrite them.
+        // The run first reads the dirty part to collect the keys. It then reads all closed segments to rewrite them.
         self.set_remaining_bytes(plan.dirty.dirty_bytes + all_bytes);
         let aborted = self.find_aborted(plan).await?;
         let secret = [rng.next_u64(), rng.next_u64()];
@@ -604,8 +605,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Ends the process after a failed sync. Returns [`CleanError::Changed`] instead if the sync failed because a
-    /// deletion or a rebuild of the replica has moved the directory away.
+    /// Ends the process after a failed sync. However, if the sync failed because the directory was renamed, returns
+    /// [`CleanError::Changed`] instead. Deleting the log or rebuilding the replica renames the directory.
     pub(super) async fn fatal(&self, error: FileError) -> Result<(), CleanError> {
         let is_missing = error.source.kind() == std::io::ErrorKind::NotFound;
         if self.is_deleted() || (is_missing && self.lock().changes.lowest_cut.is_some()) {
@@ -702,8 +703,8 @@ impl PartitionLog {
         self.load_removal(state)
     }
 
-    /// Reads the cleaner offset. An offset beyond `cut` is ignored, because it refers to records that a truncation has
-    /// removed.
+    /// Reads the cleaner offset. A stored offset beyond `cut` is ignored, because a truncation has removed the records
+    /// there.
     fn load_cleaner_offset(&self, state: &mut State, cut: Offset) -> Result<(), FileError> {
         let path = self.dir.join(CLEANED_FILE);
         let disk = &*self.shared.env.disk;
@@ -773,9 +774,9 @@ impl State {
             .collect()
     }
 
-    /// The offset at which a compaction pass must end so that it handles a bounded number of aborted transactions. It
-    /// is the base offset of the first segment after the dirty segments have accumulated [`ABORTED_MAX`] of them, or
-    /// `None` if there is no such segment.
+    /// Returns the offset at which a compaction pass must end, to limit the number of aborted transactions that it
+    /// handles. The pass ends after the dirty segment in which the count reaches [`ABORTED_MAX`]. Returns `None` if the
+    /// limit is not reached before the last segment.
     fn end_of_aborted_max(&self) -> Option<Offset> {
         let mut count = 0;
         let first = self.segment_of(self.cleaned.max(self.log_start));

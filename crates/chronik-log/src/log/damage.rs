@@ -23,8 +23,8 @@ use super::{Gate, LogRead, PartitionLog, State};
 use crate::batch::headers;
 use crate::error::{FileError, LogError, ReadError};
 
-/// The maximum number of corrupt ranges that a log remembers. Further ranges are detected again after these have been
-/// repaired.
+/// The maximum number of corrupt ranges that a log remembers. Ranges beyond this limit are detected again after the
+/// remembered ranges have been repaired.
 const FINDINGS_MAX: usize = 1024;
 
 /// A corrupt range that is not repaired yet.
@@ -36,9 +36,10 @@ pub struct Finding {
     pub upto: Offset,
     /// When it was found.
     pub since: Instant,
-    /// Whether every other replica with all committed records has responded that it lacks the range.
+    /// Whether no other replica can supply the range. This is set once every other replica that has all committed
+    /// records has reported that it lacks the range.
     pub is_lost: bool,
-    /// The target of a truncation that waits for the repair; it lies inside the range.
+    /// The target offset of a truncation that is waiting for the repair. The offset lies inside the range.
     truncation: Option<Offset>,
     /// The end of a gap that starts at `from`. The replica that supplied the repair has no records in this gap, because
     /// compaction removed them.
@@ -67,16 +68,18 @@ impl PartitionLog {
         }
     }
 
-    /// The offset up to which `damage` must be repaired: its end, or the target of a pending truncation. Beyond that
-    /// target the log has diverged, so the records may exist on no other replica.
+    /// Returns the offset up to which `damage` must be repaired. This is the end of the damage, or the target offset of
+    /// a pending truncation. Beyond the truncation target, this log has diverged from the leader's log, so those
+    /// records may not exist on any other replica.
     #[must_use]
     pub fn repair_end(&self, damage: &Damage) -> Offset {
         self.lock().repair_end(damage)
     }
 
     /// Fails if the batches just below the truncation target `to` are corrupt, so that they are repaired first. A
-    /// corrupt header hides the batches after it, and the truncation would remove those unnoticed. Truncating at the
-    /// start of the damage is not safe either: it would remove committed records from a replica that may become leader.
+    /// corrupt header hides the batches after it, and the truncation would silently remove the hidden batches.
+    /// Truncating at the start of the damage is not safe either, because that would remove committed records from a
+    /// replica that may become leader.
     pub(super) fn check_intact_before(&self, to: Offset) -> Result<(), LogError> {
         // A read error is ignored here, because the truncation itself fails if the log cannot be read at `to`.
         let near = self.damage_up_to(to, Medium::PageCache).unwrap_or_default();
@@ -101,8 +104,8 @@ impl PartitionLog {
         })
     }
 
-    /// Verifies the batches around `offset`, in the page cache and on the device, and returns the
-    /// corrupt range that holds it. Updates the findings. May wait for the disk.
+    /// Verifies the batches around `offset`, both in the page cache and on the device. Returns the corrupt range that
+    /// contains `offset`, if there is one. Updates the findings. May wait for the disk.
     pub fn locate_damage(&self, offset: Offset) -> Result<Option<Damage>, ReadError> {
         let mut found = None;
         for medium in [Medium::PageCache, Medium::Device] {
@@ -158,8 +161,8 @@ impl PartitionLog {
         }
     }
 
-    /// Whether a result of [`Self::read`] can be used without [`Self::read_verified`]: its batches include `from`, have
-    /// no gaps, and match the log's leader epochs.
+    /// Whether a result of [`Self::read`] can be used without calling [`Self::read_verified`]. It can be used if the
+    /// batches include `from`, have no offset gaps, and match the log's leader epochs.
     #[must_use]
     pub fn is_in_sequence(&self, from: Offset, read: &LogRead) -> bool {
         let state = self.lock();
@@ -180,9 +183,9 @@ impl PartitionLog {
             || (read.checksums_fit() && self.lock().are_in_place(from, batches))
     }
 
-    /// Removes the log's latest leader epoch if it is above the partition's `current` epoch, which is impossible for a
-    /// valid batch. This is done only if exactly one batch has that epoch, which means that recovery read it from a
-    /// corrupt header. A scrub of that batch's segment is then requested.
+    /// Removes the log's latest leader epoch if it is above the partition's `current` epoch. A valid batch cannot have
+    /// such an epoch. The epoch is removed only if exactly one batch has it, which shows that recovery read the epoch
+    /// from a corrupt header. A scrub of that batch's segment is then requested.
     pub fn reject_later_epoch(&self, current: LeaderEpoch) -> Result<(), FileError> {
         let state = &mut *self.lock();
         let latest = state.epochs.entries().last().copied();
@@ -192,8 +195,8 @@ impl PartitionLog {
         let Some(at) = state.segment_of(start) else {
             return Ok(());
         };
-        // Rebuild the epochs of the batches after the corrupt one. Recovery may have appended such batches from the
-        // journal, and ignored their epochs because they were lower than the wrong epoch.
+        // Rebuild the epochs of the batches after the corrupt batch. Recovery may have appended these batches from the
+        // journal. It would then have ignored their epochs, because they were lower than the corrupt epoch.
         let mut epochs = state.epochs.clone();
         let mut claims = 0;
         epochs.truncate_end(start);
@@ -215,8 +218,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Runs `walk` on the segment of `offset`, repeating it if the log changed meanwhile, and records the damage that
-    /// it found. Returns `None` if the segment has no batches.
+    /// Runs `walk` on the segment that contains `offset`, and records the damage that `walk` finds. Repeats the walk if
+    /// the log has changed meanwhile. Returns `None` if the segment has no batches.
     fn verify_from<T>(
         &self,
         offset: Offset,

@@ -1,7 +1,7 @@
-//! Which records of a tiered log exceed its local retention.
+//! Determines which records of a tiered log exceed its local retention.
 //!
-//! Out of scope: checking that the store has these records. The leader moves the log's start once it knows that, and
-//! `retention` then frees the segments.
+//! Out of scope: checking that the object store has these records. Once the leader has confirmed that they are stored,
+//! it raises the log start offset. The `retention` module then frees the segments.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use super::segment::Segment;
 use super::{Gate, PartitionLog};
 use crate::error::LogError;
 
-/// The bounds of the time without appends after which the active segment may be evicted. That time is
-/// `local.retention.ms`, clamped to this range. Without the wait, records with old timestamps would be evicted as they
-/// arrive.
+/// The active segment may be evicted only after a period without appends. That period is `local.retention.ms`, clamped
+/// to this range. Without the wait, records with old timestamps would be evicted as they arrive.
 const QUIET_MS: RangeInclusive<u64> = 1_000..=10_000;
 
 /// `local.retention.ms` and `local.retention.bytes`; `None` is unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LocalRetention {
-    /// The age limit. A segment's age is that of its newest record, but at least the time since its last append.
+    /// The age limit. A segment's age is the age of its newest record or the time since its last append, whichever is
+    /// greater.
     pub ms: Option<u64>,
     /// The size limit. A segment is evicted only if at least this many bytes remain without it.
     pub bytes: Option<u64>,
 }
 
 impl PartitionLog {
-    /// The end offset of the segments that exceed the retention `keep`, whether or not they are committed. With
-    /// `is_short_of_space`, the segments that hold the oldest quarter of the log are included too.
+    /// Returns the end offset of the segments that exceed the retention limits in `keep`. Uncommitted records are not
+    /// excluded. With `is_short_of_space`, the segments that hold the oldest quarter of the log are included too.
     #[must_use]
     pub fn evictable(
         &self,
@@ -69,8 +69,8 @@ impl PartitionLog {
         end
     }
 
-    /// Estimates the size of the records with these offsets. Each segment counts in proportion to its offsets in the
-    /// range.
+    /// Estimates the size of the records with these offsets. If only some of a segment's offsets are in the range, the
+    /// same fraction of the segment's bytes is counted.
     #[must_use]
     pub fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
         let state = self.lock();
@@ -89,8 +89,8 @@ impl PartitionLog {
         segments.map(share).map(Result::unwrap_or_default).sum()
     }
 
-    /// Rolls the active segment if the log start offset lies inside it, so that the next eviction can free it. This
-    /// happens on a follower whose segment boundaries differ from its leader's.
+    /// Rolls the active segment if the log start offset lies inside it, so that the next eviction can free the segment.
+    /// This case occurs on a follower whose segment boundaries differ from those of the leader.
     pub fn roll_if_partly_evicted(self: &Arc<Self>, now: Timestamp) -> Result<(), LogError> {
         let mut state = self.lock();
         let start = state.log_start;

@@ -10,8 +10,8 @@ use chronik_types::{Durability, Instant};
 
 use super::{Gate, PartitionLog, State};
 
-/// Limits how much a restart can delay a producer's expiry: by at most the expiration divided by this number. The delay
-/// arises because appends that are in no snapshot yet look recent after recovery.
+/// A restart can delay a producer's expiry by at most the expiration time divided by this number. The delay arises
+/// because recovery treats an append as recent if no snapshot includes it yet.
 const DELAY_FRACTION: i64 = 8;
 
 /// The time after a start in which no producer expires.
@@ -43,16 +43,17 @@ impl PartitionLog {
         if !self.drop_expired_producers(&mut state, expiration_ms) {
             return false;
         }
-        // Only journaled logs need a checkpoint to keep producers' ages accurate across a restart. Other logs write
-        // snapshots only at a roll or a stop, and recovery preserves the modification times of their files.
+        // Only `quorum-fsync` logs need a checkpoint to keep the producers' ages accurate across a restart. A
+        // `quorum-memory` log writes snapshots only at a roll or at shutdown, and recovery preserves the modification
+        // times of that log's files.
         let is_journaled = state.class == Durability::QuorumFsync;
         let (now, expiration) = self.now_and_expiration(self.configured_expiration_ms());
         let oldest = now.saturating_sub(expiration / DELAY_FRACTION);
         let needs_checkpoint = if !is_journaled {
             false
         } else if !state.producers.is_empty() {
-            // Request a new snapshot if the last one is old. Recovery replays the journaled appends that the snapshot
-            // lacks, which makes their producers look recent.
+            // Request a new snapshot if the last snapshot is old. Recovery replays the journaled appends that came
+            // after the snapshot, and their producers then appear to have written recently.
             state.snapshots.require_if_older(oldest)
         } else if was_large {
             // Request an empty snapshot, or every start would load the expired producers again.

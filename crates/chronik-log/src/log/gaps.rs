@@ -1,4 +1,5 @@
-//! Distinguishes a gap that compaction has left between two segments from a segment that is missing or cut short (I13).
+//! Decides whether an offset gap between two segments was left by compaction, or indicates a missing or truncated
+//! segment (I13).
 //!
 //! A new segment begins at the log end offset, so the last batch of a closed segment ends at the next segment's base
 //! offset. Only rewriting a segment can leave a gap there. Before the rewritten segment is installed, it is listed in
@@ -9,12 +10,13 @@
 //! <base offset> <bytes> <next base offset>     a segment that may end in a gap; outdated lines do no harm
 //! <CRC-32C of the lines above, in hexadecimal>
 //! ```
+//!
 //! Any unlisted gap is a corrupt range, which is repaired from another replica. If the file is missing or empty, all
-//! gaps
-//! count as corrupt, because whatever removed the file may have removed segments too. Below feature level 21, the log
-//! may have been compacted before the file existed, so startup lists its gaps as valid. Out of scope: if the file is
-//! corrupt, as it can be after a crash, all gaps are accepted as valid. A truncation into a gap, followed by a roll,
-//! counts as a corrupt range until another replica has confirmed the gap.
+//! gaps count as corrupt, because segments may have been removed together with the file. Below feature level 21, the
+//! log may have been compacted before the file existed, so startup lists the log's gaps as valid.
+//!
+//! Out of scope: if the file is corrupt, as it can be after a crash, all gaps are accepted as valid. If a log is
+//! truncated into a gap and then rolled, the gap counts as a corrupt range until another replica has confirmed it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -35,8 +37,8 @@ use crate::batch::checksum;
 use crate::error::FileError;
 
 pub(crate) const FILE_NAME: &str = "segment-gaps";
-/// The placeholder for a missing first segment begins this many offsets before the log start offset, because the log
-/// start offset may lie inside a batch.
+/// If the first segment is missing, an empty placeholder segment replaces it. The placeholder begins this many offsets
+/// before the log start offset, because the log start offset may lie inside a batch.
 const BATCH_OFFSETS_MAX: i64 = 1 << 26;
 
 /// The base offset and size of a closed segment, and the base offset of the next segment.
@@ -50,7 +52,7 @@ pub(crate) struct SegmentBounds {
 /// What a log knows of the gaps between its segments.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
-    /// The segments that may end in a gap, if that is known.
+    /// The segments that may end in a gap. `None` if the log has no valid list.
     listed: Option<BTreeSet<SegmentBounds>>,
     /// Whether the `segment-gaps` file exists. Even if it holds no valid list, its existence shows that the log was
     /// rewritten.
@@ -94,8 +96,8 @@ impl State {
             .listed
             .as_ref()
             .is_some_and(|listed| listed.contains(&bounds));
-        // A very long gap is valid without being listed: the log rolls when an offset is too far from the base offset
-        // for the segment's index.
+        // A very long gap is valid even if it is not listed. The log rolls a new segment at such a gap, because the old
+        // segment's index cannot store an offset that far from its base offset.
         let is_out_of_reach = !self.segments[at].can_hold(bounds.next.plus(BATCH_OFFSETS_MAX));
         let is_required =
             self.knows_its_gaps() && !is_listed && !is_out_of_reach && bounds.next > self.log_start;
@@ -127,8 +129,8 @@ impl State {
 }
 
 impl PartitionLog {
-    /// Reads the list of gaps. Missing first segments get an empty placeholder segment, so that the log start offset
-    /// does not pass them.
+    /// Reads the list of gaps. If segments are missing at the start of the log, this inserts an empty placeholder
+    /// segment. The placeholder keeps the log start offset from advancing past the missing records.
     pub(super) fn load_gaps(
         &self,
         state: &mut State,
@@ -193,8 +195,8 @@ impl PartitionLog {
         }
     }
 
-    /// Creates the list for a compacted log that has no valid one. The new list has either all of the log's gaps or
-    /// none.
+    /// Creates the list of gaps for a compacted log that has no valid list. The new list either includes all of the
+    /// log's gaps or is empty.
     fn replace_list(self: &Arc<Self>, state: &mut State) {
         let gaps = &state.directory.gaps;
         let is_required = self.shared.integrity.requires_gaps.load(Ordering::Relaxed);
@@ -210,7 +212,7 @@ impl PartitionLog {
         let accepted = (0..state.segments.len()).filter(|_| !is_removed);
         let listed: BTreeSet<_> = accepted.filter_map(|at| state.bounds_of(at)).collect();
         state.directory.gaps.listed = Some(listed.clone());
-        // If the write fails, the next start decides again.
+        // A failed write is ignored, because the next startup creates the list again.
         if self.store_gaps(state, listed).is_ok() {
             state.directory.gaps.is_unsynced = true;
             state.directory.names_dirty = true;
@@ -218,8 +220,8 @@ impl PartitionLog {
         }
     }
 
-    /// Writes an empty list when the log's only segment is closed, at which point a compacted log has no gap between
-    /// segments yet.
+    /// Writes an empty list of gaps when the log's only segment is closed. At that point, a compacted log cannot have a
+    /// gap between segments yet.
     pub(super) fn begin_gaps(&self, state: &mut State) {
         if state.may_have_gaps() && self.shared.integrity.stores_gaps.load(Ordering::Relaxed) {
             // The write allocates the file's disk block now, so that compaction can later write the list even if the

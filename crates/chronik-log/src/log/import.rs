@@ -1,9 +1,12 @@
-//! Appends batches of another cluster at their own offsets, as the partition's leader.
+//! Appends batches from another cluster to the leader's log, and preserves their original offsets.
 //!
-//! The batches may leave gaps in the offsets. In two cases, an empty batch is written at the start of a gap. The first
-//! is a gap before the first batch of an import: a follower learns where a leader epoch starts only from batches, so it
-//! needs a batch there. The second is a gap that is too long for a segment's index. Out of scope: the caller validates
-//! the records and their producers.
+//! The batches may leave gaps in the offsets. In two cases, an empty batch is written at the start of a gap:
+//!
+//! - The gap precedes the first batch of an import. A follower needs a batch there, because it learns where a leader
+//!   epoch starts only from batches.
+//! - The gap is too long for a segment's index.
+//!
+//! Out of scope: the caller validates the records and their producers.
 
 use std::sync::Arc;
 
@@ -30,17 +33,17 @@ pub struct AppendImported {
     pub leader_epoch: LeaderEpoch,
     /// The log end offset that the caller expects; `None` accepts any.
     pub expected_end: Option<Offset>,
-    /// Where the other cluster's log starts. If that is beyond this log's end, the markers of the
-    /// transactions that are open here may be lost, so those transactions are aborted.
+    /// The log start offset in the source cluster. If this offset is beyond this log's end, the source may have deleted
+    /// the markers of transactions that are still open in this log. Those transactions are therefore aborted.
     pub source_start: Offset,
-    /// Whole batches with ascending offsets, validated; possibly none.
+    /// Complete, validated batches with ascending offsets. May be empty.
     pub batches: BytesMut,
 }
 
 impl PartitionLog {
-    /// Appends the batches at their own offsets. The returned range ends at the new log end offset, and its length is
-    /// the number of appended records, not counting gaps. If a write fails after some batches, this still succeeds, and
-    /// the range ends after the last batch that was written.
+    /// Appends the batches at their original offsets. The returned range ends at the new log end offset. The length of
+    /// the range is the number of appended records, not counting gaps. If a write fails after some batches were
+    /// written, the call still succeeds, and the range ends after the last written batch.
     pub fn append_imported(
         self: &Arc<Self>,
         mut import: AppendImported,
@@ -127,8 +130,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Aborts the open transactions, as long as offsets below `end` are free for their markers. The log start offset is
-    /// about to advance past these offsets.
+    /// Aborts the open transactions by appending abort markers, and stops when the log end offset reaches `end`. The
+    /// log start offset is about to advance past these markers.
     fn abort_open_transactions(
         self: &Arc<Self>,
         state: &mut State,

@@ -7,8 +7,8 @@ use chronik_types::Offset;
 use crate::batch::Header;
 use crate::index::{OffsetEntry, TimeEntry};
 
-/// How many consecutive entries a stored index may lack, because a restart shifts the positions at which entries are
-/// added.
+/// The number of consecutive entries that a stored index may lack. Some entries are allowed to be missing because a
+/// restart shifts the positions at which entries are added.
 const MISSING_MAX: usize = 2;
 
 /// Builds the same index entries that appending the batches would have created.
@@ -77,7 +77,7 @@ impl IndexBuilder {
     }
 }
 
-/// The state of a segment's stored indexes, best first.
+/// The condition of a segment's stored indexes. The variants are ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum IndexState {
     Intact,
@@ -127,7 +127,7 @@ impl IndexCheck {
 struct Unmatched<E> {
     entries: VecDeque<E>,
     was_empty: bool,
-    /// The number of built entries at the last match.
+    /// The number of entries that had been built when a stored entry last matched a batch.
     built_at_match: usize,
     has_hole: bool,
 }

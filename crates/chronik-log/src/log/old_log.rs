@@ -62,8 +62,8 @@ enum KeptAs {
 }
 
 impl PartitionLog {
-    /// Empties the log, and keeps its files as the old log. If an old log already exists, it is kept and the current
-    /// records are discarded. The caller must not append meanwhile.
+    /// Empties the log, and keeps its files as the old log. If an old log already exists, that old log is kept and the
+    /// current records are discarded. The caller must not append meanwhile.
     pub async fn begin_rebuild(self: &Arc<Self>) -> Result<(), LogError> {
         let log = Arc::clone(self);
         // This runs detached, because the log is marked busy meanwhile and must be reopened even if the caller is
@@ -97,9 +97,9 @@ impl PartitionLog {
         Ok(self.shared.remover.rename_for_deletion(&self.old_name())?)
     }
 
-    /// Abandons a rebuild, and returns whether the old log has replaced the new one. The old log is restored unless it
-    /// is unusable or the new log has overtaken it. The log that is not used becomes a stray directory. The caller
-    /// appends nothing meanwhile.
+    /// Abandons a rebuild, and returns whether the old log was restored. The old log is restored unless it is unusable
+    /// or the new log is further ahead. The directory of the other log is kept as a stray. The caller must not append
+    /// meanwhile.
     pub async fn restore_old_log(self: &Arc<Self>) -> Result<bool, LogError> {
         if !self.cleanup_offsets().has_old_log {
             return Ok(false);
@@ -122,7 +122,8 @@ impl PartitionLog {
         .await
     }
 
-    /// The directory of the old log, and the size of its files; 0 if an operator has deleted them.
+    /// Returns the directory of the old log and the total size of its files. The size is 0 if an operator has deleted
+    /// the files.
     pub fn old_log_size(&self) -> (PathBuf, u64) {
         let dir = self.old_dir();
         let files = self.shared.env.disk.list(&dir).unwrap_or_default();
@@ -137,8 +138,8 @@ impl PartitionLog {
         } else {
             None
         };
-        // Look up the epoch of the last record, but not below the log start offset. If all records were deleted, that
-        // epoch is stored as starting at the log end offset.
+        // Look up the epoch of the last record, but use an offset no lower than the log start offset. If all records
+        // were deleted, the last record's epoch is stored with the log end offset as its start.
         let last = |epochs: &LeaderEpochs, start: Offset, end: Offset| {
             let offset = Offset::new(end.get() - 1).max(start);
             (epochs.epoch_at(offset).filter(|_| end > Offset::ZERO), end)
@@ -181,8 +182,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether the new log is further along than the old one. It must also have reached its removal offset, because
-    /// until then it lacks too many keys to be preferred.
+    /// Whether the new log is further ahead than the old log. The new log must also have reached its removal offset.
+    /// Below that offset, the new log lacks too many keys to be the better choice.
     fn has_overtaken(&self, old: Extent) -> bool {
         let start = self.offsets().log_start;
         let end = self.offsets().log_end;
@@ -267,8 +268,8 @@ impl PartitionLog {
             journaled
         };
         done.await.map_err(|_| LogError::Closed)?;
-        // The journal now describes the old log, so after a failure the node exits and the next start completes the
-        // restore.
+        // From here on, the journal describes the old log. If a later step fails, the node therefore exits, and the
+        // next start completes the restore.
         let renamed = {
             let state = self.lock();
             state.check_busy()?;
@@ -380,8 +381,8 @@ impl State {
     }
 }
 
-/// Returns the partitions that have an old log; runs before logs are recovered. If such a partition has no directory of
-/// its own, its journaled state is cleared. Also removes old logs whose deletion had begun.
+/// Returns the partitions that have an old log. This runs before the logs are recovered. If such a partition has an old
+/// log but no current directory, its journaled state is cleared. Also removes old logs whose deletion had begun.
 pub(crate) fn find_old_logs(
     shared: &Shared,
     partitions: &mut BTreeMap<LogId, JournaledPartition>,
@@ -417,7 +418,8 @@ pub(crate) fn find_old_logs(
             *traced = JournaledPartition::new(traced.name.clone(), traced.class);
         }
     }
-    // The remaining old logs become strays, so that a later replica of the partition does not mistake one for its own.
+    // Keep the remaining old logs as stray directories. A later replica of the same partition could otherwise mistake
+    // such a directory for its own old log.
     for name in names {
         keep_as_stray(shared, &name)?;
     }

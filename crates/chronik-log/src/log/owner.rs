@@ -1,4 +1,4 @@
-//! Identifies the partition that a directory holds, by its name and its `partition.metadata`.
+//! Identifies the partition that a directory holds, from the directory's name and its `partition.metadata` file.
 
 use std::path::Path;
 

@@ -1,12 +1,13 @@
 //! Reads ranges of whole batches. The lock is held only to find the segment. A read is repeated if a truncation or a
 //! compaction has overlapped with it.
 //!
-//! The log remembers where recent reads ended (marks), so a sequential reader needs one `pread` and no index lookup. A
-//! blocking read also starts read-ahead. `region` and `tail` avoid the read for records that are in memory.
+//! The log remembers the file positions at which recent reads ended. These positions are called marks. With a mark, a
+//! sequential reader needs one `pread` and no index lookup. A blocking read also starts read-ahead. The modules
+//! `region` and `tail` avoid the `pread` for records that are in memory.
 //!
-//! Compaction leaves empty batches, from which followers learn leader epochs and producer state.
-//! Reads for consumers omit them, because kafka-go fails on two in a row. Only an empty batch at
-//! the end of the range is returned, by itself, so that the consumer's position reaches the end.
+//! Compaction leaves empty batches, from which followers learn leader epochs and producer state. Reads for consumers
+//! omit empty batches, because the kafka-go client fails on two consecutive empty batches. The exception is an empty
+//! batch at the end of the range. That batch is returned by itself, so that the consumer's position reaches the end.
 
 mod checksums;
 pub(super) mod cursor;
@@ -110,8 +111,8 @@ struct Wanted {
 }
 
 impl Wanted {
-    /// Whether a read from the offset `from` could start with this batch: it ends after `from`, and is not an empty
-    /// batch that the read omits.
+    /// Whether a read from the offset `from` could start with this batch. The batch must end after `from`, and must not
+    /// be one of the empty batches that the read omits.
     fn starts_by(self, header: &Header, from: Offset) -> bool {
         let is_omitted =
             self.omits_empty_batches && header.count == 0 && header.next_offset() < self.upto;
@@ -236,8 +237,9 @@ impl PartitionLog {
         }
     }
 
-    /// The offset at which to resume after a corrupt batch: that of the next index entry or segment, or the log end
-    /// offset. The batch there may be corrupt too. May wait for the disk.
+    /// Returns the offset at which to resume after a corrupt batch. This is the offset of the next index entry, or else
+    /// the base offset of the next segment, or else the log end offset. The batch there may be corrupt too. May wait
+    /// for the disk.
     pub fn next_indexed(&self, damaged: Offset) -> Result<Offset, ReadError> {
         let state = self.lock();
         let Some(at) = state.segment_of(damaged) else {
@@ -361,8 +363,8 @@ impl PartitionLog {
                 };
                 let position = scan.position_of(segment.base, entry)?;
                 // Position 0 means that the index entry did not match its batch, so request a scrub to rebuild the
-                // index. Skip this if the log has a known corrupt range, because the batch may then be wrong rather
-                // than the entry.
+                // index. Skip the scrub if the log has a known corrupt range, because the mismatch may then come from a
+                // corrupt batch and not from the index.
                 if entry.is_some() && position == 0 && self.lock().findings.is_empty() {
                     self.request_scrub(segment.base);
                 }
@@ -455,7 +457,8 @@ impl ReadPosition {
             .read_resident(&mut bytes, position)
             .map_err(failed)?
         {
-            // The range is inside the file, so a short read means a missing page. Some kernels return 0 for that.
+            // The range is inside the file, so a short read means that a page is not in the page cache. Some kernels
+            // return 0 bytes in that case.
             Some(read) if read == want => Ok(bytes.into()),
             Some(_) | None => Err(ReadMiss::NotResident),
         }

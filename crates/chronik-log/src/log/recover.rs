@@ -35,7 +35,7 @@ use crate::journal::record::{Record, RecoveryPoint, State as JournalState};
 use crate::journal::scan::{JournalRange, JournaledPartition, Operation};
 use crate::producers::Producers;
 
-/// The segment size from which an offset index entry is expected, with the default `index.interval.bytes`.
+/// With the default `index.interval.bytes`, a segment above this size is expected to have an offset index entry.
 const INDEXED_BYTES_MIN: u64 = 4096;
 
 /// Whether a name has the form of a partition directory's name.
@@ -54,7 +54,7 @@ pub(crate) fn dir_name_of(topic: &TopicName, partition: PartitionId) -> String {
 pub enum Loss {
     /// The operation with this number is missing from the journal.
     Operation(u64),
-    /// The journal has a corrupt range, and nothing after it proves that the range held no operation of this log.
+    /// The journal has a corrupt range that may have held an operation of this log. No later record rules that out.
     Unproven,
     /// A file ends before the recovery point.
     ShortFile {
@@ -65,14 +65,15 @@ pub enum Loss {
         /// The bytes that were durable.
         durable: u64,
     },
-    /// A batch of the journal does not continue the log.
+    /// A batch in the journal cannot be appended, because its base offset does not follow the log's existing records.
     Gap {
         /// The log's end.
         log_end: Offset,
         /// Where the batch begins.
         base_offset: Offset,
     },
-    /// The filesystem ignores case, and this log's directory belongs to another partition, whose name is given.
+    /// The filesystem is case-insensitive, and this log's directory belongs to another partition. The field names that
+    /// partition.
     SharedDirectory(String),
     /// The log was already offline at an earlier start.
     Before,
@@ -130,8 +131,8 @@ pub(crate) struct RecoveryPlan {
     pub(crate) log_start: Offset,
     pub(crate) appends: Vec<Surviving>,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// Set when the log is salvaged from its own files: the offset at which the synced records ended. A checksum
-    /// mismatch below this offset is treated as a corrupt range, rather than as the end of the log.
+    /// The offset at which the synced records ended. It is set only when the log is salvaged from its own files. A
+    /// checksum mismatch below this offset is treated as a corrupt range, rather than as the end of the log.
     salvaged_from: Option<Offset>,
 }
 
@@ -260,8 +261,8 @@ impl PartitionLog {
         log
     }
 
-    /// Recovers a log. `keep` is called in order with every operation that has to be in the new journal, and its new
-    /// number. `fetch` reads a payload from the old journal.
+    /// Recovers a log. `keep` is called, in order, for every operation that must be written to the new journal. It also
+    /// receives the operation's new number. `fetch` reads a payload from the old journal.
     pub(crate) fn recover(
         shared: Arc<Shared>,
         key: PartitionKey,
@@ -297,7 +298,8 @@ impl PartitionLog {
             log.load_epochs(&mut state)?;
         }
         if state.directory.is_own {
-            // If the log was reset, limit the cleaner offset to 0, because its file may date from before the reset.
+            // If the log was reset, limit the cleaner offset to 0, because the `cleaner-offset` file may date from
+            // before the reset.
             let cut = if found.empty { Offset::ZERO } else { found.cut };
             log.load_cleaned(&mut state, cut)?;
         }
@@ -305,8 +307,8 @@ impl PartitionLog {
             log.keep_unjournaled_tail(&mut state, found)?;
         }
         log.rebuild_producers(&mut state)?;
-        // Request a scrub if the active segment has an empty index despite a snapshot at the log end. The checkpoint
-        // that took that snapshot also wrote the indexes, so an empty index is corrupt.
+        // Request a scrub if there is a snapshot at the log end offset but the active segment's index is empty. The
+        // checkpoint that took the snapshot also wrote the indexes, so an empty index is corrupt.
         if state.snapshot_files.newest == Some(state.log_end)
             && let Some(active) = state.segments.back()
             && active.size > INDEXED_BYTES_MIN
@@ -324,8 +326,8 @@ impl PartitionLog {
                 log.redo(&mut state, append, fetch, keep, now)?;
             }
         }
-        // Only an epoch newer than the latest is assigned. An older one is already known from the batches appended
-        // since, and assigning it again would remove the later epochs.
+        // Assign an epoch only if it is newer than the latest known epoch. An older epoch is already known from the
+        // replayed batches, and assigning it again would remove the later epochs.
         for (epoch, start) in &found.epochs {
             if state.epochs.latest() < Some(*epoch) {
                 state.epochs.assign(*epoch, *start);
@@ -432,7 +434,8 @@ impl PartitionLog {
         if !may || point.segment.is_some() {
             return Ok(may);
         }
-        // Nothing was ever synced, so only the directory's owner file can show that it belongs to this log.
+        // Nothing was ever synced, so only the `partition.metadata` file can show that the directory belongs to this
+        // log.
         Ok(matches!(self.dir_owner()?, DirOwner::Own))
     }
 
@@ -462,8 +465,8 @@ impl PartitionLog {
             }));
         }
         let size = segment.size.min(point.position);
-        // Drop the index entries beyond the recovery point, which were never synced. The earlier entries are checked,
-        // because some of those may not have been synced either.
+        // Drop the index entries beyond the recovery point, because they were never synced. Validate the earlier
+        // entries, because some of them may be unsynced too.
         let disk = &*shared.env.disk;
         let end = point.offset.get() - segment.base.get();
         segment.offsets.retain_checked(disk, |entry| {
@@ -475,8 +478,8 @@ impl PartitionLog {
         if keeps_tail {
             segment.size = size;
         } else if size < segment.size {
-            // Treat the tail as sent by a zero-copy read, so that the truncation protects its pages. The sockets of a
-            // killed process outlive it, and may still be sending those pages.
+            // Assume that the tail was sent by a zero-copy read, so that the truncation protects the tail's pages.
+            // Sockets can outlive a killed process, and may still be sending those pages.
             if segment.size - size >= REGION_TAIL_BYTES_MIN
                 && segment.file_to_write(shared)?.is_resident(size, 1)
             {
@@ -505,8 +508,9 @@ impl PartitionLog {
         state.log_end = point.offset;
         for at in first..state.segments.len() {
             let base = state.segments[at].base;
-            // Even the first segment must start at the expected offset. If it holds no recovery point, a crash may have
-            // lost the directory entry of the real first segment but kept that of a later one.
+            // Even the first segment must start at the expected offset. Unless this segment holds the recovery point,
+            // it may not be the real first segment: a crash can lose one segment's directory entry and keep the entry
+            // of a later segment.
             let is_start = at == first
                 && (base <= state.log_end.max(found.log_start) || found.salvaged_from.is_some());
             let follows = is_start || base == state.log_end;
@@ -583,9 +587,9 @@ impl PartitionLog {
         Ok(good == len)
     }
 
-    /// Loads the greatest timestamp of a segment from its time index and the batches after the last entry. If an index
-    /// looks wrong, requests a scrub, which rebuilds the indexes. Returns the offset after the segment's last batch, or
-    /// `None` if a corrupt batch hides it.
+    /// Loads the greatest timestamp of a segment, using the time index and the batches after the last index entry. If
+    /// an index looks wrong, requests a scrub to rebuild the indexes. Returns the offset after the segment's last
+    /// batch, or `None` if a corrupt batch makes that offset unknown.
     pub(super) fn reload_timestamps(
         &self,
         segment: &mut Segment,
@@ -604,7 +608,7 @@ impl PartitionLog {
             u64::MAX
         };
         let scan = segment.scan(shared)?;
-        // Keep the read-through limit low, so that larger batches are skipped rather than read. After a crash, the
+        // Use a low limit, so that the scan skips over larger batches and reads only their headers. After a crash, the
         // tails of all logs are scanned at once, and disk bandwidth is the bottleneck.
         let read_through_max = 64 << 10;
         let mut end = Some(segment.base);
@@ -627,8 +631,8 @@ impl PartitionLog {
         if let Some(last) = segment.times.last() {
             let position = segment.seek(shared, |entry| entry.relative <= last.relative)?;
             is_intact &= scan.confirms(segment.base, last, position)?;
-            // If the scan found a greater timestamp and began after the last time index entry, the index lacks entries
-            // in between.
+            // The time index lacks entries if the scan began after the last time index entry and still found a greater
+            // timestamp.
             is_intact &= position >= from || greatest == segment.max_timestamp;
         } else {
             is_intact &= from == 0;

@@ -51,8 +51,9 @@ pub struct NextDeletion {
 }
 
 impl PartitionLog {
-    /// Applies `retention.ms` and `retention.bytes`: advances the log start offset past the expired segments, and
-    /// deletes the segments below it that had to wait for a checkpoint. `upto` is the high watermark (exclusive).
+    /// Applies `retention.ms` and `retention.bytes` by advancing the log start offset past the expired segments. Also
+    /// deletes segments that are already below the log start offset and were waiting for a checkpoint. `upto` is the
+    /// high watermark (exclusive).
     pub async fn apply_retention(
         self: &Arc<Self>,
         now: Timestamp,
@@ -77,8 +78,8 @@ impl PartitionLog {
                         state.snapshots.require_to_cover(end);
                         retained.wants_checkpoint = true;
                     }
-                    // A full disk may prevent the roll, but the closed segments are still deleted, because that needs
-                    // no space.
+                    // A full disk may prevent the roll. The closed segments are still deleted, because deleting them
+                    // needs no space.
                     Err(error) if expired.count > 0 => {
                         tracing::warn!(
                             event = "segment_not_closed",
@@ -143,7 +144,7 @@ impl PartitionLog {
         ))
     }
 
-    /// The bytes of the first segments whose records are all older than `time`.
+    /// The total size of the oldest segments, up to the first segment that has a record at or after `time`.
     #[must_use]
     pub fn bytes_older_than(&self, time: Timestamp) -> u64 {
         let state = self.lock();
@@ -203,7 +204,8 @@ pub(super) fn newest(segment: &Segment) -> i64 {
 }
 
 impl State {
-    /// Finds the expired segments. If the next one waits for a producer snapshot, also marks that snapshot as required.
+    /// Finds the expired segments. If an expired segment cannot be deleted until a producer snapshot covers it, this
+    /// also requests that snapshot.
     fn expired(&mut self, now: Timestamp, upto: Offset) -> Expired {
         let mut total = self.size_bytes();
         let mut expired = Expired::default();

@@ -12,8 +12,8 @@ use crate::error::FileError;
 use crate::index::{OffsetEntry, TimeEntry};
 use crate::read_ahead::{READ_AHEAD_BYTES, ReadAhead};
 
-/// The batches that a segment had when the scan was created. Later appends lie after them, so reading needs no lock. A
-/// caller that does not hold the lock must check afterwards whether the log was truncated.
+/// A scan of the batches that a segment had when the scan was created. Later appends do not change these bytes, so
+/// reading needs no lock. A caller that does not hold the lock must check afterwards whether the log was truncated.
 #[derive(Debug)]
 pub(super) struct SegmentScan {
     pub(super) file: Arc<dyn File>,
@@ -23,8 +23,8 @@ pub(super) struct SegmentScan {
 }
 
 impl SegmentScan {
-    /// Returns the file position of an offset index entry, after checking that its batch is really there. Otherwise
-    /// returns 0, the start of the segment.
+    /// Returns the file position in an offset index entry, if the indexed batch is really at that position. If it is
+    /// not, returns 0, which is the start of the segment.
     pub(super) fn position_of(
         &self,
         base: Offset,
@@ -42,7 +42,8 @@ impl SegmentScan {
         Ok(0)
     }
 
-    /// Whether the batch that a time index entry points to, at or after `position`, has the entry's timestamp.
+    /// Checks a time index entry against the log file. Searches from `position` for the indexed batch, and returns
+    /// whether that batch has the entry's timestamp.
     pub(super) fn confirms(
         &self,
         base: Offset,
@@ -58,8 +59,9 @@ impl SegmentScan {
         Ok(is_confirmed)
     }
 
-    /// Visits the headers of whole batches in order, from `position` to the end, and returns the position at which it
-    /// stopped. Records are skipped, except for the few bytes of a control batch, which are passed with its header.
+    /// Visits the headers of whole batches in order, from `position` to the end. Returns the position at which the scan
+    /// stopped. Records are skipped, except in a control batch. A control batch is only a few bytes long, so its bytes
+    /// are passed along with its header.
     pub(super) fn headers(
         &self,
         position: u64,
@@ -80,8 +82,8 @@ impl SegmentScan {
     ) -> Result<u64, FileError> {
         const BLOCK: usize = 4096;
         const READ_MAX: usize = 256 << 10;
-        /// Read-ahead starts only after this many bytes, so that an offset lookup, which ends sooner, reads nothing
-        /// ahead.
+        /// Read-ahead starts only after this many bytes. An offset lookup ends before this limit, so it causes no
+        /// read-ahead.
         const LOOKUP_BYTES_MAX: u64 = 128 << 10;
         let mut bytes = Bytes::new();
         let mut read_at = position;

@@ -13,7 +13,8 @@ use super::verifier::{Checked, Medium, Verifier, WINDOW_BYTES};
 use super::{Gate, PartitionLog, State};
 use crate::error::{FileError, ReadError, unless_out_of_space};
 
-/// A scrub of the bytes that a segment had when it began. All methods may wait for the disk.
+/// A scrub of one segment. It covers the bytes that the segment had when the scrub began. All methods may wait for the
+/// disk.
 #[derive(Debug)]
 pub struct SegmentScrub {
     log: Arc<PartitionLog>,
@@ -24,8 +25,8 @@ pub struct SegmentScrub {
     indexes: Option<IndexCheck>,
     /// The greatest timestamp that the log has recorded for the scrubbed bytes.
     max_timestamp: Option<(i64, Offset)>,
-    /// Whether an index is already known to be wrong: it is unreadable, or the segment is closed and its time index
-    /// does not end with `max_timestamp`.
+    /// Whether an index is already known to be wrong. An index is wrong if it is unreadable. The time index of a closed
+    /// segment is also wrong if it does not end with `max_timestamp`.
     has_wrong_index: bool,
 }
 

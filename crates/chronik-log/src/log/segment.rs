@@ -36,8 +36,8 @@ pub(super) struct Segment {
     pub(super) base: Offset,
     pub(super) path: PathBuf,
     pub(super) size: u64,
-    /// An identity token that a truncation replaces, so that a scrub can detect that the bytes have changed since it
-    /// began.
+    /// A token that identifies the segment's contents. A truncation replaces the token, so a running scrub can detect
+    /// that the bytes have changed.
     pub(super) contents: Arc<()>,
     file: Option<Arc<dyn File>>,
     /// Whether the file was written since the last sync began.
@@ -54,8 +54,8 @@ pub(super) struct Segment {
     /// The segment's creation time, in wall-clock ms. For a recovered segment, this is the modification time that its
     /// file had at startup.
     pub(super) begun: i64,
-    /// The time of the last append in wall-clock ms, or `begun` if there was none since the start. It gives the age of
-    /// records without timestamps.
+    /// The time of the last append, in wall-clock ms. It equals `begun` if nothing was appended since startup. The age
+    /// of records without timestamps is measured from this time.
     pub(super) written_at: i64,
     /// Bytes since the last index entry.
     since_index: u64,
@@ -183,8 +183,8 @@ impl Segment {
     }
 
     /// Writes whole batches at the end of the file, into the page cache. If the write fails, the file is truncated back
-    /// to its previous size. If that fails too, the truncation's error is returned, for which [`FileError::is_full`] is
-    /// false.
+    /// to its previous size. If the truncation fails too, its error is returned instead of the write error.
+    /// [`FileError::is_full`] is false for the truncation's error.
     pub(super) fn write(&mut self, shared: &Shared, batches: &Batches) -> Result<(), FileError> {
         let file = self.file_to_write(shared)?;
         self.dirty = true;
@@ -226,7 +226,7 @@ impl Segment {
     }
 
     /// The segment's size in bytes, rounded down to whole pages. The partial last page is left out of writeback,
-    /// because the next append to it would have to wait for the write.
+    /// because the next append to that page would have to wait for the writeback to finish.
     fn whole_pages(&self) -> u64 {
         self.size / page_bytes() * page_bytes()
     }
@@ -277,7 +277,7 @@ impl Segment {
         )
     }
 
-    /// Completes the indexes of a segment that will not be appended to, in the page cache.
+    /// Completes the indexes of a segment that receives no more appends, and writes them to the page cache.
     pub(super) fn finish(&mut self, shared: &Shared) -> Result<(), FileError> {
         self.tail = Tail::default();
         self.push_time(shared)?;
@@ -395,7 +395,8 @@ impl Segment {
         Ok(())
     }
 
-    /// The position of the last offset index entry for which `holds` is true, checked against the log file.
+    /// Returns the file position in the last offset index entry that satisfies `holds`. The position is checked against
+    /// the log file.
     pub(super) fn seek(
         &mut self,
         shared: &Shared,

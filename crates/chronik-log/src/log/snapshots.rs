@@ -1,10 +1,12 @@
 //! When a log writes producer snapshots, and which of them it keeps. Upholds invariant I7.
 //!
-//! A small snapshot is written under the log's lock: at each roll, and with the indexes at checkpoints. A large
-//! snapshot is written only by the housekeeper's checkpoints, without the lock (see the `large` module), and only once
-//! [`AMORTIZATION`] times its size was appended. Acknowledgements never wait for a snapshot. What waits is deletion and
-//! compaction: a closed segment stays unchanged until a snapshot contains the state of its producers. That snapshot
-//! must be at a committed offset, because a truncation removes the snapshots above its target.
+//! A small snapshot is written under the log's lock, at each roll and at each checkpoint that writes the indexes. A
+//! large snapshot is written only by the housekeeper's checkpoints, without the lock (see the `large` module). It is
+//! written only after the log has appended [`AMORTIZATION`] times the snapshot's size.
+//!
+//! Acknowledgements never wait for a snapshot, but deletion and compaction do. A closed segment stays unchanged until a
+//! snapshot contains the state of the producers that wrote to the segment. That snapshot must be at a committed offset,
+//! because a truncation removes the snapshots above the truncation offset.
 //!
 //! The first snapshot of each segment is kept as long as the segment, so a truncation replays about one segment. Of the
 //! other snapshots, only the newest two are kept.
@@ -42,17 +44,19 @@ pub(super) struct Snapshots {
     first_append: Option<i64>,
     /// Whether the next checkpoint must write a snapshot, whatever its size.
     is_required: bool,
-    /// Snapshots below this offset may have wrong transactions, so they are not kept with their segments.
+    /// Snapshots below this offset may have wrong transaction state. They are therefore not kept for the lifetime of
+    /// their segments.
     pub(super) outdated_below: Offset,
-    /// The batches below this offset are no longer needed for the producer state, because a snapshot covers them. A
-    /// restart or a truncation finds a snapshot at this offset, unless the disk was too full to write it. `None` as
-    /// long as no roll has skipped its snapshot.
+    /// A snapshot covers the batches below this offset, so they are not needed to rebuild the producer state. A restart
+    /// or a truncation finds a snapshot at this offset, unless the disk was too full to write the snapshot. The value
+    /// is `None` as long as every roll has written a snapshot.
     covered_upto: Option<Offset>,
     /// The durable snapshots above `covered_upto`, which are not known to be committed.
     uncommitted: BTreeSet<Offset>,
-    /// The snapshot files that pruning has neither kept nor removed yet. `None` until the directory was listed.
+    /// The snapshot files for which pruning has not yet decided whether to keep them. `None` until the directory has
+    /// been listed.
     undecided: Option<BTreeSet<Offset>>,
-    /// The newest snapshot that pruning has kept with its segment.
+    /// The newest snapshot that pruning has decided to keep for the lifetime of its segment.
     last_kept: Option<Offset>,
 }
 
@@ -64,7 +68,8 @@ impl Snapshots {
         }
     }
 
-    /// Requires a new snapshot if the newest one lacks an append from before `time`. Returns whether that is the case.
+    /// Requires a new snapshot if an append from before `time` is not included in the newest snapshot. Returns whether
+    /// such an append exists.
     pub(super) fn require_if_older(&mut self, time: i64) -> bool {
         let is_old = self.first_append.is_some_and(|first| first < time);
         self.is_required |= is_old;
@@ -81,12 +86,14 @@ impl Snapshots {
         self.covers(end) || self.uncommitted.last().is_some_and(|at| end <= *at)
     }
 
-    /// Requires a snapshot unless one will cover the batches below `end`. Returns true if the requirement is new.
+    /// Requires a new snapshot, unless an existing snapshot covers or will cover the batches below `end`. Returns true
+    /// if the requirement is new.
     pub(super) fn require_to_cover(&mut self, end: Offset) -> bool {
         !self.will_cover(end) && !std::mem::replace(&mut self.is_required, true)
     }
 
-    /// Counts the durable snapshots up to `high_watermark` as committed, because no truncation goes below it.
+    /// Counts the durable snapshots up to `high_watermark` as committed, because no truncation goes below the high
+    /// watermark.
     pub(super) fn note_committed(&mut self, high_watermark: Offset) {
         if let Some(at) = self.uncommitted.range(..=high_watermark).next_back() {
             self.cover(*at);
@@ -144,11 +151,11 @@ pub(super) enum SnapshotPlan {
 }
 
 impl PartitionLog {
-    /// Decides whether a checkpoint writes a snapshot. A large snapshot is never written with `Scope::Commit`; if one
-    /// is due then, this requests another checkpoint for it.
+    /// Decides whether a checkpoint writes a snapshot. A checkpoint with `Scope::Commit` never writes a large snapshot.
+    /// If a large snapshot is due during such a checkpoint, this method requests another checkpoint to write it.
     pub(super) fn plan_snapshot(&self, state: &State, scope: Scope) -> SnapshotPlan {
-        // For a `quorum-memory` log, skip the snapshot unless everything is being synced or a roll has skipped its
-        // snapshot. Writing one would cost an extra sync of the active segment.
+        // A `quorum-memory` log normally skips the snapshot, because a snapshot would cost an extra sync of the active
+        // segment. The snapshot is not skipped if everything is being synced, or if a roll did not write its snapshot.
         let is_synced = scope == Scope::Everything || state.class == Durability::QuorumFsync;
         if !is_synced && !state.lacks_roll_snapshot() {
             return SnapshotPlan::Skip;
@@ -171,8 +178,8 @@ impl PartitionLog {
         }
     }
 
-    /// Writes a snapshot when the active segment is rolled. A large snapshot is skipped, and the closed segment is then
-    /// kept until a checkpoint has written one.
+    /// Writes a snapshot when the active segment is rolled. A large snapshot is skipped. In that case, the closed
+    /// segment is kept until a checkpoint has written a snapshot.
     pub(super) fn snapshot_for_roll(&self, state: &mut State) -> Result<(), FileError> {
         if self.is_large_snapshot(state.snapshot_size()) {
             let base = state.segments.back().map(|closed| closed.base);
@@ -237,11 +244,13 @@ impl PartitionLog {
         Ok(written)
     }
 
-    /// Removes old snapshots. The newest synced snapshot, the snapshot that covers the closed segments, and all later
-    /// ones are kept. So are the snapshots that stay with a segment.
+    /// Removes old snapshots. The following snapshots are kept: the newest synced snapshot, the snapshot that covers
+    /// the closed segments, and all snapshots after either of them. A snapshot is also kept if `stays_with_segment` is
+    /// true for it.
     fn prune_snapshots(&self, state: &mut State) -> Result<(), FileError> {
-        // The newest synced snapshot is kept as a fallback, in case a crash tears the later ones. Pruning waits until
-        // the journal has the recovery point, because recovery discards the snapshots beyond the journaled one.
+        // The newest synced snapshot is kept as a fallback, in case a crash tears the later snapshots. Pruning waits
+        // until the current recovery point is journaled, because recovery discards the snapshots beyond the journaled
+        // recovery point.
         let is_journaled = state.checkpoints.journaled_point == state.checkpoints.recovery_point;
         let Some(synced) = state.snapshot_files.synced.take_if(|_| is_journaled) else {
             return Ok(());
@@ -278,7 +287,8 @@ impl PartitionLog {
         )
     }
 
-    /// Removes the snapshots of deleted segments that were not taken at a segment's base offset.
+    /// Removes the snapshots below the log's first segment. Deleting a segment removes only the snapshot at its base
+    /// offset, so snapshots at other offsets can remain.
     pub(super) fn remove_snapshots_of_deleted_segments(&self) -> Result<(), FileError> {
         if self.lock().snapshots.covered_upto.is_none() {
             return Ok(());
@@ -293,8 +303,9 @@ impl PartitionLog {
         unusable.try_for_each(|taken_at| self.remove_snapshot(&state, *taken_at))
     }
 
-    /// Removes old snapshots before a compaction rewrites the log below `upto`. The compaction may remove the markers
-    /// of transactions that are open in those snapshots, and a replay from them would then never end the transactions.
+    /// Removes old snapshots before a compaction rewrites the log below `upto`. Those snapshots may list open
+    /// transactions whose markers the compaction removes. A replay from such a snapshot would leave these transactions
+    /// open forever.
     pub(super) fn remove_snapshots_to_compact(&self, upto: Offset) -> Result<(), FileError> {
         let state = self.lock();
         // Stop if the log was deleted, because a directory of this name may already belong to another topic.
@@ -340,14 +351,14 @@ impl State {
         }
     }
 
-    /// Whether a closed segment has producers that no durable snapshot has.
+    /// Whether a closed segment contains producer state that is not yet in any durable snapshot.
     pub(super) fn lacks_roll_snapshot(&self) -> bool {
         let active = self.segments.back();
         active.is_some_and(|active| !self.snapshots.will_cover(active.base))
     }
 
-    /// Whether a snapshot is kept because it is the first of its segment. If snapshots are larger than segments, only
-    /// one in every few segments is kept, so that they take no more space than the log.
+    /// Whether a snapshot is kept because it is the first snapshot of its segment. If snapshots are larger than
+    /// segments, only one snapshot is kept for every few segments. The snapshots then take no more space than the log.
     fn stays_with_segment(&self, taken_at: Offset) -> bool {
         let Some(at) = self.segment_of(taken_at) else {
             return false;
@@ -367,8 +378,8 @@ impl State {
         })
     }
 
-    /// Makes the next checkpoint write a snapshot, even if that overwrites the one at the log end offset. This is safe
-    /// only for a log without producers, because a crash may tear the file.
+    /// Makes the next checkpoint write a snapshot, even if a snapshot already exists at the log end offset. A crash
+    /// during the overwrite may tear the file, so this is safe only for a log without producers.
     pub(super) fn require_empty_snapshot(&mut self) {
         self.snapshot_files.newest = None;
         self.snapshots.is_required = true;

@@ -1,8 +1,8 @@
-//! Distinguishes a journal that has lost synced frames at its end from one whose last write was torn (I13).
+//! Decides whether the journal has lost synced frames at its end, or whether only its last write was torn (I13).
 //!
 //! The check uses the sync mark, the size of the newest file, and the frames in files that have no valid header. Out of
-//! scope: detecting that frames written in the last second were overwritten, because that looks like a torn write. In
-//! that case, the log end offsets of the replicas decide which records are kept.
+//! scope: detecting that frames written in the last second were overwritten, because such an overwrite looks like a
+//! torn write. In that case, the log end offsets of the replicas decide which records are kept.
 
 use chronik_io::fs::read_up_to;
 
@@ -65,10 +65,12 @@ pub(super) fn sequence_of_frames(file: &JournalFile) -> Result<Option<u64>, File
     Ok(valid_frame(file, FRAMES_AT, 0)?.map(|frame| frame.file_sequence))
 }
 
-/// Detects a file that was in use but has lost its header. Returns the file sequence found in its frames, if that is
-/// above `newest` and some frame was written after the header had been synced. The second condition excludes an
-/// interrupted file switch or recovery. Those also leave frames without a header, but write no frame after the header's
-/// sync.
+/// Detects a file that was in use but has lost its header. Returns the file sequence found in the file's frames, if two
+/// conditions hold. First, the sequence is above `newest`. Second, some frame was written after the header had been
+/// synced.
+///
+/// The second condition excludes an interrupted file switch or recovery. Such an interruption also leaves frames
+/// without a header, but none of those frames was written after the header was synced.
 pub(crate) fn synced_sequence(file: &JournalFile, newest: u64) -> Result<Option<u64>, FileError> {
     let mut at = FRAMES_AT;
     let mut first = None;

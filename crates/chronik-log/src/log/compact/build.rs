@@ -27,14 +27,15 @@ const ROUNDS_MAX: usize = 16;
 pub(super) struct Input {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) codecs: CodecPool,
-    /// The segments with clean batches. One segment can be in both lists.
+    /// The segments with clean batches. A segment can be in both `clean` and `dirty`.
     pub(super) clean: Vec<Source>,
     pub(super) dirty: Vec<Source>,
     pub(super) aborted: Aborted,
-    /// The memory limit of the key map. The bitmap of superseded dirty records may use up to a quarter of this limit in
-    /// addition.
+    /// The memory limit of the key map. The bitmap of superseded dirty records may use additional memory, up to a
+    /// quarter of this limit.
     pub(super) bytes_max: usize,
-    /// The estimated number of clean records. With more than one round, each of them needs a bit of memory.
+    /// The estimated number of clean records. If the scan takes more than one round, it needs one bit of memory per
+    /// clean record.
     pub(super) clean_records: u64,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Build {
 pub(super) enum Step {
     /// The scan continues. Holds the number of bytes that this step read.
     More(u64),
-    /// The keys did not fit into the map, so more rounds follow. Holds their estimated number.
+    /// The keys did not fit into the map, so more rounds follow. Holds the estimated number of remaining rounds.
     Rounds(u64),
     Done,
 }
@@ -119,8 +120,9 @@ impl Build {
     fn shrink_key_map(&mut self, records: usize) -> bool {
         let keys = &mut self.superseded.keys;
         let bytes_max = self.input.bytes_max;
-        // The first round keeps enough shards to limit the number of rounds. Later rounds may drop all but one shard,
-        // because their shards can hold somewhat more keys and they should still scan as far as the first round did.
+        // The first round keeps enough shards to limit the number of rounds. Later rounds may drop all but one shard.
+        // Their shards can have somewhat more keys than those of the first round, and every round should still scan as
+        // far as the first round did.
         let shards_min = if self.input.clean_records / 8 > bytes_max as u64 {
             SHARDS
         } else if keys.shards().start == 0 {

@@ -1,14 +1,15 @@
 //! The rules of compaction: decides from the bytes of each batch whether to keep, rewrite or drop it.
 //!
-//! - A record is kept if it is the last of its key within the pass, or lies beyond the end of the pass.
+//! - A record is kept if it is the last record with its key within the pass, or if it lies beyond the end of the pass.
 //! - A record without a key is removed.
-//! - A tombstone is kept until its batch's delete horizon, which the first pass sets.
-//! - Data of an aborted transaction is removed at once. A marker is kept until a pass finds none of
-//!   its data, and then until a delete horizon.
-//! - Tombstones and markers are also kept while another replica may need them (`removal`).
-//! - A batch that loses all its records is removed too, unless it is the last of a producer with state
-//!   (I7), the first of a leader epoch (I2), or ends where this round ends. Such a batch is kept as an
-//!   empty batch, and reads for consumers omit it.
+//! - A tombstone is kept until its batch's delete horizon. The first pass over the batch sets that horizon.
+//! - The data of an aborted transaction is removed at once.
+//! - A transaction marker is kept as long as its transaction has data in the log. Once a pass finds no such data, the
+//!   marker is kept until its delete horizon.
+//! - Tombstones and markers are also kept as long as another replica may need them (see the `removal` module).
+//! - A batch that loses all its records is removed too, with three exceptions: the last batch of a producer that still
+//!   has state (I7), the first batch of a leader epoch (I2), and the batch at the end of this pass. These batches are
+//!   kept as empty batches, and reads for consumers omit them.
 //!
 //! Upholds invariant I11: the order of batches and every offset stay as they are.
 
@@ -57,8 +58,8 @@ pub(super) struct Filter {
     pub(super) aborted: Aborted,
     pub(super) last_batches: LastBatches,
     /// The start offsets of the leader epochs. The batches at these offsets are never dropped, because a follower
-    /// learns the epochs only from batches. Once it becomes leader, it needs the epochs to find where other replicas
-    /// diverge.
+    /// learns the epochs only from batches. If the follower later becomes leader, it needs the epochs to find where
+    /// other replicas diverge.
     pub(super) epoch_starts: BTreeSet<Offset>,
     /// Wall clock, in ms.
     pub(super) now: i64,
@@ -150,8 +151,9 @@ impl Filter {
             })?;
             Ok((bytes, dropped, tombstone))
         });
-        // Keep an unreadable batch unchanged, which leaves only its own keys uncompacted. Its checksum is valid, so
-        // either an earlier release stored it without validation, or reading it needs more memory than this node has.
+        // Keep an unreadable batch unchanged. Only the keys in this batch then stay uncompacted. The batch's checksum
+        // is valid, so there are two possible causes: an earlier release stored the batch without validation, or
+        // reading the batch needs more memory than this node has.
         let Ok((bytes, dropped, tombstone)) = read else {
             return Ok(Verdict::Keep);
         };
@@ -244,8 +246,8 @@ impl Filter {
     }
 }
 
-/// Whether compaction has changed this batch or the range before it: offsets are missing since `previous_end`, or the
-/// batch has a delete horizon.
+/// Whether this batch shows signs of compaction. One sign is that offsets are missing between `previous_end` and the
+/// end of the batch. The other sign is that the batch has a delete horizon.
 pub(in crate::log) fn shows_compaction(header: &Header, previous_end: Offset) -> bool {
     let offsets = header.next_offset().get() - previous_end.get();
     offsets != i64::from(header.count) || delete_horizon(header).is_some()

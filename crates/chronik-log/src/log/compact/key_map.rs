@@ -22,7 +22,7 @@ struct Slot {
 /// The record number that marks a free slot.
 const FREE: u32 = u32::MAX;
 
-/// A key of one of the map's shards.
+/// The hash of a key that belongs to one of the map's shards.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HashedKey {
     shard: usize,
@@ -75,8 +75,8 @@ impl KeyMap {
         self.freed_bytes += bytes;
     }
 
-    /// Returns freed memory to the operating system. Freed tables are too small to be reused for the larger ones that
-    /// follow, so the allocator would otherwise retain as much memory again as the map uses.
+    /// Returns freed memory to the operating system. The allocator cannot reuse a freed table for the larger tables
+    /// that follow. Without this call, the allocator would retain about as much unused memory as the map itself uses.
     fn release_freed(&mut self) {
         if self.freed_bytes > (self.bytes / 8).max(8 << 20) {
             self.freed_bytes = 0;
@@ -117,8 +117,8 @@ impl KeyMap {
         })
     }
 
-    /// Inserts a record with this key. If the key already has another record, returns the earlier of the two, which is
-    /// superseded.
+    /// Inserts a record with this key. If the map already has another record with the key, the earlier of the two
+    /// records is superseded, and its number is returned.
     pub(super) fn put(&mut self, key: HashedKey, record: u32) -> Option<u32> {
         assert!(record != FREE, "too many records in one compaction");
         self.release_freed();

@@ -1,4 +1,5 @@
-//! Throttles a compaction to its configured rate and while commits are slow, and stops it when the log manager closes.
+//! Throttles a compaction to its configured I/O rate, and slows it down further when journal commits are slow. Also
+//! stops the compaction when the log manager closes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -8,8 +8,8 @@
 
 use chronik_types::Offset;
 
-/// The maximum number of segments that are merged into one. It is limited because their files are renamed while the
-/// log's lock is held.
+/// The maximum number of segments that are merged into one segment. The number is limited because the segments' files
+/// are renamed while the log's lock is held.
 const GROUP_SEGMENTS_MAX: usize = 64;
 /// The largest size of a log file, because Kafka's offset index stores positions as i32.
 const LOG_BYTES_MAX: u64 = (u32::MAX >> 1) as u64;
@@ -40,9 +40,9 @@ pub(super) struct Limits {
     pub(super) stable: Offset,
     /// Wall clock, in ms.
     pub(super) now: i64,
-    /// The bytes of expired transaction markers in the clean part, which a pass would remove. They count as dirty in
-    /// the dirty ratio. If they counted as clean, they would accumulate, and each pass would need more new data to
-    /// start than the one before.
+    /// The bytes of expired transaction markers in the clean part. A pass would remove these markers, so they count as
+    /// dirty in the dirty ratio. If they counted as clean, they would accumulate, and ever more new data would be
+    /// needed to trigger each pass.
     pub(super) expired_bytes: u64,
     pub(super) dirty_millionths_min: u32,
     pub(super) lag_ms_min: u64,
@@ -117,7 +117,8 @@ pub(super) fn measure(
     found
 }
 
-/// Estimates the bytes of a segment below `offset` from their share of its offsets, rounded down.
+/// Estimates how many of a segment's bytes lie below `offset`, rounded down. The estimate assumes that the bytes are
+/// spread evenly over the segment's offsets.
 fn bytes_below(segment: &ClosedSegment, offset: Offset) -> u64 {
     let offsets = |end: Offset| u128::try_from(end.get() - segment.base.get()).unwrap_or(0);
     let bytes = u128::from(segment.bytes) * offsets(offset) / offsets(segment.next).max(1);
@@ -199,7 +200,8 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// Segments of 100 offsets and 1000 bytes, an hour apart, the last an hour old.
+    /// Creates `count` segments, each with 100 offsets and 1000 bytes. Their timestamps are one hour apart, and the
+    /// last segment is one hour old.
     fn segments(count: i64) -> Vec<ClosedSegment> {
         (0..count)
             .map(|n| ClosedSegment {

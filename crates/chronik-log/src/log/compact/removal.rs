@@ -1,19 +1,19 @@
 //! Which tombstones and transaction markers compaction may remove (decision 0032).
 //!
-//! The *removal offset* is an offset below which every replica has compacted its log. A tombstone or marker below it
-//! can be removed, because no replica still has the value that the tombstone deletes or the records that the marker
-//! aborts. The partition's leader decides the offset. Before a pass relies on the offset, it stores the offset durably
-//! in the file `removal-offset`:
+//! The *removal offset* is an offset below which every replica has compacted its log. Below that offset, no replica
+//! still has a value that a tombstone deletes, or a record that a marker aborts. Tombstones and markers below the
+//! removal offset can therefore be removed. The partition's leader decides the offset. Before a pass relies on the
+//! offset, the pass stores it durably in the file `removal-offset`:
 //!
 //! ```text
 //! 0                          the format's version
 //! <offset>                   the removal offset (exclusive)
 //! <offset> <time>            the first tombstone that the last pass kept, and the latest delete
-//!                            horizon of those; `-` if it kept none
+//!                            horizon of the kept tombstones; `-` if the pass kept no tombstone
 //! <checksum>                 the CRC-32C of the lines above, in hexadecimal
 //! ```
 //!
-//! Upholds invariants I8 and I11 across replicas. Out of scope: what replicas exchange (`chronik-replication`).
+//! Upholds invariants I8 and I11 across replicas. Out of scope: the messages between replicas (`chronik-replication`).
 
 use std::sync::Arc;
 
@@ -44,12 +44,12 @@ pub enum ReplicaStanding {
 /// The compaction state that a leader and a follower compare before they replicate records. Offsets are exclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleanupOffsets {
-    /// Below this offset, compaction has applied every tombstone and marker: the records that they delete or abort are
-    /// gone. It is at least `removal`.
+    /// Below this offset, compaction has removed every record that a tombstone deletes or a marker aborts. This offset
+    /// is never below `removal`.
     pub cleaned: Offset,
     /// Below this offset, tombstones and markers may have been removed.
     pub removal: Offset,
-    /// Whether the log is being rebuilt, so that an old log is kept beside it.
+    /// Whether the replica is being rebuilt. During a rebuild, the old log is kept beside the new log.
     pub has_old_log: bool,
 }
 
@@ -57,12 +57,12 @@ pub struct CleanupOffsets {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct KeptTombstones {
     pub(super) first: Offset,
-    /// The latest delete horizon of these tombstones, in ms. A pass that only removes tombstones waits for it, because
-    /// waiting for the earliest horizon could cause one rewrite of the log per tombstone.
+    /// The latest delete horizon of these tombstones, in ms. A pass whose only purpose is to remove tombstones waits
+    /// until this time. Starting at the earliest horizon instead could cause one rewrite of the log per tombstone.
     pub(super) horizon: i64,
 }
 
-/// The markers with a delete horizon that a pass kept.
+/// The transaction markers that a pass kept and that have a delete horizon.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct KeptMarkers {
     pub(super) bytes: u64,
@@ -70,7 +70,7 @@ pub(super) struct KeptMarkers {
     pub(super) horizon: i64,
 }
 
-/// What one pass may remove once the delete horizon has passed.
+/// The tombstones and markers that one pass may remove, provided that their delete horizon has passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Removable {
     pub(super) tombstones_below: Offset,
@@ -91,13 +91,13 @@ struct Record {
 pub(in crate::log) struct Removal {
     current: Record,
     stored: Record,
-    /// An upper bound (exclusive) on the offsets of the records that superseded those that compaction removed from this
-    /// log. `None` if the bound is unknown, because the log was recovered or has appended batches that another replica
-    /// had compacted.
+    /// Each record that compaction removed from this log was superseded by a newer record. All those newer records lie
+    /// below this offset. `None` means that the bound is unknown. That is the case after recovery, and after the log
+    /// has appended batches that another replica had compacted.
     superseding_end: Option<Offset>,
-    /// The value that `superseding_end` had in the last pass that set delete horizons of markers. Those markers are
-    /// kept until every replica has compacted up to this offset, because until then a replica may still have data of
-    /// their transactions.
+    /// The value of `superseding_end` in the last pass that set delete horizons on markers. Those markers are kept
+    /// until every replica has compacted up to this offset. Until then, a replica may still have data of the
+    /// transactions that the markers end.
     markers_end: Option<Offset>,
     /// The markers that the last pass kept.
     pub(super) kept_markers: KeptMarkers,
@@ -130,8 +130,8 @@ impl PartitionLog {
         }
     }
 
-    /// Raises the removal offset, given that all replicas have compacted below `offset`. It never passes this log's own
-    /// cleaner offset. Returns whether it has moved.
+    /// Raises the removal offset, given that all replicas have compacted below `offset`. The removal offset is never
+    /// raised beyond this log's own cleaner offset. Returns whether the removal offset has moved.
     pub fn raise_removal_offset(self: &Arc<Self>, offset: Offset) -> bool {
         let mut state = self.lock();
         let offset = offset.min(state.cleaned);
@@ -144,8 +144,8 @@ impl PartitionLog {
         has_moved
     }
 
-    /// Sets the removal offset durably. Used by an empty log to adopt the removal offset of the log that it is about to
-    /// replicate.
+    /// Sets the removal offset durably. An empty replica calls this before it starts to replicate, to adopt the removal
+    /// offset of the source log.
     pub async fn set_removal_offset(&self, offset: Offset) -> Result<(), LogError> {
         let _alone = self.rewriting.lock().await;
         let disk = &*self.shared.env.disk;
@@ -245,7 +245,7 @@ impl PartitionLog {
     }
 }
 
-/// When a pass is due just to remove the tombstones that the last pass kept.
+/// Whether a pass is due solely to remove the tombstones that the last pass kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expiry {
     Now,
@@ -292,8 +292,9 @@ impl State {
             (ReplicaStanding::Sole, _) => Some(offset),
             (ReplicaStanding::CaughtUp, None) => Some(Offset::ZERO),
             (ReplicaStanding::CaughtUp, Some(end)) => (end <= offset).then_some(end),
-            // A replica that is behind leaves all markers alone. A transaction's data may be missing here only because
-            // another replica compacted it away, in favour of newer records that this log does not have yet.
+            // A replica that is behind must not change any marker. If a transaction's data is missing from this log,
+            // the cause may be that another replica compacted it away. This log may not yet have the newer records that
+            // superseded that data.
             (ReplicaStanding::Behind, _) => None,
         }
     }

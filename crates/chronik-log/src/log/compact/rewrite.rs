@@ -80,7 +80,7 @@ impl Rewrite {
         self.cleaned.note(&self.shared, header, self.index_interval)
     }
 
-    /// Returns the files to sync, and creates any that are still empty.
+    /// Returns the files to sync. Creates each file that does not exist yet because nothing was written to it.
     pub(super) fn files(&mut self) -> Result<Vec<NamedFile>, FileError> {
         let disk = &*self.shared.env.disk;
         let path = &self.cleaned.path;

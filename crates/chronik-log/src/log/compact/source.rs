@@ -79,7 +79,8 @@ pub(super) struct Source {
     pub(super) path: PathBuf,
     /// Bytes of whole batches.
     pub(super) size: u64,
-    /// Where its last batch must end, so that compaction does not hide a missing segment.
+    /// The offset at which the segment's last batch must end. It is checked so that compaction does not hide a missing
+    /// segment.
     pub(super) required_end: Option<Offset>,
 }
 
@@ -122,7 +123,7 @@ impl Source {
     }
 }
 
-/// Walks segments from the first on, a chunk at a time.
+/// Reads the segments in order, one chunk at a time.
 #[derive(Debug)]
 pub(super) struct Walk {
     pub(super) sources: Vec<Source>,
@@ -134,7 +135,8 @@ pub(super) struct Walk {
     end: Offset,
 }
 
-/// A batch, with its file position and the index of its segment among the sources.
+/// A batch that was read. `source` is an index into the list of source segments, and `position` is the batch's position
+/// in that segment's file.
 pub(super) struct ScannedBatch {
     pub(super) source: usize,
     pub(super) position: u64,

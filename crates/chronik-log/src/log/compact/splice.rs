@@ -66,9 +66,9 @@ impl PartitionLog {
             .await?)
     }
 
-    /// Prepares the rewrite of the damaged segment. Only a closed and checkpointed segment can be swapped. For any
-    /// other, this rolls the segment if necessary, requests a checkpoint and returns `Busy`, so that a later attempt
-    /// succeeds.
+    /// Prepares the rewrite of the damaged segment. A segment can be swapped only if it is closed and checkpointed. If
+    /// it is not, this method rolls the segment if necessary, requests a checkpoint and returns `Busy`. A later attempt
+    /// can then succeed.
     fn plan_splice(
         self: &Arc<Self>,
         damage: &Damage,

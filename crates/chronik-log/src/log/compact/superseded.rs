@@ -1,8 +1,8 @@
 //! Tracks which records are superseded by a later record with the same key, with one bit per record.
 //!
 //! Records are numbered in log order, separately in the clean and the dirty part. Offsets are not used as bit positions
-//! because they may be sparse. Every scan of a run assigns the same numbers, because the records cannot change in
-//! between: repairs wait for the cleaner's lock, and a truncation aborts the run.
+//! because they may be sparse. Every scan of a run assigns the same numbers, because the records cannot change between
+//! scans: repairs wait for the cleaner's lock, and a truncation aborts the run.
 
 use bytes::Bytes;
 use chronik_protocol::{StoredRecord, for_each_record, read_demand};
@@ -107,7 +107,7 @@ impl Superseded {
         }
     }
 
-    /// Marks the records of a clean batch whose keys are in the map.
+    /// Marks a record of a clean batch as superseded if the record's key is in the map.
     pub(super) fn mark_clean(&mut self, codecs: &CodecPool, batch: &Bytes, first: usize) {
         for_each_key(codecs, batch, first, |key, number| {
             if self.keys.contains(key) {

@@ -29,7 +29,7 @@ use crate::log::{Gate, PartitionLog, Shared, State, is_partition_dir};
 /// What a rewrite did with the records of aborted transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AbortedRecords {
-    /// The aborted records are gone from this group and all earlier ones, so the group needs no transaction index.
+    /// The aborted records are gone from this group and all earlier groups, so this group needs no transaction index.
     Removed,
     /// The group is one segment, and keeps its transaction index.
     Kept,
@@ -50,8 +50,8 @@ fn parse_swap(name: &str) -> Option<(Offset, Offset)> {
 }
 
 impl PartitionLog {
-    /// Replaces `group` with `cleaned`, whose files are synced. Nothing is replaced if the log has changed since the
-    /// group was read.
+    /// Replaces `group` with the segment `cleaned`. The files of `cleaned` must already be synced. Nothing is replaced
+    /// if the log has changed since the group was read.
     pub(super) async fn swap(
         self: &Arc<Self>,
         group: &[ClosedSegment],
@@ -195,7 +195,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Ends the swap, which allows segments to be deleted again, and deletes those that became due meanwhile.
+    /// Ends the swap. Segment deletion is blocked during a swap, so this also deletes the segments that became due for
+    /// deletion meanwhile.
     fn end_swap(&self) -> Result<(), FileError> {
         let mut state = self.lock();
         state.changes.swapping = false;
@@ -231,8 +232,8 @@ impl State {
     }
 }
 
-/// Completes the swaps that passed their commit point, and removes the files of the others. Runs before any log is
-/// opened.
+/// Completes the swaps that passed their commit point, and removes the files of swaps that did not. Runs before any log
+/// is opened.
 pub(crate) async fn finish_swaps(shared: &Shared) -> Result<(), FileError> {
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;

@@ -1,7 +1,8 @@
-//! Tracks transactions for compaction: which batches were aborted, and which markers have no data left.
+//! Tracks transactions for compaction: which batches were aborted, and which markers end a transaction that has no data
+//! left.
 //!
-//! Only offsets below the last stable offset are compacted, so the transaction indexes list every aborted transaction
-//! that a pass reads, even if its marker lies beyond the pass.
+//! Only offsets below the last stable offset are compacted. The transaction indexes therefore list every aborted
+//! transaction that a pass reads, even if the abort marker lies beyond the end of the pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,8 @@ impl Aborted {
     }
 }
 
-/// The producers for which the current pass has read transactional data since their last marker.
+/// A set of producers. A producer is in the set if the current pass has read transactional data after that producer's
+/// last marker.
 #[derive(Debug, Default)]
 pub(super) struct Observed(BTreeSet<ProducerId>);
 

@@ -1,8 +1,8 @@
-//! Finds the transactions whose markers were in a corrupt range, and their outcomes.
+//! Finds the transactions whose markers were in a corrupt range, and determines their outcomes.
 //!
-//! Without its marker, a transaction would take the outcome of its producer's next transaction. Upholds invariant I8:
-//! the transaction indexes show which transactions were aborted, and a transaction whose outcome they cannot show is
-//! aborted.
+//! If a marker were not restored, its transaction would appear to end with the same producer's next marker. Upholds
+//! invariant I8: the transaction indexes show which transactions were aborted. If the indexes cannot show the outcome
+//! of a transaction, that transaction is aborted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +24,7 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// A transaction that is open at the position up to which the log was read.
+/// A transaction that is open at the current position of the scan.
 #[derive(Clone, Copy, Debug)]
 struct Open {
     producer: ProducerId,
@@ -45,7 +45,8 @@ pub(super) struct LostMarkers {
     open: BTreeMap<ProducerId, Open>,
     /// The corrupt ranges that may have held markers.
     ranges: Vec<Range<Offset>>,
-    /// The transactions that were open at a corrupt range, each with the offset of its producer's next batch.
+    /// The transactions that were open when a corrupt range began. Each is paired with the offset of the same
+    /// producer's next batch.
     interrupted: Vec<(Open, Option<Offset>)>,
 }
 
@@ -53,8 +54,8 @@ pub(super) struct LostMarkers {
 #[derive(Clone, Debug)]
 pub(super) struct LostMarker {
     pub(super) marker: TransactionMarker,
-    /// Set if the outcome is unknown, so that the transaction is aborted although it may have been committed. Holds the
-    /// offsets of its batches before the corrupt range.
+    /// Set if the transaction's outcome is unknown. The transaction is then aborted, although it may have been
+    /// committed. The value is the offset range of the transaction's batches before the corrupt range.
     pub(super) doubtful: Option<Range<Offset>>,
     /// The original offset of an abort marker, which is known only from the index of aborted transactions.
     pub(super) abort_offset: Option<Offset>,
@@ -77,8 +78,8 @@ impl LostMarkers {
                 .is_some_and(|range| open.last < range.start)
         }) {
             // If this batch is a marker and only one offset before it is corrupt, the marker ends the open transaction.
-            // To belong to a later transaction, it would need two corrupt offsets: one for the first marker, and one
-            // for a record.
+            // The marker could belong to a later transaction only if at least two offsets were corrupt: one for the
+            // open transaction's marker, and one for a record of the later transaction.
             let hidden = self
                 .ranges
                 .iter()
@@ -115,7 +116,7 @@ impl LostMarkers {
     }
 
     /// Returns the markers to write, keyed by the start of their corrupt range. A range can get more markers than it
-    /// has offsets, but only because of transactions with an unknown outcome.
+    /// has offsets, but only if some transactions have an unknown outcome.
     pub(super) fn finish(
         self,
         outcome: impl Fn(ProducerId, Offset) -> Result<Outcome, LogError>,

@@ -1,7 +1,8 @@
-//! Appends another replica's batches to a closed segment that lacks its end, or whose successor is missing.
+//! Appends another replica's batches to a closed segment. This repairs a segment whose end is missing, and also
+//! restores a missing segment that follows it.
 //!
-//! The segment is not rewritten, so only the missing bytes are written. If a crash interrupts the refill, the rest is
-//! found as a corrupt range again.
+//! The segment is not rewritten, so only the missing bytes are written. If a crash interrupts the refill, the part that
+//! is still missing is detected as a corrupt range again.
 
 use std::sync::Arc;
 
@@ -59,8 +60,8 @@ impl PartitionLog {
         Ok(Some(segment.file_to_write(shared)?))
     }
 
-    /// If a complete repair ends in an offset gap at the end of a segment, lists that gap as valid. The replica that
-    /// supplied the batches has the same gap, so it is not corruption.
+    /// Lists an offset gap at the end of a segment as valid, if the gap remains after a complete repair. The replica
+    /// that supplied the batches has the same gap, so the gap is not corruption.
     pub(super) async fn accept_gap(
         &self,
         damage: &Damage,

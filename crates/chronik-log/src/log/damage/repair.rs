@@ -19,9 +19,11 @@ use crate::log::verifier::Damage;
 use crate::log::{LogRead, PartitionLog, State};
 
 impl PartitionLog {
-    /// Repairs `damage` up to `intact.next_offset`. `intact` must hold everything that another replica with the same
-    /// history has from the start of the range up to that offset. The rest of the range remains a finding.
-    /// [`LogError::Busy`] means that the log has changed or needs a checkpoint, and the caller must locate the damage
+    /// Repairs `damage` up to `intact.next_offset`. The rest of the corrupt range remains a finding. `intact` must come
+    /// from another replica with the same history. It must hold all of that replica's batches from the start of the
+    /// range up to `intact.next_offset`.
+    ///
+    /// [`LogError::Busy`] means that the log has changed or needs a checkpoint. The caller must then locate the damage
     /// again later.
     pub async fn repair(self: &Arc<Self>, damage: Damage, intact: LogRead) -> Result<(), LogError> {
         let log = Arc::clone(self);
@@ -49,9 +51,9 @@ impl PartitionLog {
         let range = damage.clone();
         let batches = intact.clone();
         blocking(move || log.check_repair(&range, &batches)).await?;
-        // Mark the log dirty from the repaired range on, because the batches may restore values that compaction had
-        // already removed here. Compaction then reads the later records again. Otherwise it would remove the tombstones
-        // of those values and keep the values.
+        // Mark the log dirty from the repaired range on, so that compaction reads the later records again. The repair
+        // may restore values that compaction had already removed from this log. If the later records stayed clean,
+        // compaction would remove their tombstones but keep the restored values.
         self.mark_dirty_from(damage.offsets.start).await?;
         self.lock().cleaning.removal.on_compacted_batches();
         let log = Arc::clone(&self);
@@ -109,7 +111,8 @@ impl PartitionLog {
             damage,
             intact,
             // Offset gaps are allowed if the batches fill the corrupt bytes exactly, because an imported log can have
-            // gaps without compaction. They are also allowed if the bytes are missing, which leaves no size to compare.
+            // gaps without compaction. Gaps are also allowed if the bytes are missing altogether, because there is then
+            // no size to compare.
             is_exact(damage, intact) || state.may_have_gaps() || damage.bytes.is_empty(),
         )
     }
@@ -150,8 +153,8 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Fails if the damaged range has changed, or if compaction has advanced past its start since the repair marked it
-    /// dirty.
+    /// Fails if the damaged range has changed. Also fails if compaction has advanced past the start of the range after
+    /// the repair marked the range as dirty.
     pub(in crate::log) fn check_writable(&self, damage: &Damage) -> Result<(), LogError> {
         self.check_unchanged(damage)?;
         if self.is_compacted_beyond(damage.offsets.start) {

@@ -1,9 +1,11 @@
 //! Drops a corrupt range that no replica can supply, on an operator's request (decision 0016).
 //!
-//! The range is filled with empty batches, like those that compaction leaves, and with the transaction markers that it
-//! held. Every other record therefore keeps its offset, and the other replicas repair themselves from this one. Out of
-//! scope: after a crash right after the repair, a transaction index may still list an aborted transaction that lay
-//! wholly in the range. A `read_committed` fetch across the range then skips that producer's later records.
+//! The range is filled with empty batches, like those that compaction leaves. The transaction markers that were in the
+//! range are written again. Every other record therefore keeps its offset, and the other replicas repair themselves
+//! from this replica.
+//!
+//! Out of scope: if the node crashes right after the repair, a transaction index may still list an aborted transaction
+//! that lay wholly in the range. A `read_committed` fetch across the range then skips that producer's later records.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -55,8 +57,8 @@ impl CorruptRange {
     }
 
     /// Shortens the range to end at `end`, so that a normal repair handles the rest. The range stays long enough to
-    /// give each of its markers an offset. If the normal repair restores one of these markers too, the transaction is
-    /// ended twice, with the same outcome.
+    /// give each of its markers an offset. The normal repair may restore one of these markers too. The transaction then
+    /// has two markers with the same outcome.
     pub fn shorten(&mut self, end: Offset) {
         if self.offsets.start < end {
             self.markers
@@ -198,8 +200,8 @@ impl PartitionLog {
         )
     }
 
-    /// Drops a range that [`Self::survey_damage`] returned. Returns the path of a saved copy of its bytes, if it had
-    /// any. [`LogError::Busy`] means that the log needs a checkpoint first.
+    /// Drops a range that [`Self::survey_damage`] returned. If the range still has bytes, they are saved to a file, and
+    /// the file's path is returned. [`LogError::Busy`] means that the log needs a checkpoint first.
     pub async fn drop_range(
         self: &Arc<Self>,
         range: CorruptRange,

@@ -7,7 +7,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::batch::{ATTRIBUTES_AT, HEADER_BYTES, Header};
 
-/// The bytes read at a time, few enough to stay in the processor's cache.
+/// The number of bytes that are read at a time. The buffer is small enough to stay in the CPU cache.
 const WINDOW_BYTES: usize = 64 << 10;
 
 /// Verifies the CRCs of the batches from the start of `range` on, and returns their headers. It stops after the batch

@@ -1,11 +1,13 @@
-//! A consumer's own position in a log's files, which lets a waiting fetch compute its backlog without a read.
+//! A consumer's own position in a log's files. With this position, a waiting fetch can compute its backlog without
+//! reading the log.
 
 use chronik_types::Offset;
 
 use super::{Mark, Start, Wanted};
 use crate::log::{PartitionLog, State};
 
-/// Where a consumer's next record lies. A cursor for another offset, or from before a truncation, is ignored.
+/// The file position of a consumer's next record. A cursor is ignored if it was set for a different offset, or if the
+/// log was truncated since.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadCursor {
     mark: Option<Mark>,
@@ -36,7 +38,8 @@ impl PartitionLog {
         Some(active.size.saturating_sub(cursor.mark?.position))
     }
 
-    /// Makes the next read from `from` start at the cursor's position, even if other readers have displaced its mark.
+    /// Makes the next read at offset `from` start at the cursor's file position. This works even if other readers have
+    /// displaced this reader's mark from the log's list of marks.
     pub fn resume(&self, from: Offset, cursor: &ReadCursor) {
         let mut state = self.lock();
         if let Some(mark) = state

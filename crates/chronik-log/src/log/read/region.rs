@@ -1,13 +1,15 @@
-//! Zero-copy reads: returns a range of a segment as a [`FileRegion`], so that it can go from the page cache to a socket
-//! without a copy (decision 0009).
+//! Zero-copy reads: returns a range of a segment as a [`FileRegion`], so that the bytes can go from the page cache to a
+//! socket without a copy (decision 0009).
 //!
 //! A region has the batches that a normal read would return, and each batch header is checked. Any unusual case falls
-//! back to the normal read, which reports the errors. A region's bytes could be removed from the file in two ways. The
-//! background remover of deleted files waits until a file has no regions. A truncation that reaches into a region
-//! invalidates all regions of the segment, because uncommitted records may replace the truncated ones (I2).
+//! back to the normal read, which reports the errors.
+//!
+//! Two operations could remove a region's bytes from the file: deletion and truncation. The background task that
+//! removes deleted files waits until a file has no regions. A truncation that reaches into a region invalidates all
+//! regions of the segment, because uncommitted records may replace the truncated records (I2).
 //!
 //! Batches that may have been read back from the device have their CRCs verified before a region is returned. If their
-//! pages are evicted from the page cache before they are sent, they are verified again.
+//! pages are evicted from the page cache before they are sent, the batches are verified again.
 
 use std::io;
 use std::sync::Arc;
@@ -24,17 +26,17 @@ use crate::shared::regions::Ticket;
 
 /// The smallest region. For fewer bytes, copying costs no more than the system calls of a zero-copy read.
 pub(super) const REGION_BYTES_MIN: usize = 64 << 10;
-/// A region is not allowed to end within this many bytes after a recovery point. After a crash, sockets of the previous
-/// process may still refer to a region's pages, and recovery needs a write to the device to protect those pages from
-/// its truncation. With this minimum, recovery can skip that write for the thousands of logs that have only a short
-/// tail.
+/// A region must not end within this many bytes after a recovery point. After a crash, sockets of the previous process
+/// may still refer to a region's pages. Before recovery truncates the log, it must protect those pages, which costs a
+/// write to the device. Because of this minimum, a log with only a short tail after its recovery point has no such
+/// pages. Recovery can therefore skip the write for thousands of logs.
 pub(in crate::log) const REGION_TAIL_BYTES_MIN: u64 = 256 << 10;
 /// After a batch smaller than this, several headers are read at once.
 const SMALL_BATCH_BYTES: usize = 4 << 10;
-/// The bytes read at once after a small batch, few enough to stay in the processor's cache.
+/// The number of bytes that are read at once after a small batch. The buffer is small enough to stay in the CPU cache.
 const WINDOW_BYTES: usize = 32 << 10;
 
-/// Whole batches in a file, or the part of them that is still to be sent.
+/// A range of whole batches in a file. The range shrinks from the front as its bytes are sent.
 #[derive(Clone, Debug)]
 pub struct FileRegion {
     file: Arc<dyn File>,
@@ -118,10 +120,15 @@ impl FileRegion {
 }
 
 impl PartitionLog {
-    /// Returns a region of whole batches, starting with the batch that contains `from`. It has at most `bytes_max`
-    /// bytes, and only batches that end below `upto` (exclusive). Never waits for their pages. Returns `None` if the
-    /// batches total less than 64 KiB, are not in memory or end just after a checkpoint, if too many regions exist, or
-    /// on any error. The caller must then [read](Self::read_for_consumer) the batches instead.
+    /// Returns a region of whole batches, starting with the batch that contains `from`. The region has at most
+    /// `bytes_max` bytes, and only batches that end below `upto` (exclusive). Never waits for pages to be read from the
+    /// disk.
+    ///
+    /// Returns `None` in these cases, and the caller must then [read](Self::read_for_consumer) the batches instead:
+    ///
+    /// - The batches total less than 64 KiB, are not in memory, or end just after a checkpoint's recovery point.
+    /// - Too many regions exist.
+    /// - An error occurs.
     #[must_use]
     pub fn read_zero_copy(
         &self,
@@ -139,8 +146,9 @@ impl PartitionLog {
             })
             .ok()?;
         }
-        // The number of regions is limited, because each may keep a file descriptor open. The ticket is taken before
-        // the log's state is checked below, so that the remover cannot free the file after that check.
+        // The number of regions is limited, because each region may keep a file descriptor open. The ticket also keeps
+        // the file remover from freeing the file. Take the ticket before checking the log's state below, so that the
+        // file cannot be freed after that check.
         let max = self.shared.options.open_files_max / 8;
         let ticket = self
             .shared
@@ -177,7 +185,8 @@ impl PartitionLog {
 }
 
 impl State {
-    /// Whether a position lies shortly after any point at which a recovery may truncate its segment.
+    /// Whether `position` lies shortly after a recovery point in the segment `base`. Recovery may truncate the segment
+    /// at such a point.
     fn is_in_short_tail(&self, base: Offset, position: u64) -> bool {
         let points = [
             self.checkpoints.journaled_point,
@@ -234,8 +243,8 @@ impl ReadPosition {
         (len >= REGION_BYTES_MIN).then_some((position, len, next))
     }
 
-    /// The headers of whole batches from `position` on, up to the first that is corrupt or not in memory. The caller
-    /// has just checked that the bytes below `resident_end` are in memory.
+    /// Yields the headers of whole batches from `position` on. Stops at the first batch that is corrupt or not in
+    /// memory. The caller has just checked that the bytes below `resident_end` are in memory.
     fn resident_headers(
         &self,
         mut position: u64,

@@ -15,10 +15,11 @@ use crate::shared::tail_cache::{Slot, TailCache};
 
 /// The most batches that one log caches. After this many appends without a read, the log stops caching.
 const BATCHES_MAX: usize = 16;
-/// The largest batch that is cached. Copying a larger batch twice costs more than the system calls.
+/// The size of the largest batch that is cached. For a larger batch, copying it into and out of the cache costs more
+/// than the system calls of a file read.
 const BATCH_BYTES_MAX: usize = 32 << 10;
 
-/// The cached batches of a segment: consecutive, and up to its end.
+/// The cached batches of a segment. They are consecutive, and the last one is the segment's last batch.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Tail {
     batches: VecDeque<CachedBatch>,

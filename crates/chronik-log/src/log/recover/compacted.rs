@@ -1,10 +1,12 @@
-//! Recovers a log whose segments were compacted beyond the recovery point that the journal has.
+//! Recovers a log whose segments were compacted beyond the journaled recovery point.
 //!
-//! Compaction stays below the last durable recovery point. So this state cannot come from a torn journal tail: it means
-//! that the journal has lost synced frames. The log cannot be truncated at the stale recovery point. Its byte position
-//! is meaningless in a rewritten segment, and truncating at its offset would remove the newest values of keys whose
-//! older values are already gone. Instead, the recovery point moves to the end of the rewritten segments, which were
-//! synced and committed. Upholds invariants I11 and I13.
+//! Compaction stays below the last durable recovery point, so a torn journal tail cannot cause this state. The state
+//! means that the journal has lost synced frames.
+//!
+//! The log cannot be truncated at the stale recovery point. The point's byte position is meaningless in a rewritten
+//! segment. Truncating at the point's offset would remove the newest values of keys whose older values are already
+//! gone. Instead, the recovery point moves to the end of the rewritten segments, which were synced and committed.
+//! Upholds invariants I11 and I13.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::{Offset, Timestamp};
@@ -26,7 +28,8 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Option<RecoveryPlan>, FileError> {
         let point = found.state.recovery_point;
-        // A truncation that is still to be redone works by offset, so it does not need the recovery point's position.
+        // If recovery must redo a truncation, it truncates by offset and does not need the recovery point's byte
+        // position.
         if found.empty || found.cut < point.offset {
             return Ok(None);
         }
@@ -74,9 +77,9 @@ impl PartitionLog {
         Ok(Some(found))
     }
 
-    /// Returns the base offsets of the segment that replaced the segment of `point`, and of the compacted segments
-    /// after it. The result is empty unless both the files in the directory and the batch headers indicate a rewrite,
-    /// because either source alone may be corrupt.
+    /// Returns the base offsets of the rewritten segments, starting with the segment that replaced the one containing
+    /// `point`. The result is empty unless the directory's files and the batch headers both indicate a rewrite. Both
+    /// are required because either of them may be corrupt.
     fn rewritten_segments(
         &self,
         point: RecoveryPoint,
@@ -105,8 +108,8 @@ impl PartitionLog {
         } else {
             Offset::ZERO
         };
-        // The file names are checked as well as the cleaner offset, because an interrupted compaction may have merged
-        // segments without storing that offset.
+        // Check the file names as well as the cleaner offset. An interrupted compaction may have merged segments
+        // without storing the new cleaner offset.
         let mut names = offsets_of(".log").chain(offsets_of(".snapshot"));
         let may_be_merged = first < last && names.any(|offset| offset > last);
         if cleaned <= last && !may_be_merged {

@@ -1,8 +1,9 @@
 //! Loads a log's leader epochs at recovery.
 //!
-//! Upholds invariant I2: a follower finds where it diverges by these epochs. So the checkpoint file is used only if it
-//! agrees with the log's first and last batch, and with the batches on both sides of each epoch's start. Otherwise all
-//! batch headers are read, and the file is kept only if the mismatch is due to a single corrupt header.
+//! Upholds invariant I2: a follower uses these epochs to find where its log diverges from the leader's log. The
+//! checkpoint file is therefore compared with the log's first and last batch, and with the batches on both sides of
+//! each epoch's start. If any of these batches disagrees with the file, all batch headers are read. The file is then
+//! kept only if the mismatch is due to a single corrupt header.
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_types::Offset;
@@ -61,9 +62,11 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Whether the only mismatch with `stored` is a single batch that is also out of order with a neighbour, which
-    /// indicates a corrupt header. The stored epochs are then kept. Epochs rebuilt without that batch could be wrong,
-    /// and its repair could then accept a batch from a divergent log.
+    /// Whether a single corrupt header explains the mismatch with the `stored` epochs. That is the case if only one
+    /// batch disagrees with `stored`, and that batch is also out of order with a neighbouring batch.
+    ///
+    /// The stored epochs are then kept. Epochs that were rebuilt without the corrupt batch could be wrong, and a repair
+    /// could then accept a replacement batch from a divergent log.
     fn has_one_corrupt_header(
         &self,
         state: &mut State,

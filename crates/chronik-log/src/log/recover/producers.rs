@@ -1,8 +1,9 @@
-//! Rebuilds the producer state and the transaction indexes after a start or for a truncation: from the
-//! newest usable snapshot and the batches after it. Upholds invariants I7 and I8.
+//! Rebuilds the producer state and the transaction indexes, after a start or for a truncation. The input is the newest
+//! usable snapshot and the batches after it. Upholds invariants I7 and I8.
 //!
-//! Reading the state changes nothing, and is a separate step from installing it. A truncation can therefore do the
-//! reading on a blocking thread before it is journaled, and the journal writer only has to install the result.
+//! Reading the state changes nothing, and is a separate step from installing it. A truncation can therefore read the
+//! state on a blocking thread before the truncation is journaled. The journal writer then only has to install the
+//! result.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,8 +22,9 @@ use crate::read_ahead::ReadAhead;
 /// For a snapshot above this size, kernel read-ahead of the whole file is requested first.
 const READ_AHEAD_ABOVE_BYTES: u64 = 1 << 20;
 
-/// How many times a truncation tries to read the producer state if the log changes during the read. Appends are stopped
-/// at that point, so only a deletion that began earlier or a rebuild of the transaction indexes can change the log.
+/// The maximum number of attempts that a truncation makes to read the producer state. An attempt fails if the log
+/// changes during the read. Appends are stopped at that point, so only two things can change the log: a deletion that
+/// began earlier, and a rebuild of the transaction indexes.
 const ATTEMPTS: usize = 3;
 /// The granularity to which a file's modification time may be rounded down.
 const FILE_TIME_STEP_MS: i64 = 1000;
@@ -88,13 +90,14 @@ impl PartitionLog {
             Some(prepared) => *prepared,
             None => self.read_producers(&mut Access::Held(state), end)?,
         };
-        // A snapshot below the recovery point counts as synced, because the checkpoint that passed it has synced it or
-        // a newer one. A snapshot exactly at the recovery point may come from a roll after that checkpoint.
+        // A snapshot below the recovery point counts as synced. The checkpoint that moved the recovery point past the
+        // snapshot synced either that snapshot or a newer one. A snapshot exactly at the recovery point does not count,
+        // because a roll may have written it after that checkpoint.
         let mut passed = rebuilt
             .snapshots
             .range(..state.checkpoints.recovery_point.offset);
         state.snapshot_files.newest = rebuilt.snapshot.map(|(taken_at, _)| taken_at);
-        // Cap this at the snapshot that was used, because any newer snapshot is corrupt.
+        // Cap the synced snapshot's offset at the offset of the loaded snapshot, because any newer snapshot is corrupt.
         state.snapshot_files.synced = passed.next_back().copied().min(state.snapshot_files.newest);
         let size = rebuilt.snapshot.map_or(0, |(_, size)| size);
         state.snapshots.note_replaced(size);
@@ -140,8 +143,8 @@ impl PartitionLog {
         // with the aborted records.
         let floor = cleaned.max(start);
         let indexes = self.match_transaction_indexes(files, taken_at, snapshot.indexes, floor)?;
-        // Without a snapshot, replay from the first segment, even if it is below the log start offset. Such a segment
-        // is kept until a snapshot contains its producers.
+        // Without a snapshot, replay from the first segment, even if that segment is below the log start offset. Such a
+        // segment is kept until a snapshot contains the state of the producers that wrote to it.
         let first_base = access.with(|state| state.segments.front().map(|first| first.base));
         let oldest = first_base.map_or(start, |base| base.min(start));
         let from = used.map_or(oldest, |(taken_at, _)| taken_at);
@@ -241,8 +244,8 @@ impl PartitionLog {
             let last =
                 access.with(|state| self.batch_at(state, Offset::new(taken_at.get() - 1)))?;
             let last = last.filter(|last| last.next_offset() == taken_at && !last.is_control());
-            // Detects a stale snapshot with the same file name: it has an earlier last offset for the producer of the
-            // last batch.
+            // Detect a stale snapshot that has the right file name. Look up the producer of the last batch before
+            // `taken_at`. In a stale snapshot, that producer's last offset is earlier than the end of the batch.
             let is_current = |read: &Snapshot| {
                 let id = last.and_then(|last| last.producer).map(|batch| batch.id);
                 let known = id.and_then(|id| read.producers.last_offset(id));
@@ -275,7 +278,7 @@ impl PartitionLog {
         Ok(None)
     }
 
-    /// For each suffix, the offsets in the names of the files that have it.
+    /// Lists the log's directory. For each suffix, returns the offsets in the names of the files with that suffix.
     pub(in crate::log) fn list_offsets<const N: usize>(
         &self,
         suffixes: [&str; N],

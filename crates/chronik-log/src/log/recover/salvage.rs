@@ -11,9 +11,9 @@ use crate::journal::record::RecoveryPoint;
 use crate::log::compact::CLEANED_FILE;
 
 impl RecoveryPlan {
-    /// Returns the recovery plan for salvaging the log from `files`, the entries of its directory. If the journal is
-    /// intact, its log start offset is kept, so that missing first segments become a corrupt range that a repair can
-    /// fill.
+    /// Returns the recovery plan for salvaging the log. `files` lists the log's directory. If the journal is intact,
+    /// the journaled log start offset is kept. Segments that are missing at the start of the log then become a corrupt
+    /// range, which a repair can fill.
     pub(crate) fn salvaged(&self, files: &[DirEntry], is_journal_intact: bool) -> Self {
         let segments: Vec<_> = files
             .iter()
@@ -28,8 +28,8 @@ impl RecoveryPlan {
         // byte positions.
         let may_be_rewritten =
             known.segment != last && files.iter().any(|file| file.name == CLEANED_FILE);
-        // Scan from the segment of the first journaled append, because after a power cut the segments may lack any
-        // append that is still in the journal.
+        // Scan from the segment of the first journaled append. After a power cut, any append that is still in the
+        // journal may be missing from the segments.
         let first_append = self
             .appends
             .first()

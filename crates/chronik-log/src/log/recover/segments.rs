@@ -32,8 +32,8 @@ impl PartitionLog {
         let point = found.state.recovery_point;
         let last = point.segment.filter(|_| !found.empty);
         if last.is_none() && !self.dir_owner()?.is_ours() {
-            // The directory belongs to another log, so leave it untouched. It is renamed as a stray when this log needs
-            // the name.
+            // The directory belongs to another log, so leave it untouched. It is renamed as a stray when this log has
+            // to create its own directory.
             state.directory.is_own = false;
             return Ok(());
         }
@@ -51,12 +51,13 @@ impl PartitionLog {
             }
             return Ok(());
         };
-        // The directory was synced when the recovery point was first put into a segment.
+        // The directory is known to be durable, because it was synced when the log first got a recovery point inside a
+        // segment.
         state.directory.is_made = true;
         let cut_below = found.redoes_truncation();
         if cut_below && bases.iter().any(|base| *base < found.cut) {
-            // Remove the segments from the truncation offset on. They may have been written after the truncation, while
-            // the segment before them may still have its untruncated tail.
+            // Remove the segments that begin at or after the truncation offset. They may have been written after the
+            // truncation. The preceding segment may still have its untruncated tail, which would overlap with them.
             for base in bases.extract_if(.., |base| *base >= found.cut) {
                 self.remove_segment_files(base)?;
                 state.directory.names_dirty = true;
@@ -83,11 +84,12 @@ impl PartitionLog {
             };
             state.segments.push_back(segment);
         }
-        // A truncation that is still to be redone may already have removed the recovery point's segment.
+        // If recovery must redo a truncation, the original truncation may already have removed the segment that held
+        // the recovery point.
         let reaches = state.segments.iter().any(|segment| segment.base == last)
             || (cut_below && !state.segments.is_empty());
-        // A `quorum-memory` log whose start offset is beyond its end gets emptied, and some of its files may already be
-        // gone.
+        // If the log start offset of a `quorum-memory` log is beyond the recovery point, the log is emptied. Some of
+        // its files may already be gone.
         let is_emptied =
             found.state.class == Durability::QuorumMemory && found.log_start > point.offset;
         if !reaches && !is_emptied {
@@ -106,8 +108,8 @@ impl PartitionLog {
         self.load_segment_ends(state, last, threads)
     }
 
-    /// Removes leftovers, and the files that the journal will write again. Returns the base offsets of the other
-    /// segments. `last` is the segment of the recovery point.
+    /// Removes leftover files, and the files that the journal replay will write again. Returns the base offsets of the
+    /// remaining segments. `last` is the segment that holds the recovery point.
     fn remove_stale_files(
         &self,
         state: &mut State,
@@ -198,8 +200,9 @@ impl PartitionLog {
         }
         let mut segment = Segment::open(&self.shared, &self.dir, base, now.as_millis())?;
         if found.redoes_truncation() {
-            // Treat the segment as sent by a zero-copy read, so that its pages are protected. Redoing the truncation
-            // also removes later appends, which sockets of the previous process may still be sending.
+            // Assume that the segment was sent by a zero-copy read, so that the truncation protects its pages. Redoing
+            // the truncation also removes later appends, and sockets of the previous process may still be sending those
+            // appends.
             segment.assume_sent_zero_copy();
         }
         self.cut_at_point(segment, found, keeps_tail)
@@ -207,8 +210,8 @@ impl PartitionLog {
 
     fn redo_truncation(&self, state: &mut State, found: &RecoveryPlan) -> Result<(), Failed> {
         let disk = &*self.shared.env.disk;
-        // Drop index entries beyond the truncation, which may have been applied to a segment but not yet to its
-        // indexes.
+        // Drop the index entries beyond the truncation offset. The truncation may have been applied to a segment but
+        // not yet to the segment's indexes.
         for segment in &mut state.segments {
             let size = segment.size;
             let end = found.cut.get() - segment.base.get();
@@ -253,8 +256,8 @@ impl PartitionLog {
             self.reload_timestamps(&mut segment.lock(), at + 1 == count)
         })?;
         drop(segments);
-        // Record only the ends of the segments before the recovery point's segment. In a `quorum-memory` log, the later
-        // ones have not been scanned yet.
+        // Record end offsets only for the segments before the one that holds the recovery point. In a `quorum-memory`
+        // log, the later segments have not been scanned yet.
         let synced = state
             .segments
             .partition_point(|segment| segment.base < last);
@@ -264,7 +267,8 @@ impl PartitionLog {
 }
 
 impl RecoveryPlan {
-    /// Whether the journal has a truncation below the recovery point, which may not have reached the files.
+    /// Whether the journal has a truncation to an offset below the recovery point. Such a truncation may not have been
+    /// applied to the files yet, so recovery must redo it.
     fn redoes_truncation(&self) -> bool {
         self.cut < self.state.recovery_point.offset
     }

@@ -88,8 +88,8 @@ impl PartitionLog {
         self.remove_if_exists(&temporary)?;
         // This makes the next checkpoint try again, even if the log is idle until then.
         state.checkpoints.is_partial = true;
-        // If the disk is full, allow segments to be deleted without the snapshot, because only their deletion frees the
-        // space that the snapshot needs.
+        // If the disk is full, allow segments to be deleted without the snapshot. Deleting segments is the only way to
+        // free the space that the snapshot needs.
         if unless_out_of_space(renamed)?.is_none() {
             if is_current {
                 state.snapshots.cover(snapshot.taken_at);
@@ -132,8 +132,8 @@ impl PartitionLog {
 }
 
 impl LargeSnapshot {
-    /// Encodes the snapshot. It also frees the copied producer state here, on the blocking thread, because freeing it
-    /// may take as long as encoding it.
+    /// Encodes the snapshot, and frees the copied producer state. Both happen on the blocking thread, because freeing
+    /// the state may take as long as encoding it.
     fn encode(mut self) -> (Self, Bytes) {
         let producers = std::mem::take(&mut self.producers);
         let bytes = producers::encode(&producers, &self.indexes, self.is_unverified, self.now);
@@ -151,8 +151,8 @@ impl State {
         snapshots.size = size;
         snapshots.appended_bytes = later;
         snapshots.first_append = (later > 0).then_some(snapshot.now);
-        // A snapshot remains required only if all producers have expired since the copy, because an empty snapshot must
-        // then replace this one.
+        // Another snapshot is required only if all producers have expired since the state was copied. In that case, an
+        // empty snapshot must replace this snapshot.
         snapshots.is_required &= self.producers.is_empty() && snapshot.has_producers;
         snapshots.note_file(snapshot.taken_at);
     }

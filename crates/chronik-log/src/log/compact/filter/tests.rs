@@ -51,7 +51,7 @@ fn marker(base: i64, id: i64, commits: bool) -> Bytes {
     builder.build().unwrap()
 }
 
-/// Runs one pass over the whole log, whose dirty part begins at `dirty`.
+/// Runs one pass over the whole log. The dirty part of the log begins at offset `dirty`.
 fn pass(log: &[Bytes], dirty: i64, now: i64, last_batches: &LastBatches) -> Vec<Bytes> {
     let mut superseded = Superseded::new(Offset::new(dirty), [3, 4]);
     let codecs = CodecPool::new(Clock::real(), Waits::default(), 4 << 20);
@@ -184,7 +184,7 @@ fn the_last_batch_of_a_producer_and_the_last_of_the_round_stay_without_records()
     assert_eq!(shape(&after), "1..=1[] 3..=4[3] 5..=5[]");
     let kept = Header::parse(&after[0]).unwrap().producer.unwrap();
     assert_eq!(kept.first_sequence.map(|s| s.get()), Some(1));
-    // The empty batches are removed once a later round ends further on and the producer has written again.
+    // The empty batches are removed once the producer has written again and a later pass ends at a higher offset.
     let more = [after, vec![batch(6, &[("b", Some("1"))])]].concat();
     assert_eq!(shape(&clean(&more, NOW)), "3..=4[3] 6..=6[6]");
 }
@@ -226,7 +226,8 @@ fn a_marker_stays_until_its_data_is_gone_and_then_until_a_horizon() {
     assert_eq!(clean(&second, NOW + RETENTION - 1), second);
     let third = clean(&second, NOW + RETENTION);
     assert_eq!(shape(&third), "2..=2[2]");
-    // If the marker is the last batch of a producer with state, an empty batch must preserve the producer epoch.
+    // If the producer still has state and the marker is its last batch, an empty batch must remain to preserve the
+    // producer epoch.
     let epoch = ProducerEpoch::new(0);
     let last = [(ProducerId::new(7), (epoch, None))].into();
     let fenced = pass(&second, 0, NOW + RETENTION, &last);
