@@ -104,7 +104,8 @@ pub struct ClientOptions {
 }
 
 impl Default for ClientOptions {
-    /// Retries for 30 s (1 s for unknown topics), with waits from 50 ms to 1 s.
+    /// By default, a call is retried for 30 s, and an unknown topic is retried for 1 s. The wait between attempts grows
+    /// from 50 ms to 1 s.
     fn default() -> Self {
         Self {
             connection: ConnectionOptions::default(),
@@ -138,8 +139,8 @@ struct Inner {
     pool: Pool,
     clock: Clock,
     cluster: Mutex<Arc<Cluster>>,
-    /// How often the client has switched to another node after a failure or stale metadata. It rotates the order of
-    /// [`Client::candidates`].
+    /// How often the client has switched to another node after a failure or stale metadata. The list of
+    /// [`Client::candidates`] is rotated by this count.
     node_switches: AtomicUsize,
 }
 
@@ -444,8 +445,8 @@ impl Client {
         self.0.pool.get(addr).await
     }
 
-    /// Like [`Self::connection`], but if `addr` is a bootstrap address, it accepts any node of the cluster behind that
-    /// address.
+    /// Like [`Self::connection`], but does not check the node id if `addr` is a bootstrap address. Any node of the
+    /// cluster may respond at such an address.
     pub(crate) async fn connection_to_any(&self, addr: &str) -> Result<Connection, ClientError> {
         self.0
             .pool
@@ -494,8 +495,8 @@ fn more_specific(earlier: ClientError, later: ClientError) -> ClientError {
             ClientError::Closed { .. } | ClientError::NotKafka { .. }
         ),
     };
-    // Keep a retriable error over `WrongBroker`, so that one address that leads to the wrong broker does not stop the
-    // retries at the other addresses.
+    // Prefer a retriable error to `WrongBroker`, which would end the retries. If one address leads to the wrong broker,
+    // the other addresses must still be retried.
     let is_retried = earlier.is_retriable() && matches!(later, ClientError::WrongBroker { .. });
     if is_retried || (is_running && is_refused(&later)) {
         earlier

@@ -56,8 +56,8 @@ pub struct ConnectionOptions {
     pub security: Security,
     /// A transport that carries the requests instead of a socket. If it is set, `security` has no effect.
     pub transport: Option<Arc<dyn Transport>>,
-    /// The cluster and node that each address must lead to. The client fills this in, so that any code which opens a
-    /// connection with the client's options gets the same check.
+    /// The cluster and node that each address must lead to. The client fills in this field. Every connection that is
+    /// opened with the client's options therefore checks the broker's identity in the same way.
     pub identities: Identities,
 }
 

@@ -63,8 +63,8 @@ pub struct ClientList {
     pub items: Vec<ClientUse>,
     /// The largest number of clients that any one node omitted from its report.
     pub left_out: usize,
-    /// How far back the list is complete, in milliseconds. This is the shortest client history among the nodes that
-    /// responded, or `None` if no node responded.
+    /// How far back in time the list is complete, in milliseconds. Each node keeps a history of its clients, and this
+    /// value is the length of the shortest history. It is `None` if no node responded.
     pub watched_ms: Option<u64>,
     /// Whether the list is limited to the user's own clients, because the user lacks the Describe permission on the
     /// cluster.
@@ -216,7 +216,7 @@ impl Client {
         results
     }
 
-    /// Sends each node its query, all at once.
+    /// Sends each query to its node. The requests run concurrently.
     pub async fn diagnose<T: DeserializeOwned>(
         &self,
         queries: Vec<(NodeId, Query)>,

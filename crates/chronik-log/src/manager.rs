@@ -121,10 +121,10 @@ pub struct RecoveryReport {
     pub appends_redone: u64,
     /// A gap in the part of the journal that was durable.
     pub hole: Option<JournalHole>,
-    /// The partition directories that the journal does not know. They are left alone.
+    /// The partition directories that have no record in the journal. Recovery does not change them.
     pub strays: Vec<String>,
-    /// The logs that were recovered from their own files alone, each with the log start offset that was recorded in the
-    /// journal; see [`LogManagerOptions::salvages`].
+    /// The logs that were recovered from their own files, without the journal's operations. Each log maps to the log
+    /// start offset that the journal had recorded. See [`LogManagerOptions::salvages`].
     pub salvaged: BTreeMap<PartitionKey, Offset>,
     /// Whether the filesystem is case-insensitive.
     pub ignores_case: bool,
@@ -153,7 +153,7 @@ struct Tasks {
     remover: Mutex<Option<JoinHandle<()>>>,
     cleaner: Mutex<Option<JoinHandle<()>>>,
     bursts: Mutex<Option<JoinHandle<()>>>,
-    /// Stops the cleaner, the remover and the burst task, before the other tasks.
+    /// Stops the cleaner, the remover and the burst task. These three tasks stop before the other tasks do.
     stop_cleaning: tokio::sync::watch::Sender<bool>,
     closing: tokio::sync::watch::Sender<bool>,
 }
@@ -235,7 +235,7 @@ impl LogManager {
     }
 
     /// Creates a partition's log. This only queues one journal record, and creates no directory or file. The log may be
-    /// used at once, because every operation on it follows that record in the journal.
+    /// used at once, because the journal stores every operation on the log after the creation record.
     pub fn create(
         &self,
         key: PartitionKey,
@@ -290,7 +290,7 @@ impl LogManager {
             .cloned()
     }
 
-    /// All logs, those that are offline included.
+    /// All logs, including the offline logs.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<PartitionLog>> {
         self.logs.lock().by_id.values().cloned().collect()
@@ -307,15 +307,16 @@ impl LogManager {
     pub async fn delete(&self, topic_id: TopicId, partition: PartitionId) -> Result<(), LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         log.end_use()?;
-        // An error is ignored, because an old log that is left over from a rebuild becomes a stray directory at the
-        // next start.
+        // If the log is being rebuilt, its old copy is removed here. An error is ignored, because the next start turns
+        // a leftover copy into a stray directory.
         let _ = log.finish_rebuild().await;
         self.forget(&log).await
     }
 
-    /// Like [`LogManager::delete`], but keeps the files in a stray directory, named as in Kafka. Returns that name if
-    /// the log had a directory. The log must not be truncated meanwhile: a truncation that finds no files stops the
-    /// process.
+    /// Like [`LogManager::delete`], but keeps the files in a stray directory that is named as in Kafka. Returns the
+    /// name of the stray directory, or `None` if the log had no directory.
+    ///
+    /// The log must not be truncated during this call, because a truncation that finds no files stops the process.
     pub async fn set_aside(
         &self,
         topic_id: TopicId,
@@ -326,8 +327,8 @@ impl LogManager {
         self.checkpoint().await?;
         log.keep_old_log_as_stray().await?;
         let renamed = log.leave_directory().await?;
-        // The rename must be durable before the deletion is journaled, because recovery removes a deleted log's
-        // directory if it still has its old name.
+        // The rename must be durable before the deletion is journaled. If the directory of a deleted log still has its
+        // old name, recovery removes the directory.
         let root = &self.shared.layout.root;
         let synced = self.shared.env.disk.sync_dir(root).await;
         synced.map_err(|e| FileError::new("sync", root, e))?;
@@ -354,13 +355,14 @@ impl LogManager {
         self.callbacks.set_listener(listener);
     }
 
-    /// Sets the source of the offsets up to which logs may be compacted. The default is their durable end.
+    /// Sets the source of the offsets up to which logs may be compacted. By default, a log may be compacted up to its
+    /// durable end offset.
     pub fn set_stable_offsets(&self, stable_offsets: Weak<dyn StableOffsets>) {
         self.callbacks.set_stable_offsets(stable_offsets);
     }
 
-    /// Changes the maintenance options. They apply at once, also to a running compaction, except for the size of its
-    /// key map.
+    /// Changes the maintenance options. The new options apply at once, even to a running compaction. The one exception
+    /// is that a running compaction keeps the size of its key map.
     pub fn set_maintenance(&self, maintenance: MaintenanceOptions) {
         self.shared.set_maintenance(maintenance);
     }
@@ -383,8 +385,8 @@ impl LogManager {
         cleaner::clean_detached(&self.shared, Arc::clone(&self.callbacks), log, stopped).await
     }
 
-    /// Waits until the journal has space; call it before accepting bytes to append. It blocks only while a checkpoint
-    /// must free a file, or too many bytes wait for the disk.
+    /// Waits until the journal has space. Call this before accepting bytes to append. The call waits only in two cases:
+    /// a checkpoint must first free a journal file, or too many bytes are waiting to be written.
     pub async fn wait_for_journal_space(&self) {
         self.shared.journal.queue.wait_for_journal_space().await;
     }
@@ -405,8 +407,8 @@ impl LogManager {
         housekeeper::checkpoint_detached(&self.shared, Scope::Journaled).await
     }
 
-    /// Like [`Self::checkpoint`], but only for the given logs, which must be distinct, so that their retention can
-    /// proceed. It frees no journal file.
+    /// Like [`Self::checkpoint`], but syncs only the given logs, so that retention can proceed on them. The logs must
+    /// be distinct. This call frees no journal file.
     pub async fn checkpoint_only(&self, logs: Vec<Arc<PartitionLog>>) -> Result<(), LogError> {
         housekeeper::checkpoint_only(&self.shared, logs).await
     }
@@ -416,8 +418,8 @@ impl LogManager {
         self.close_with_broker_epoch(None).await
     }
 
-    /// Like [`LogManager::close`], and stores the broker epoch of this clean shutdown, unless some records are not
-    /// synced.
+    /// Like [`LogManager::close`], but also stores the broker epoch of this clean shutdown. The epoch is stored only if
+    /// all records are synced.
     pub async fn close_with_broker_epoch(
         &self,
         broker_epoch: Option<BrokerEpoch>,
@@ -451,7 +453,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Stops the tasks where they are, as the end of the process would: nothing is checkpointed.
+    /// Stops the tasks immediately, as if the process had exited. Nothing is checkpointed.
     pub async fn abort(&self) {
         let Tasks {
             writer,

@@ -62,7 +62,7 @@ pub(crate) struct Producer {
     pub(crate) seen: i64,
     pub(crate) coordinator_epoch: i32,
     pub(crate) txn_first_offset: Option<Offset>,
-    /// The number of the producer's last transaction marker. The markers of a log are numbered in the order in which
+    /// The ordinal number of the producer's last transaction marker. A log numbers its markers in the order in which
     /// they are appended; see [`Producers::markers`].
     last_marker: u64,
     /// The producer's verification guards are invalid if they were taken before the marker with this number.
@@ -88,7 +88,7 @@ pub struct ActiveProducer {
     pub txn_first_offset: Option<Offset>,
 }
 
-/// How a batch relates to what its producer wrote before.
+/// How a batch relates to the earlier batches of the same producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Relation {
     /// The batch is next in sequence.
@@ -108,8 +108,9 @@ pub(crate) struct Producers {
     markers: u64,
     /// The highest marker number among the producers whose state was removed.
     last_forgotten_marker: u64,
-    /// A lower bound of `Producer::seen` over all producers, which lets most expiry checks skip the scan. While a check
-    /// is in progress, the bound covers only the producers already scanned: those with an id below `expiry_cursor`.
+    /// A lower bound of `Producer::seen` over all producers. The bound lets most expiry checks skip the scan. While a
+    /// check is in progress, the bound covers only the producers with an id below `expiry_cursor`, which are already
+    /// scanned.
     seen_min: i64,
     /// The producer id at which an unfinished expiry check continues.
     expiry_cursor: Option<ProducerId>,
@@ -142,7 +143,7 @@ impl Producers {
             return Ok(Relation::Duplicate(*mark));
         }
         self.check_transaction(header, batch, guard)?;
-        // The first batch of an epoch must start at sequence 0, even if a marker with that epoch was written before it.
+        // The first batch of an epoch must start at sequence 0, even if the log already has a marker with that epoch.
         let previous = batches.next_back();
         let expected = previous.map_or_else(|| Sequence::new(0), |mark| mark.last_sequence.plus(1));
         if first != expected {
@@ -264,8 +265,8 @@ impl Producers {
         self.seen_min = self.seen_min.min(now);
     }
 
-    /// Runs one step of removing the producers that have been idle since `oldest` and have no open transaction. Returns
-    /// whether the check is complete.
+    /// Runs one step of an expiry check. The check removes the producers that have been idle since `oldest` and have no
+    /// open transaction. Returns whether the check is complete.
     pub(crate) fn expire(&mut self, oldest: i64) -> bool {
         let from = match self.expiry_cursor.take() {
             Some(cursor) => cursor,
@@ -325,9 +326,9 @@ impl Producers {
         };
     }
 
-    /// Replaces the open transactions with those found by a replay of the whole log. A producer keeps the rest of its
-    /// state unless the replay found a newer epoch, because the replay cannot see batches that retention or compaction
-    /// has removed.
+    /// Replaces the open transactions with the transactions that a replay of the whole log found. The replay cannot see
+    /// batches that retention or compaction has removed. Each producer therefore keeps the rest of its state, unless
+    /// the replay found a newer epoch for that producer.
     pub(crate) fn adopt_transactions(&mut self, replayed: Self) {
         let is_open = |known: &Producer| known.txn_first_offset.is_some();
         self.update(is_open, |known| known.txn_first_offset = None);

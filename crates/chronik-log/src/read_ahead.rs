@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use chronik_io::fs::File;
 
-/// How far ahead of a scan the kernel reads. On a busy disk, each such range costs one wait.
+/// The number of bytes that the kernel reads ahead of a scan. On a busy disk, the scan waits once for each range of
+/// this size.
 pub(crate) const READ_AHEAD_BYTES: u64 = 16 << 20;
 /// The smallest number of bytes that is requested at a time.
 const STEP: u64 = 128 << 10;

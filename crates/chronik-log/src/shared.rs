@@ -47,7 +47,7 @@ pub(crate) struct SharedState<L> {
     pub(crate) env: Env,
     pub(crate) options: LogManagerOptions,
     pub(crate) layout: Layout,
-    /// The current maintenance settings; `options` has their values at startup.
+    /// The current maintenance settings. `options` keeps the values that these settings had at startup.
     maintenance: watch::Sender<MaintenanceOptions>,
     pub(crate) journal: Journal<L>,
     pub(crate) housekeeper: HousekeeperState<L>,

@@ -18,7 +18,7 @@ pub(crate) struct Counters {
     records: AtomicU64,
     journal_bytes: AtomicU64,
     sync_micros: AtomicU64,
-    /// When the journal commit in progress began, in nanoseconds; 0 if there is none.
+    /// When the current journal commit began, in nanoseconds. The value is 0 if no commit is running.
     commit_began: AtomicU64,
     /// When the current sync for large appends began, in nanoseconds; 0 if there is none. Large appends bypass the
     /// journal and are synced in their segments.
@@ -154,8 +154,8 @@ impl Counters {
     }
 }
 
-/// Whether the commits between two samples of their count and total time took more than 10 ms on average. A commit on
-/// an SSD or a cloud volume takes that long only if it waits behind other requests.
+/// Whether commits took more than 10 ms on average between two samples. Each sample has the number of commits and their
+/// total time. On an SSD or a cloud volume, a commit takes that long only if it waits behind other requests.
 pub(crate) fn are_commits_slow(before: (u64, Duration), after: (u64, Duration)) -> bool {
     let count = u32::try_from(after.0.saturating_sub(before.0)).unwrap_or(u32::MAX);
     after.1.saturating_sub(before.1).checked_div(count) > Some(Duration::from_millis(10))

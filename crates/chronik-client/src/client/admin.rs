@@ -97,8 +97,8 @@ impl Client {
                         self.prefer_another_node();
                     }
                     let retried = retry.again(error).await;
-                    // If all retries failed, switch back to the original node. No other node did better, and the node
-                    // tried last might have an empty disk and thus incomplete metadata.
+                    // If all retries failed, switch back to the original node. No other node did better, and the last
+                    // node that was tried might have incomplete metadata because it started with an empty disk.
                     if let (Err(_), Some(turn)) = (&retried, first_turn) {
                         self.0.node_switches.store(turn, Ordering::Relaxed);
                     }
@@ -219,9 +219,9 @@ impl Client {
         })
     }
 
-    /// Elects the preferred replica of each partition. With `unclean`, it instead elects any replica of a partition
-    /// that has no leader, which may lose records. If `partitions` is `None`, it covers all partitions that need an
-    /// election. Returns the outcome for each partition.
+    /// Elects the preferred replica of each partition as its leader. With `unclean`, the call instead elects any
+    /// replica for each partition that has no leader. An unclean election may lose records. If `partitions` is `None`,
+    /// the call covers all partitions that need an election. Returns the outcome for each partition.
     pub fn elect_leaders<'a>(
         &'a self,
         unclean: bool,

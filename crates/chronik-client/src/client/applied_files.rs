@@ -1,5 +1,5 @@
-//! Records in the cluster which items of the `chronik.apply` files have been applied, so that a later start does not
-//! apply them again.
+//! Stores in the cluster which items from the `chronik.apply` files have been applied. A node that starts later then
+//! does not apply those items again.
 
 use std::collections::BTreeMap;
 

@@ -83,7 +83,7 @@ impl Client {
         })
     }
 
-    /// Returns the final number of replicas for each partition with an ongoing reassignment.
+    /// For each partition that is being reassigned, returns the number of replicas that it will have afterwards.
     pub fn replicas_after_reassignments(
         &self,
     ) -> BoxFuture<'_, Result<ReplicaCounts, ClientError>> {

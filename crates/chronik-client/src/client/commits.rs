@@ -111,8 +111,9 @@ impl Client {
     /// Returns the start offsets of share groups.
     ///
     /// The start offset that Kafka stores can be behind the records that the group has already accepted. To correct for
-    /// this, the end offsets of partitions without lag are read, and then the lags are read again. If a partition still
-    /// has no lag, the group has reached that end offset, which is then used as the start offset.
+    /// this, the function reads the end offset of each partition that has no lag, and then reads the lags again. If a
+    /// partition still has no lag, the group has reached that end offset. The end offset is then returned as the start
+    /// offset.
     async fn start_offsets(
         &self,
         connection: &Connection,

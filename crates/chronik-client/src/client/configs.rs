@@ -265,8 +265,7 @@ impl Client {
                 for addr in &self.0.bootstrap {
                     let sent = async { self.connection_to_any(addr).await?.ask(&request).await };
                     match sent.await.and_then(check) {
-                        // This address belongs to another broker, which refuses the request with this code. Try the
-                        // next address.
+                        // `InvalidRequest` means that this address belongs to another broker. Try the next address.
                         Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {}
                         Err(error) if error.is_retriable() => {}
                         done => return done,
@@ -277,7 +276,8 @@ impl Client {
         })
     }
 
-    /// Sends a request about a node's own settings to that node, and any other request to any node.
+    /// Sends a request about `target`. If the target is a node, the request goes to that node. For other targets, any
+    /// node can serve the request.
     async fn send_for_target<R: Request + 'static, T>(
         &self,
         target: &ConfigTarget,

@@ -40,8 +40,8 @@ impl Client {
             let request = request(Some(topics));
             calls.spawn(async move { client.flush_at(&addr, request, Duration::ZERO).await });
         }
-        // Return on the first response. Otherwise a node that is down would delay the call, even on a cluster that has
-        // no backup.
+        // Return on the first response. Waiting for all responses would let a node that is down delay the call, even on
+        // a cluster that has no backup.
         while let Some(call) = calls.join_next().await {
             if let Ok(Ok(response)) = call {
                 return response.has_store;

@@ -79,8 +79,8 @@ pub struct DescribedGroup {
 }
 
 impl DescribedGroup {
-    /// Whether this is a share group, which has start offsets instead of committed offsets, and whose members share
-    /// partitions.
+    /// Whether this is a share group. A share group has start offsets instead of committed offsets, and its members
+    /// share partitions.
     pub fn is_share_group(&self) -> bool {
         self.group_type == GroupProtocol::Share.name()
     }

@@ -258,7 +258,8 @@ impl Client {
         found
     }
 
-    /// Makes one attempt, and removes from `missing` the partitions that were found or that have no leader.
+    /// Makes one attempt to look up the partitions in `missing`. A partition is removed from `missing` if its position
+    /// was found or if it has no leader.
     async fn positions_once(
         &self,
         missing: &mut BTreeSet<NamedPartition>,
@@ -365,8 +366,8 @@ impl Client {
         })
     }
 
-    /// Deletes the records of partitions before these offsets, with one concurrent request per leader. Returns the new
-    /// log start offset of each partition for which the deletion succeeded.
+    /// Deletes the records before the given offset in each partition. Each leader gets one request, and the requests
+    /// run concurrently. Returns the new log start offset of each partition where the deletion succeeded.
     pub fn try_delete_records<'a>(
         &'a self,
         topic: &'a str,
@@ -442,8 +443,8 @@ impl Client {
         Ok(Offset::new(result.low_watermark))
     }
 
-    /// Returns the storage details that the leaders of a topic's partitions report, without retrying. Nodes that fail
-    /// to report are left out, and Apache Kafka reports only sizes.
+    /// Asks the partition leaders of a topic for their storage details, without retrying. Nodes that fail to report are
+    /// left out. Apache Kafka reports only sizes.
     pub fn partition_storage<'a>(
         &'a self,
         topic: &'a str,

@@ -144,7 +144,7 @@ impl ResetTarget {
 
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
 
-/// Splits the partitions with a committed offset into those that exist and those that are missing. A partition is
+/// Splits the partitions that have a committed offset into existing partitions and missing partitions. A partition is
 /// missing if its topic was deleted, or was recreated with fewer partitions.
 fn existing(
     committed: &GroupOffsets,

@@ -1,12 +1,14 @@
-//! Finds the open transactions of partitions, and identifies the hanging ones, which no coordinator will end.
+//! Finds the open transactions of partitions, and identifies which are hanging. A transaction is hanging if no
+//! coordinator will ever end it.
 //!
 //! ```text
 //! DescribeProducers ─► ListTransactions, DescribeTransactions ─► DescribeProducers again
 //! ```
-//! A coordinator adds a partition to a transaction before the first record is written, and keeps it there until the
-//! marker has been written. So if a transaction is open at the same offset in both DescribeProducers responses, the
-//! coordinators must know it in between. If they do not, the transaction is hanging, whatever its age. A transaction is
-//! never reported as hanging while a coordinator is unavailable.
+//! A coordinator adds a partition to a transaction before the first record is written. The partition stays in the
+//! transaction until the marker has been written. Suppose that both DescribeProducers responses show a transaction as
+//! open at the same offset. A coordinator must then report that transaction between the two responses. If no
+//! coordinator does, the transaction is hanging, whatever its age. A transaction is never reported as hanging while a
+//! coordinator is unavailable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -82,13 +84,14 @@ impl fmt::Display for HangingReason {
 /// The transactions that the coordinators report for some producer ids.
 struct Coordinated {
     transactions: BTreeMap<ProducerId, DescribedTransaction>,
-    /// Set to the reason if `transactions` may be incomplete, that is, if it may lack a producer id that a coordinator
-    /// knows.
+    /// The reason why `transactions` may lack a producer id that a coordinator knows. `None` means that `transactions`
+    /// is complete.
     incomplete: Option<&'static str>,
 }
 
 impl Client {
-    /// The open transactions of one topic, or of all. Fails only if the topics cannot be listed.
+    /// Returns the open transactions of one topic, or of all topics if `topic` is `None`. Fails only if the topics
+    /// cannot be listed.
     pub fn open_transactions<'a>(
         &'a self,
         topic: Option<&'a str>,
@@ -262,8 +265,9 @@ impl OpenTransactions {
             .get_or_insert_with(|| reason.to_owned());
     }
 
-    /// Adds the open transactions in `after` to the result, and marks the hanging ones. `coordinated` is what the
-    /// coordinators reported between the two DescribeProducers results, `before` and `after`.
+    /// Adds the open transactions in `after` to the result, and marks those that are hanging. `before` and `after` are
+    /// the two DescribeProducers results. `coordinated` holds the transactions that the coordinators reported in
+    /// between.
     fn compare(
         &mut self,
         before: &[OpenTransaction],

@@ -41,8 +41,8 @@ impl Client {
             let mut may_be_accepted = false;
             let plan = loop {
                 let note = |error: &ClientError| {
-                    // An error code does not prove that the operation failed, because a controller that loses its
-                    // leadership may still have committed it.
+                    // An error code does not prove that the operation failed. A controller may commit the operation and
+                    // then lose its leadership.
                     may_be_accepted |= error.outcome_unknown() || error.code().is_some();
                 };
                 let read = |_: &str, response| Plan::read(response);
@@ -183,9 +183,9 @@ impl Client {
         })
     }
 
-    /// Sends a request to one node after another until one gives a final response. `on_failure` is called for each
-    /// failure that leads to trying the next node. If all nodes fail, this returns the most informative error,
-    /// preferring the earlier error on a tie.
+    /// Sends a request to one node after another until a node gives a final response. `on_failure` is called for each
+    /// failure before the next node is tried. If all nodes fail, the most informative error is returned. Among equally
+    /// informative errors, the earliest is returned.
     async fn send_to_each_in_turn<R: Request + 'static, T>(
         &self,
         request: &R,
@@ -221,8 +221,8 @@ impl Client {
     }
 }
 
-/// Ranks errors by how much they reveal about the cluster: a refusal ranks above a version mismatch, which ranks above
-/// no response.
+/// Ranks errors by how much they reveal about the cluster. A refusal ranks highest, then a version mismatch, and then a
+/// missing response.
 const fn informativeness(error: &ClientError) -> u8 {
     match error {
         ClientError::Refused { .. } => 3,

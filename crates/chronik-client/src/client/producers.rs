@@ -171,8 +171,8 @@ impl Client {
                         name: topic.into(),
                         partition_indexes: vec![partition.get()],
                     }],
-                    // Default to epoch 0, because a coordinator epoch above the one that the partition knows would
-                    // fence the real coordinator.
+                    // The coordinator epoch defaults to 0. An epoch higher than the partition's current coordinator
+                    // epoch would fence the real coordinator.
                     coordinator_epoch: coordinator_epoch.unwrap_or(0),
                     transaction_version: 0,
                 }],

@@ -12,8 +12,8 @@ use super::Client;
 use super::admin::first;
 use crate::ClientError;
 
-/// The clients that a quota applies to: a name for each entity type (`user`, `client-id`, `ip`), or
-/// `None` for that type's default.
+/// Identifies the clients that a quota applies to. Each key is an entity type: `user`, `client-id` or `ip`. The value
+/// is the entity's name, or `None` for the default entity of that type.
 pub type QuotaEntity = BTreeMap<String, Option<String>>;
 
 /// Quota limits, keyed by Kafka's names such as `producer_byte_rate`.
@@ -47,7 +47,7 @@ impl Client {
         })
     }
 
-    /// Sets the listed limits that have a value, and deletes the listed limits that have `None`.
+    /// Changes the limits of one quota entity. A limit with a value is set, and a limit with `None` is deleted.
     pub fn alter_quota<'a>(
         &'a self,
         entity: &'a QuotaEntity,

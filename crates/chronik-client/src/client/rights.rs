@@ -56,8 +56,8 @@ impl Client {
         })
     }
 
-    /// Returns the user's permissions on the cluster. Without the Describe permission on the cluster, the server
-    /// reports none.
+    /// Returns the user's permissions on the cluster. If the user lacks the Describe permission on the cluster, the
+    /// server reports no permissions at all.
     pub fn cluster_rights(&self) -> BoxFuture<'_, Result<Rights, ClientError>> {
         Box::pin(async move {
             let request = m::DescribeClusterRequest {
@@ -93,7 +93,7 @@ impl Client {
         })
     }
 
-    /// Whether this user probably may describe all groups. The check uses a made-up group name that no ACL is expected
+    /// Estimates whether this user may describe all groups. The check uses a made-up group name that no ACL is expected
     /// to mention.
     pub fn may_describe_any_group(&self) -> BoxFuture<'_, Result<bool, ClientError>> {
         Box::pin(async move {

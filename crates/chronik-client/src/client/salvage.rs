@@ -1,4 +1,4 @@
-//! Finds the corrupt ranges on all replicas, and drops the ranges that no replica has intact.
+//! Finds the corrupt ranges on all replicas. A range that is not intact on any replica can then be dropped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::error::ClientError;
 
 /// The request timeout. It is long because a node reads whole logs before it responds.
 const RESPONSE_MAX: Duration = Duration::from_secs(6 * 3600);
-/// How long to wait, after one replica has dropped a corrupt range, for the other replicas to repair their logs from
-/// that replica.
+/// After one replica has dropped a corrupt range, the other replicas repair their logs from that replica. This is the
+/// longest time to wait for those repairs.
 const REPAIR_MAX: Duration = Duration::from_secs(15);
 
 /// The corrupt ranges that the nodes report.
@@ -36,8 +36,8 @@ fn overlap(one: &DamagedRange, other: &DamagedRange) -> bool {
 
 impl DamageReport {
     /// Returns the ranges to drop. If the lost ranges of several replicas overlap, only the range that ends first is
-    /// dropped. The replica with that range still has the records after it, so the other replicas can repair their logs
-    /// from that replica.
+    /// dropped. The replica that drops this range still has the records that follow the range. The other replicas can
+    /// therefore repair their logs from that replica.
     pub fn lost(&self) -> Vec<&(NodeId, DamagedRange)> {
         let rank = |(node, range): &(NodeId, DamagedRange)| {
             (

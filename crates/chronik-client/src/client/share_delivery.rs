@@ -53,8 +53,8 @@ impl ShareDelivery {
     /// Describes the fault as a finding. The finding is a problem if [`Self::is_dropping`] is set, and otherwise a
     /// warning.
     pub fn finding(&self) -> Option<Finding> {
-        // Escape the group name and the fault text, which contain names that any user can choose. The message is
-        // printed next to commands in backticks, so a name must not be able to pass for a command.
+        // Escape the group name and the fault text, because both contain names that any user can choose. The message is
+        // printed next to commands in backticks, and a crafted name must not look like such a command.
         let plain = |text: &str| text.escape_debug().to_string().replace('`', "\\u{60}");
         let group = plain(&self.group);
         let fault = plain(self.fault.as_ref()?);

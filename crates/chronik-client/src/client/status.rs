@@ -78,7 +78,7 @@ pub struct NodeImage {
     pub clock_ahead_ms: i64,
     /// The uncertainty of `clock_ahead_ms`, which is half the request's round-trip time.
     pub clock_error_ms: i64,
-    /// The causes for which requests on the node have been waiting too long, each with the time waited.
+    /// The reasons why requests on the node have been waiting too long, each with the duration of the wait.
     pub stalls: Vec<(String, Duration)>,
     /// The nodes that this node expects to be voters, because they are configured as voters or were added later.
     pub intended_voters: Vec<NodeId>,
@@ -96,8 +96,8 @@ pub struct NodeImage {
     pub excessive_skew_ms: Option<i64>,
     /// The node's faulty links to other nodes.
     pub links: Vec<FaultyLink>,
-    /// The partitions that this node leads but cannot commit writes for, grouped by topic. Each partition maps to the
-    /// followers that its writes are waiting for.
+    /// The partitions where this node is the leader but cannot commit writes, grouped by topic. Each partition maps to
+    /// the followers that are holding up the writes.
     pub stalled_partitions: BTreeMap<String, BTreeMap<PartitionId, Vec<NodeId>>>,
     /// Whether the node is cut off from metadata updates.
     pub is_cut_off: bool,
@@ -162,7 +162,8 @@ pub struct ReplicatedPartition {
     pub isr: Vec<NodeId>,
     /// The replicas that are being added. They do not count as missing from the ISR while they catch up.
     pub adding: Vec<NodeId>,
-    /// The eligible leader replicas, which are outside the ISR but have all committed records, and so may be elected.
+    /// The eligible leader replicas (ELR). These replicas are outside the ISR, but may be elected because they have all
+    /// committed records.
     pub elr: Vec<NodeId>,
     /// The last known ELR, which is set only while the partition has no leader. If no replica has all committed
     /// records, the leader is elected from these replicas, although they may lack some records.
@@ -253,8 +254,8 @@ impl Client {
         })
     }
 
-    /// Returns the disk of the node at `addr` (the fullest one if it has several), or `None` if the node does not
-    /// report it.
+    /// Returns the disk space of the node at `addr`, or `None` if the node does not report it. If the node has several
+    /// disks, the fullest disk is returned.
     pub fn node_disk<'a>(
         &'a self,
         addr: &'a str,
@@ -277,8 +278,8 @@ impl Client {
         })
     }
 
-    /// Returns the given partitions whose replicas on the node at `addr` are offline, because their files are damaged
-    /// or could not be opened.
+    /// Checks which of the given partitions have an offline replica on the node at `addr`. A replica is offline if its
+    /// files are damaged or could not be opened.
     pub fn offline_replicas<'a>(
         &'a self,
         addr: &'a str,
@@ -314,9 +315,9 @@ impl Client {
         addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<BTreeMap<String, ReplicatedTopic>, ClientError>> {
         Box::pin(async move {
-            // List the reassignments both before and after the topics. Otherwise a new replica would appear to lag if
-            // its move began or ended between the requests. Errors are ignored, because Apache Kafka cannot list
-            // reassignments while it has no controller.
+            // List the reassignments both before and after describing the topics. With only one listing, a move could
+            // begin or end between the requests, and its new replica would appear to lag. Errors are ignored, because
+            // Apache Kafka cannot list reassignments while it has no controller.
             let list = m::ListPartitionReassignmentsRequest::default();
             let before = self.send_at(addr, &list).await.ok();
             let mut topics = BTreeMap::<String, ReplicatedTopic>::new();

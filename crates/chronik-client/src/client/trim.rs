@@ -97,7 +97,7 @@ impl Client {
         })
     }
 
-    /// Deletes the records of partitions before these offsets, and returns their new log start offsets.
+    /// Deletes the records before the given offset in each partition, and returns the new log start offsets.
     pub fn trim<'a>(
         &'a self,
         topic: &'a str,

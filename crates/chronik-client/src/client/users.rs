@@ -116,8 +116,8 @@ impl Client {
     }
 
     /// Creates or replaces one credential for each of these users, from stored keys instead of passwords. The server
-    /// must support level 11 of `chronik.version`. Any other server would ignore the keys and store the random
-    /// placeholder password in the request.
+    /// must support level 11 of `chronik.version`. The request also contains a random placeholder password. A server
+    /// without that level would ignore the keys and store the placeholder.
     pub fn set_stored_credentials<'a>(
         &'a self,
         credentials: &'a [StoredCredential<'a>],

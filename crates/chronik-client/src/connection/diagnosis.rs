@@ -15,9 +15,10 @@ use super::{Connection, ConnectionOptions};
 use crate::{ClientError, SecurityError};
 
 impl ClientError {
-    /// Diagnoses the failure of a connection's first request. Returns [`ClientError::Security`] if the listener's
-    /// security protocol differs from the one in `options`, [`ClientError::NotKafka`] if the port serves another
-    /// protocol, and otherwise the original error.
+    /// Diagnoses why the first request on a connection failed. The result is one of the following:
+    /// - [`ClientError::Security`], if the listener and `options` use different security protocols.
+    /// - [`ClientError::NotKafka`], if the port does not serve the Kafka protocol.
+    /// - The original error, in all other cases.
     pub fn diagnose(self, options: &ConnectionOptions) -> BoxFuture<'_, Self> {
         Box::pin(async move {
             let mut options = options.clone();

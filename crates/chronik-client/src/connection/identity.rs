@@ -76,8 +76,8 @@ impl Connection {
             .filter(|_| options.transport.is_none())
     }
 
-    /// Fails unless the connection reached the node that advertises its address. Sends no request once that is
-    /// confirmed.
+    /// Fails unless the connection has reached the node that advertises the connection's address. Once the node is
+    /// confirmed, later calls send no request.
     pub(crate) async fn check_node(&self) -> Result<(), ClientError> {
         let Some((cluster, nodes)) = self.expected() else {
             return Ok(());
@@ -126,7 +126,7 @@ impl Connection {
         self.cluster_id().await.ok()?
     }
 
-    /// Fails if the broker belongs to another cluster. Makes no request once that is confirmed.
+    /// Fails if the broker belongs to another cluster. Once the cluster is confirmed, later calls send no request.
     pub(super) async fn check_cluster(&self) -> Result<(), ClientError> {
         let is_confirmed = self.0.shared.lock().confirmed.cluster;
         if let Some((cluster, nodes)) = self.expected().filter(|_| !is_confirmed) {

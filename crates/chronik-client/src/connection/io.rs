@@ -57,8 +57,8 @@ async fn frame(
     if is_first && size.to_be_bytes().starts_with(&TLS_ALERT) {
         return Err(shared.insecure(SecurityError::TlsRequired));
     }
-    // If all four size bytes are printable characters, the server is using a text protocol. As a frame size, they would
-    // mean more than 500 MB.
+    // If all four bytes of the size prefix are printable characters, the server is using a text protocol. A real frame
+    // with such a prefix would be larger than 500 MB.
     let is_printable = |byte: &u8| matches!(byte, b' '..=b'~');
     if is_first && size.to_be_bytes().iter().all(is_printable) {
         let addr = shared.addr.clone();

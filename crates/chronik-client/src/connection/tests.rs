@@ -228,7 +228,8 @@ impl Peer {
     }
 }
 
-/// Creates a connection whose login ends with `code` and a session lifetime of 4 s.
+/// Creates a connection and logs in. The server answers the login with the error code `code` and a session lifetime of
+/// 4 s.
 async fn logged_in(code: ErrorCode) -> (Result<Connection, ClientError>, Peer) {
     let (connection, mut peer) = pair();
     let sasl = Sasl::Plain {

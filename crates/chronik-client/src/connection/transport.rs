@@ -18,8 +18,8 @@ const SIZE_BYTES: usize = 4;
 /// A replacement for the socket that carries a connection's requests. The transport is responsible for authentication
 /// and encryption.
 pub trait Transport: fmt::Debug + Send + Sync {
-    /// Delivers a request to the node at an address and returns its response, both without the size
-    /// prefix. An error closes the connection.
+    /// Delivers a request to the node at `addr`, and returns the response. Neither the request nor the response has a
+    /// size prefix. An error closes the connection.
     fn call(&self, addr: &str, request: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
@@ -49,7 +49,7 @@ impl Transport for ByNode {
     }
 }
 
-/// The pseudo-address that identifies a node to a client that uses a transport.
+/// Returns the pseudo-address of a node. A client with a transport uses this address instead of `host:port`.
 #[must_use]
 pub fn address_of(node: NodeId) -> String {
     format!("node-{node}:0")

@@ -112,8 +112,9 @@ impl Client {
         insight
     }
 
-    /// Reads the last stable offsets. This must happen after the end offsets were read. A last stable offset below the
-    /// end offset then proves an open transaction, and cannot be caused by records appended between the two reads.
+    /// Reads the last stable offsets. Call this only after the end offsets were read. With this order, a last stable
+    /// offset below the end offset proves that a transaction is open. Records that are appended between the two reads
+    /// cannot cause that difference.
     async fn stable_offsets(&self, rows: &[&Progress<'_>]) -> BTreeMap<NamedPartition, i64> {
         let wanted: BTreeSet<_> = rows
             .iter()

@@ -1,4 +1,4 @@
-//! What a log keeps behind its lock, grouped by the part of the log that maintains it.
+//! The state that a log keeps behind its lock. The fields are grouped by the component that maintains them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::swap;
@@ -31,14 +31,14 @@ pub(super) type Written = (PathBuf, Arc<dyn File>, u64);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Gate {
     Open,
-    /// The log is being truncated or reset, is changing its durability, or is waiting for a directory of the same name
-    /// to be renamed.
+    /// The log rejects appends temporarily. It is being truncated, being reset or changing its durability, or it is
+    /// waiting until another log's directory of the same name has been renamed.
     Busy,
     Deleted,
     Offline,
 }
 
-/// A log's state behind its lock. The fields from `directory` on describe the log's files; see [`Self::swap_stored`].
+/// The state behind a log's lock. `directory` and all later fields describe the log's files; see [`Self::swap_stored`].
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) gate: Gate,
@@ -55,7 +55,7 @@ pub(super) struct State {
     pub(super) segments: VecDeque<Segment>,
     pub(super) closed: ClosedSegments,
     pub(super) log_start: Offset,
-    /// The log start offset that is durable in the journal. It is updated only after the operations that precede it in
+    /// The log start offset that is durable in the journal. This field is updated only after all earlier operations in
     /// the journal have been applied.
     pub(super) journaled_start: Offset,
     pub(super) durable_end: Offset,
@@ -72,7 +72,7 @@ pub(super) struct State {
     /// The cleaner offset: the log is compacted below it.
     pub(super) cleaned: Offset,
     pub(super) cleaning: Cleaning,
-    /// The corrupt ranges that are not repaired, by their first offsets.
+    /// The corrupt ranges that are not repaired yet, keyed by first offset.
     pub(super) findings: BTreeMap<Offset, Finding>,
     /// Periodic samples, each with the log end offset and the total bytes appended on the node. They are used to
     /// estimate which offsets were appended recently.
@@ -84,7 +84,7 @@ pub(super) struct State {
 /// Tracks which of the log's operations are in the journal and which are checkpointed, by operation number.
 #[derive(Debug, Default)]
 pub(super) struct JournalPositions {
-    /// Whether the journal knows of the log.
+    /// Whether the log's creation is recorded in the journal.
     pub(super) is_created: bool,
     /// The highest operation number assigned so far.
     pub(super) assigned: u64,
@@ -94,14 +94,14 @@ pub(super) struct JournalPositions {
     pub(super) covered: u64,
     /// The value of `covered` in the newest durable state record.
     pub(super) journaled_covered: u64,
-    /// The journal files with operations that are not covered: each file's sequence number and its last operation
-    /// number.
+    /// The journal files that hold operations which no checkpoint covers yet. Each entry has the file's sequence number
+    /// and the number of this log's last operation in that file.
     pub(super) uncovered: VecDeque<(u64, u64)>,
     /// Whether the next checkpoint includes the log.
     pub(super) listed_dirty: bool,
 }
 
-/// How reads and compactions notice that the files changed while they did not hold the lock.
+/// Lets a read or a compaction detect that the log's files changed while it was not holding the lock.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// Changes whenever bytes that were readable may have changed.
@@ -119,7 +119,7 @@ pub(super) struct Changes {
 pub(super) struct Directory {
     /// Whether the directory is known to hold no files of another topic.
     pub(super) is_own: bool,
-    /// Whether it exists, with its `partition.metadata`.
+    /// Whether the directory and its `partition.metadata` file exist.
     pub(super) is_made: bool,
     /// Whether the directory's entries have changed since its last sync.
     pub(super) names_dirty: bool,
@@ -132,7 +132,7 @@ pub(super) struct Checkpoints {
     /// Whether the last checkpoint omitted a derived file, such as an index or a snapshot, because the disk was full.
     pub(super) is_partial: bool,
     pub(super) recovery_point: RecoveryPoint,
-    /// The recovery point that the journal is known to have.
+    /// The recovery point that is known to be recorded in the journal.
     pub(super) journaled_point: RecoveryPoint,
     /// The recovery point that the most recently started checkpoint will establish.
     pub(super) coming_point: RecoveryPoint,
@@ -145,9 +145,9 @@ pub(super) struct Checkpoints {
 pub(super) struct SnapshotFiles {
     /// The offset of the newest snapshot that is synced or will be.
     pub(super) newest: Option<Offset>,
-    /// The offset of a snapshot that is known to be synced. It is cleared once the older snapshots are pruned.
+    /// The offset of a snapshot that is known to be synced. This field is cleared once the older snapshots are pruned.
     pub(super) synced: Option<Offset>,
-    /// The snapshot of the last roll, which the next checkpoint syncs.
+    /// The snapshot that was written at the last segment roll. The next checkpoint syncs this snapshot.
     pub(super) rolled: Option<Written>,
 }
 

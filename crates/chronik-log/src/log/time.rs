@@ -20,15 +20,17 @@ use crate::index::{Index, OffsetEntry, TimeEntry};
 
 /// The attribute bit that marks a batch's timestamps as `LogAppendTime`.
 const LOG_APPEND_TIME: i16 = 0x08;
-/// The most restarts of a search. The last attempt holds the lock throughout, so that it is sure to finish.
+/// The maximum number of times that a search restarts. The last attempt holds the lock throughout, so that the search
+/// is sure to finish.
 const RESTARTS_MAX: u32 = 3;
 
 /// A record: its offset, its timestamp, and the leader epoch it was written in.
 type FoundRecord = (Offset, Timestamp, LeaderEpoch);
 
 impl PartitionLog {
-    /// The first record whose timestamp is `wanted` or later, among batches that end below `upto` (exclusive), with its
-    /// timestamp and leader epoch. With `LogAppendTime`, every record has its batch's timestamp. May wait for the disk.
+    /// Finds the first record whose timestamp is `wanted` or later, and returns its offset, timestamp and leader epoch.
+    /// Only batches that end below `upto` (exclusive) are searched. With `LogAppendTime`, every record has the
+    /// timestamp of its batch. May wait for the disk.
     pub fn offset_for_timestamp(
         &self,
         wanted: Timestamp,
@@ -37,15 +39,15 @@ impl PartitionLog {
         self.search(|search| search.first_record(wanted.as_millis(), upto))
     }
 
-    /// The greatest timestamp among batches that end below `upto` (exclusive), with the offset of
-    /// the first record that has it. May wait for the disk.
+    /// Returns the greatest timestamp, and the offset of the first record with that timestamp. Only batches that end
+    /// below `upto` (exclusive) are searched. May wait for the disk.
     pub fn max_timestamp(&self, upto: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         self.search(|search| {
             let Some((timestamp, last_offset)) = search.greatest(upto)? else {
                 return Ok(None);
             };
-            // Fall back to the batch's last offset, because a batch header may have the timestamp although none of its
-            // readable records does.
+            // The greatest timestamp comes from a batch header, and it is possible that no readable record has that
+            // timestamp. In that case, return the batch's last offset.
             let first = search.first_record(timestamp, upto)?;
             let offset = first.map_or(last_offset, |(offset, ..)| offset);
             Ok(Some((offset, Timestamp::from_millis(timestamp))))
@@ -116,8 +118,8 @@ impl Search<'_> {
         }
     }
 
-    /// The first segment whose base offset is in `bases` and that `is_wanted` accepts. `is_wanted` receives the
-    /// segment's greatest timestamp and the last offset of the batch that has it.
+    /// Returns the first segment that has its base offset in `bases` and is accepted by `is_wanted`. `is_wanted`
+    /// receives the segment's greatest timestamp, and the last offset of the batch with that timestamp.
     fn segment_view(
         &mut self,
         bases: Range<Offset>,
@@ -149,8 +151,9 @@ impl Search<'_> {
         let readable = self.log_start..upto;
         let mut from = Offset::ZERO;
         while let Some(segment_view) = self.segment_view(from..upto, |max| max.0 >= wanted)? {
-            // While the log's lock is held, use a separate codec pool to avoid a deadlock. A job that holds memory of
-            // the shared pool may need a worker thread that is waiting for this lock.
+            // If this search holds the log's lock, it uses a separate codec pool to avoid a deadlock. Another job may
+            // hold memory from the shared pool and need a worker thread, and that thread may be waiting for the log's
+            // lock.
             let codecs = match self.held {
                 Some(_) => self.log.shared.codecs.separate(),
                 None => self.log.shared.codecs.clone(),
@@ -183,7 +186,7 @@ impl Search<'_> {
     }
 }
 
-/// A segment as it was under the lock.
+/// A view of a segment, captured while the log's lock was held.
 struct SegmentView {
     base: Offset,
     scan: SegmentScan,
@@ -192,8 +195,10 @@ struct SegmentView {
 }
 
 impl SegmentView {
-    /// Returns the last time index entry for which `holds` is true, and a position at or before that entry's batch.
-    /// `holds` must be true for a prefix of the entries. All batches before the position are older than the entry.
+    /// Finds the last time index entry that satisfies `holds`. Returns that entry, and a file position at or before the
+    /// entry's batch. All batches before this position have a lower timestamp than the entry.
+    ///
+    /// `holds` must be true for a prefix of the entries.
     fn last_time(
         &self,
         disk: &dyn Disk,
@@ -253,11 +258,11 @@ impl SegmentView {
     }
 }
 
-/// The first record of a batch with a timestamp of at least `wanted`, whatever the batch's codec.
+/// Returns the first record in a batch whose timestamp is at least `wanted`. The batch may use any codec.
 ///
 /// A batch's records can be unreadable if an earlier release stored the batch without validation. Such a batch is
-/// skipped, unless it uses `LogAppendTime`. In that case all its records have the batch's timestamp, and its first
-/// offset is returned.
+/// skipped, unless it uses `LogAppendTime`. With `LogAppendTime`, all records have the batch's timestamp, so the
+/// batch's first offset is returned.
 fn record_at_or_after(
     codecs: &CodecPool,
     header: &Header,

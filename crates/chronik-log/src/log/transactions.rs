@@ -1,8 +1,9 @@
-//! The transactions of a log: markers, the last stable offset, and the search for aborted ones.
+//! The transactions of a log: markers, the last stable offset, and the search for aborted transactions.
 //!
-//! Upholds invariant I8. A reader takes a [`StableView`], reads records below its last stable offset, and then searches
-//! for the aborted transactions among them. Any removal of index entries changes the version that views are checked
-//! against, so records and aborted transactions always come from one state of the log.
+//! Upholds invariant I8. A reader takes a [`StableView`], and reads records below the view's last stable offset. It
+//! then searches for the aborted transactions among those records. Each view has a version, and any removal of index
+//! entries makes that version outdated. The records and the aborted transactions therefore always come from the same
+//! state of the log.
 //!
 //! - `rebuild`: derives the indexes and the open transactions from the batches.
 
@@ -24,7 +25,7 @@ use crate::error::{AppendError, ReadError};
 use crate::producers::{Relation, TransactionalWrite, VerificationGuard};
 use crate::transactions::{AbortedSearch, AbortedTransaction, TransactionIndex};
 
-/// What a `read_committed` reader may see of a log at one moment.
+/// The offsets that a `read_committed` reader may see in a log at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StableView {
     /// The first offset that may be read.
@@ -43,15 +44,15 @@ impl StableView {
     }
 }
 
-/// What a log keeps about its transaction indexes as a whole.
+/// The state that applies to all transaction indexes of a log.
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     /// All aborted transactions, including their markers, lie below this offset.
     aborted_end: Offset,
     /// Changes whenever index entries are removed or replaced.
     version: u64,
-    /// A range in which the outcomes of transactions are unknown, because it contained corrupt batches when it was last
-    /// replayed. `read_committed` reads of this range fail until it is repaired.
+    /// An offset range in which the outcomes of transactions are unknown, because the last replay found corrupt batches
+    /// there. `read_committed` reads of this range fail until the range is repaired.
     unverified: Option<Range<Offset>>,
     is_rebuilding: bool,
     /// Whether a repair has replaced transactional batches since the last rebuild.
@@ -104,7 +105,8 @@ impl PartitionLog {
         Ok(appended)
     }
 
-    /// Returns the view for a high watermark, and drops the state of the transactions that have ended below it.
+    /// Returns the view for the given high watermark. Also drops the state of the transactions that have ended below
+    /// that high watermark.
     pub fn stable_view(&self, high_watermark: Offset) -> StableView {
         let mut state = self.lock();
         state.producers.release(high_watermark);
@@ -129,15 +131,15 @@ impl PartitionLog {
         self.lock().producers.first_open_transaction()
     }
 
-    /// Whether a transaction is open whose producer has not written here since `time`.
+    /// Whether the producer of any open transaction has not written to this log since `time`.
     #[must_use]
     pub fn has_transaction_idle_since(&self, time: Timestamp) -> bool {
         let state = self.lock();
         state.producers.has_transaction_idle_since(time.as_millis())
     }
 
-    /// The aborted transactions that overlap `offsets`, by first offset. `None` means that the log has
-    /// changed since `view`, so the caller must read its records again.
+    /// Returns the aborted transactions that overlap `offsets`, sorted by first offset. `None` means that the log has
+    /// changed since `view` was taken, so the caller must read the records again.
     pub async fn aborted_transactions(
         self: &Arc<Self>,
         offsets: Range<Offset>,
@@ -153,8 +155,8 @@ impl PartitionLog {
         }
     }
 
-    /// Like [`Self::aborted_transactions`], for a thread that may wait for the disk. Rebuilds the indexes if one is
-    /// corrupt.
+    /// Like [`Self::aborted_transactions`], but for a thread that may wait for the disk. If any transaction index is
+    /// corrupt, all of them are rebuilt.
     pub fn read_aborted(
         self: &Arc<Self>,
         offsets: Range<Offset>,
@@ -204,7 +206,7 @@ impl PartitionLog {
         Ok(Some(search))
     }
 
-    /// Adds an entry to the index of its marker's segment.
+    /// Adds an aborted transaction to the transaction index of the segment that contains the abort marker.
     pub(super) fn index_aborted(&self, state: &mut State, aborted: AbortedTransaction) {
         let Some(at) = state.segment_of(aborted.last_offset) else {
             return;
@@ -230,7 +232,7 @@ impl PartitionLog {
 }
 
 impl State {
-    /// See [`Transactions::unverified`]; `None` once the range is deleted.
+    /// Returns [`Transactions::unverified`], or `None` if that whole range is below the log start offset.
     pub(super) fn unverified(&self) -> Option<&Range<Offset>> {
         let range = self.transactions.unverified.as_ref();
         range.filter(|range| range.end > self.log_start)

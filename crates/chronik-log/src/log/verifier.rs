@@ -1,9 +1,11 @@
 //! Walks a segment, checks every batch, and finds where intact batches resume after damage.
 //!
-//! The CRC of a batch covers neither its base offset nor its leader epoch. The base offset is checked
-//! against the neighbouring batches and the segment's bounds, the epoch against the log's epochs.
-//! Runs without the log's lock: the caller checks afterwards that the log has not changed.
-//! Out of scope: a base offset that moved within a gap left by compaction cannot be detected.
+//! The CRC of a batch covers neither its base offset nor its leader epoch. The base offset is therefore checked against
+//! the neighbouring batches and the segment's bounds. The leader epoch is checked against the log's list of epochs.
+//!
+//! The verifier runs without the log's lock, so the caller must check afterwards that the log has not changed.
+//!
+//! Out of scope: a corrupt base offset cannot be detected if it only moves the batch within a gap left by compaction.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -23,7 +25,7 @@ use crate::index::{Index, OffsetEntry};
 
 /// Bytes read at a time.
 pub(super) const WINDOW_BYTES: usize = 256 << 10;
-/// The unit in which a device fails to read.
+/// The granularity of a device's read errors: a whole page of this size is either readable or unreadable.
 const PAGE_BYTES: u64 = 4096;
 /// The number of index entries that a seek tries before it falls back to the start of the segment.
 const SEEK_ATTEMPTS: usize = 16;
@@ -31,9 +33,10 @@ const SEEK_ATTEMPTS: usize = 16;
 /// A range of a segment without an intact batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The offsets between the intact batches on both sides. The range never begins below the log start offset.
+    /// The offsets between the intact batch before the damage and the intact batch after it. The range never begins
+    /// below the log start offset.
     pub offsets: Range<Offset>,
-    /// The offset after the preceding intact batch, which may be below the log start offset.
+    /// The offset that follows the last intact batch before the damage. This offset may be below the log start offset.
     pub(super) after: Offset,
     pub(super) segment: Offset,
     pub(super) bytes: Range<u64>,
@@ -104,7 +107,8 @@ impl PartitionLog {
         // pages were loaded by reads.
         let shared_file = segment.open_file().filter(|_| medium == Medium::PageCache);
         let file = match shared_file.map_or_else(|| open(OpenMode::Read), Ok) {
-            // A missing file is created empty. It then reads as one corrupt range, which a repair fills.
+            // If the segment file is missing, create an empty file. The segment then reads as one corrupt range, and a
+            // repair fills that range.
             Err(e)
                 if e.kind() == std::io::ErrorKind::NotFound
                     && next_base.is_some()
@@ -177,7 +181,7 @@ impl State {
 }
 
 impl Verifier {
-    /// Points an unused verifier at a rewritten file of its segment.
+    /// Makes an unused verifier read `file`, which is a rewritten version of the same segment.
     pub(super) fn of_file(self, file: Arc<dyn File>, size: u64) -> Self {
         Self { file, size, ..self }
     }
@@ -216,7 +220,8 @@ impl Verifier {
         Checked::Damaged(damage)
     }
 
-    /// The position and base offset of the first intact batch after the damaged one at `damaged`.
+    /// Returns the position and base offset of the first intact batch after the file position `damaged`, where a
+    /// damaged batch begins.
     fn resume_after(&mut self, damaged: u64) -> Result<Option<(u64, Offset)>, FileError> {
         let mut position = damaged + 1;
         // The damaged batch's length field is tried first, because a byte-wise search could mistake record values for
@@ -224,8 +229,8 @@ impl Verifier {
         if let Some(header) = self.header_at(damaged)? {
             let after = damaged + header.size as u64;
             if let Some(offset) = self.resumes_at(after)? {
-                // If the damaged batch has a valid CRC, follows a gap and overlaps the next batch, either of the two
-                // may have the corrupt base offset. The next batch is then skipped too.
+                // One case is ambiguous: the damaged batch has a valid CRC, follows a gap and overlaps the next batch.
+                // The corrupt base offset could then be in either batch, so the next batch is skipped too.
                 let unshifted = self.next.plus(i64::from(header.last_offset_delta) + 1);
                 let is_ambiguous = offset != unshifted
                     && offset < header.next_offset()
@@ -266,7 +271,7 @@ impl Verifier {
         }
         let following = self.header_at(position + header.size as u64)?;
         let overlaps = following.is_some_and(|next| next.base_offset < header.next_offset());
-        // If a neighbour has the same epoch, the log's list of epochs is wrong rather than the batch.
+        // If a neighbouring batch has the same epoch, this batch is correct and the log's list of epochs is wrong.
         let mut neighbours = [self.previous, following].into_iter().flatten();
         let shares_epoch = neighbours.any(|other| other.leader_epoch == header.leader_epoch);
         let is_damaged = (follows_gap && overlaps) || (has_other_epoch && !shares_epoch);
@@ -309,7 +314,8 @@ impl Verifier {
         Ok(&self.window[at..])
     }
 
-    /// Pages that the device cannot read, and bytes that the file has lost, read as zeros.
+    /// Reads a window of the file from `start`. Unreadable pages, and bytes that are missing from the file, are
+    /// returned as zeros.
     fn read_window(&self, start: u64) -> Result<Bytes, FileError> {
         let left = usize::try_from(self.size - start).unwrap_or(usize::MAX);
         let mut window = vec![0; left.min(WINDOW_BYTES)];

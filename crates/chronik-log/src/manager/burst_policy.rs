@@ -7,10 +7,13 @@
 //!            pause: the backlog is written back at once
 //! ```
 //!
-//! While writeback is deferred, anything that would force it is suspended: appends start no writeback, large appends
-//! bypass the journal only on a saturated device, and the journal's size triggers no checkpoint. A checkpoint that is
-//! needed for another reason is never delayed. If a load lasts so long that writeback has to resume, writeback is not
-//! deferred again until that load has paused for a second. Out of scope: I/O, which is in `bursts`.
+//! While writeback is deferred, the usual triggers of writeback are suspended:
+//! - Appends start no writeback.
+//! - Large appends bypass the journal only if the device is saturated.
+//! - The journal's size triggers no checkpoint. A checkpoint that is needed for another reason is never delayed.
+//!
+//! A load may last so long that writeback has to resume. Writeback is then not deferred again until that load has
+//! paused for a second. Out of scope: I/O, which is in `bursts`.
 
 use std::time::Duration;
 
@@ -23,16 +26,18 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// After this long without load, the load counts as ended and the journal may grow. The time is long enough that a disk
 /// stall is seldom mistaken for the end of the load.
 const IDLE: Duration = Duration::from_secs(1);
-/// Writeback resumes gradually as the used share of the journal's space goes from the first value to the second.
-/// `RESUME_AT_AGE` does the same for the duration of the load, in seconds.
+/// These two ranges control how writeback resumes. Writeback ramps up as a value rises from the first number to the
+/// second. For `RESUME_AT_SHARE`, the value is the used share of the journal's space. For `RESUME_AT_AGE`, the value is
+/// the duration of the load in seconds.
 const RESUME_AT_SHARE: (f64, f64) = (0.5, 0.75);
 const RESUME_AT_AGE: (f64, f64) = (10.0, 14.0);
 /// The journal may grow if a burst reaches `large_bytes` within this time.
 const GROWTH_WINDOW: Duration = Duration::from_secs(8);
 /// Once writeback has resumed, at least this many bytes are written back for each byte that arrives.
 const PACE_MIN: f64 = 2.0;
-/// Divisors of `checkpoint_bytes` that give the size of one writeback step: the smallest step, the step during a pause,
-/// and the largest step. Steps are limited because a journal write may have to wait behind one.
+/// The size of one writeback step is `checkpoint_bytes` divided by one of these constants. `STEP_PARTS_MIN` gives the
+/// smallest step, and `STEP_PARTS_MAX` gives the largest step. `STEP_PARTS_IN_PAUSE` applies while the load pauses. The
+/// size is limited because a journal write may have to wait for a step to finish.
 const STEP_PARTS_MIN: u64 = 64;
 const STEP_PARTS_IN_PAUSE: u64 = 8;
 const STEP_PARTS_MAX: u64 = 2;
@@ -56,7 +61,8 @@ pub(super) enum Step {
     Wait(Option<Instant>),
     /// Write back up to this many bytes, then call [`BurstPolicy::note_written_back`].
     WriteBack(u64),
-    /// Prepare a piece of a further journal file. If no file is missing, call [`BurstPolicy::note_grown`].
+    /// Preallocate a piece of an additional journal file. If the journal already has all its files, call
+    /// [`BurstPolicy::note_grown`] instead.
     Grow,
 }
 
@@ -74,9 +80,9 @@ pub(super) struct BurstPolicy {
     checkpoint_bytes: u64,
     /// The free journal space that is needed to absorb a burst. A burst of this size also lets the journal grow.
     large_bytes: u64,
-    /// The time and the load of the last sample.
+    /// The time of the last sample, and the value of `Observed::load` at that time.
     sample: (Instant, u64),
-    /// The latest load, which may have ended.
+    /// The most recent period of load. This period may already have ended.
     busy: Option<Busy>,
     /// The bytes that are not written back yet. `None` unless writeback is deferred.
     backlog: Option<u64>,
@@ -110,8 +116,8 @@ impl BurstPolicy {
         self.backlog.is_some()
     }
 
-    /// The value of [`Observed::load`] at which the next sample is due. Samples are as many bytes apart as arrive in a
-    /// tenth of a second at the burst rate.
+    /// The value of [`Observed::load`] at which the next sample is due. The distance between samples is measured in
+    /// bytes, and corresponds to a tenth of a second at the burst rate.
     pub(super) fn next_sample(&self) -> u64 {
         self.sample.1 + self.bytes_per_second.div_ceil(10).max(1)
     }
@@ -124,7 +130,8 @@ impl BurstPolicy {
             return Step::Wait(None);
         };
         let is_paused = observed.now >= busy.last_seen + PAUSE;
-        // The backlog cannot exceed the bytes since the last checkpoint, which has written back everything before it.
+        // The backlog cannot exceed the bytes journaled since the last checkpoint, because that checkpoint has written
+        // back all earlier bytes.
         let backlog = self.backlog.map(|backlog| backlog.min(observed.used));
         let is_resuming = is_paused || pressure(busy, observed) > 0.0;
         let is_caught_up = |backlog| is_resuming && backlog <= self.checkpoint_bytes / 2;

@@ -1,6 +1,6 @@
 //! The task that carries out `burst_policy`: it writes deferred segments back, and lets the journal grow.
 //!
-//! No acknowledgement depends on it. A failed writeback ends the process, as a failed sync does.
+//! No acknowledgement depends on this task. A failed writeback ends the process, as a failed sync does.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use super::burst_policy::{BurstPolicy, Observed, Step};
 use crate::error::FileError;
 use crate::log::{PartitionLog, Shared};
 
-/// The maximum bytes in one writeback call, and the maximum calls in one step. Both are limited because other
-/// background work waits behind these calls.
+/// `RANGE_BYTES_MAX` limits the bytes in one writeback call, and `RANGES_MAX` limits the calls in one step. The limits
+/// are needed because other background work waits behind these calls.
 const RANGE_BYTES_MAX: u64 = 4 << 20;
 const RANGES_MAX: usize = 32;
 
@@ -67,8 +67,8 @@ fn publish(shared: &Shared, policy: &BurstPolicy) {
 /// Writes back up to `bytes`, one log after another, and returns the bytes written. `pass` holds the logs that remain
 /// in this round.
 async fn write_back(shared: &Shared, pass: &mut Vec<Arc<PartitionLog>>, bytes: u64) -> u64 {
-    // Exclude checkpoints during the writeback. Linux reports a write error only once, so a concurrent checkpoint's
-    // sync could succeed although one of these calls has failed.
+    // Block checkpoints during the writeback. Linux reports each write error only once. If a writeback call received
+    // the error, the sync of a concurrent checkpoint could wrongly succeed.
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let mut writes = Vec::new();
     let mut written = 0;

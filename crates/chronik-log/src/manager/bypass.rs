@@ -1,11 +1,12 @@
 //! Large appends bypass the journal, so that their bytes are written once.
 //!
-//! Such appends are parked here while a checkpoint of their logs syncs the segments. The checkpoint's state record
-//! commits them in the journal: it moves the recovery point past the appends, so they are durable once that record is.
-//! Other logs keep committing through the journal meanwhile.
+//! Such appends are parked, which means that they wait here while a checkpoint syncs their segments. The checkpoint
+//! then writes a state record to the journal, which moves the recovery point past the appends. The appends are durable
+//! as soon as that state record is durable. Other logs keep committing through the journal meanwhile.
 //!
-//! A log's operations stay in order: while a log has parked appends, none of its operations is queued in the journal
-//! writer. Parked appends that a checkpoint does not cover go back to the journal, so no append waits for ever.
+//! A log's operations stay in order: while a log has parked appends, the journal writer's queue has no operation of
+//! that log. If a checkpoint does not cover some parked appends, they go back to the journal, so no append waits for
+//! ever.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::log::{Entry, PartitionLog, Scope, Shared};
 #[derive(Debug, Default)]
 struct Parked {
     appends: Vec<Entry>,
-    /// The last operation that a checkpoint was started for.
+    /// The number of the last operation for which a checkpoint was started.
     tried: u64,
 }
 
@@ -35,16 +36,18 @@ pub(super) struct Bypass {
     logs: BTreeMap<LogId, Parked>,
     /// A flag that the running checkpoint sets when it ends.
     checkpoint: Option<Arc<AtomicBool>>,
-    /// When the checkpoint began. It is kept until the checkpoint's appends are durable.
+    /// When the checkpoint began. This time is kept until the appends that the checkpoint covers are durable.
     began: Option<Instant>,
-    /// Set while the next checkpoint waits for more appends, with its deadline.
+    /// Set while the next checkpoint is delayed to collect more appends. The `Instant` is the deadline of that delay.
     waiting: Option<(Waiting, Instant)>,
 }
 
 impl Bypass {
-    /// Adds new entries to `held`, the journal writer's queue. If a log has parked appends, its new appends are parked
-    /// behind them. Any other operation on such a log, except a state record, first returns all parked appends to
-    /// `held`.
+    /// Adds new entries to `held`, which is the journal writer's queue. For a log that has parked appends, the handling
+    /// depends on the entry:
+    /// - A new append is parked behind the log's other appends.
+    /// - A state record is added to `held`.
+    /// - Any other operation first moves all parked appends back to `held`.
     pub(super) fn route(&mut self, entries: Vec<Entry>, held: &mut VecDeque<Entry>) {
         for entry in entries {
             match (self.logs.get_mut(&entry.log.id()), &entry.record) {
@@ -96,8 +99,8 @@ impl Bypass {
             return;
         }
         self.logs.retain(|_, parked| {
-            // A log keeps bypassing the journal as long as it has at least half the threshold in parked bytes. This
-            // hysteresis keeps a steady load from alternating between the two paths.
+            // A log keeps bypassing the journal as long as its parked appends add up to at least half the size
+            // threshold. This hysteresis keeps a steady load from alternating between the journal and the bypass.
             let stays = parked.appends[0].operation > parked.tried
                 && bytes_of(&parked.appends) >= bytes_min / 2;
             if !stays {
@@ -105,8 +108,9 @@ impl Bypass {
             }
             stays
         });
-        // Return the appends to the journal if another checkpoint is running, because it may take long. Do the same if
-        // the journal has no next file, because its remaining space is needed for the checkpoint that frees one.
+        // Return the appends to the journal in two cases. First, another checkpoint is running and may take long.
+        // Second, the journal has no next file, so its remaining space is needed for the checkpoint that will free a
+        // file.
         match alone.ok().filter(|_| shared.journal.files.has_next()) {
             Some(alone) if !self.logs.is_empty() => self.start_checkpoint(shared, alone),
             Some(_) | None => self.release_all(held),
@@ -200,8 +204,8 @@ impl Bypass {
         waited.or_else(|| self.stalls_at().filter(|_| has_others()))
     }
 
-    /// The time at which the appends that were parked after the running checkpoint began stop waiting for it, and
-    /// return to the journal.
+    /// The deadline for appends that were parked after the running checkpoint began. If the checkpoint is still running
+    /// at this time, those appends return to the journal.
     fn stalls_at(&self) -> Option<Instant> {
         self.checkpoint
             .as_ref()
@@ -234,7 +238,7 @@ pub(super) fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 
         .sum()
 }
 
-/// The total size of the entries of those logs whose entries add up to at least `bytes_min`.
+/// Sums the sizes of the entries for each log, and returns the total of the sums that reach `bytes_min`.
 pub(super) fn large_bytes(entries: &[Entry], bytes_min: u64) -> u64 {
     let mut bytes: BTreeMap<LogId, u64> = BTreeMap::new();
     for entry in entries {

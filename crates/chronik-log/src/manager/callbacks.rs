@@ -1,4 +1,5 @@
-//! How the manager's tasks call the server: for durable offsets and for high watermarks.
+//! The callbacks through which the manager's tasks report durable offsets to the server, and ask it for high
+//! watermarks.
 
 use std::sync::{Arc, Weak};
 
@@ -9,19 +10,20 @@ use crate::log::{PartitionLog, ReplicaStanding};
 
 /// Called after each group commit.
 pub trait DurableListener: std::fmt::Debug + Send + Sync {
-    /// These logs' durable ends have moved forward to the given offsets (exclusive). Called on
-    /// the journal's task, without locks: it must not block.
+    /// Reports that the durable end offsets of these logs have advanced to the given offsets (exclusive). This method
+    /// is called on the journal's task with no lock held, and must not block.
     fn on_durable(&self, advanced: &[(Arc<PartitionLog>, Offset)]);
 }
 
 /// Supplies a log's high watermark and compaction limit.
 pub trait StableOffsets: std::fmt::Debug + Send + Sync {
-    /// The high watermark (exclusive), from which the log derives its last stable offset, or `None` while this node
-    /// does not know it. Compaction stays below it. Called without locks.
+    /// Returns the high watermark (exclusive), or `None` if this node does not know it at the moment. The log derives
+    /// its last stable offset from the high watermark, and compaction stays below the high watermark. Called without
+    /// locks.
     fn stable_end(&self, log: &PartitionLog) -> Option<Offset>;
 
-    /// The offset at which compaction must stop. It is below the high watermark if a reader still needs every record
-    /// from an earlier offset on. Called without locks.
+    /// Returns the offset at which compaction must stop. This offset is lower than the high watermark if a reader still
+    /// needs some earlier records uncompacted. Called without locks.
     fn cleanable_end(&self, log: &PartitionLog) -> Option<Offset> {
         self.stable_end(log)
     }
@@ -64,7 +66,8 @@ impl Callbacks {
         }
     }
 
-    /// Up to where a log may be compacted (exclusive); `None` if that is not known now.
+    /// Returns the offset up to which a log may be compacted (exclusive), or `None` if that offset is currently
+    /// unknown.
     pub(super) fn cleanable_end(&self, log: &PartitionLog) -> Option<Offset> {
         let source = self.stable_offsets.lock().clone();
         source.map_or_else(

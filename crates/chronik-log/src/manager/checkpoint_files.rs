@@ -1,6 +1,6 @@
 //! Kafka's checkpoint files at the root of the data directory. They are written on a clean stop, so that Kafka and its
-//! tools can read the directory. Their lines are `0`, the number of entries, and `<topic> <partition> <offset>` for
-//! each entry.
+//! tools can read the directory. The first line of a file is the version, `0`. The second line is the number of
+//! entries. Each further line is one entry: `<topic> <partition> <offset>`.
 //!
 //! Out of scope: reading the files, except for the clean shutdown marker. The journal is the source of truth.
 
@@ -19,7 +19,7 @@ use crate::log::{PartitionLog, Shared};
 /// The clean shutdown marker. If it exists, Kafka skips its recovery.
 pub(super) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
-/// The marker's field for the broker epoch at shutdown, which is -1 if there is none.
+/// The field of the clean shutdown marker that holds the broker epoch. The value -1 means that there is no epoch.
 const BROKER_EPOCH: &str = "brokerEpoch";
 
 /// Writes all checkpoint files and the clean shutdown marker. `broker_epoch` is the epoch of the broker that is

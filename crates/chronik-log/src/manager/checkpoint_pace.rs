@@ -1,15 +1,15 @@
 //! Spreads a checkpoint of many logs over time, so that commits do not queue behind thousands of writes.
 //!
-//! The schedule follows the journal: all logs are due once half of the next checkpoint interval has been journaled. If
-//! the disk falls behind, the steps become larger, which costs less per log. Out of scope: I/O, which is in
-//! `housekeeper`.
+//! The pace depends on how fast the journal fills. The checkpoint interval is measured in journaled bytes, and all logs
+//! should be synced by the time that half of the next interval has been journaled. If the disk falls behind, each step
+//! syncs more logs, which lowers the cost per log. Out of scope: I/O, which is in `housekeeper`.
 
 use std::time::Duration;
 
 /// The most logs that are synced in one step. They share one commit of the filesystem's journal.
 pub(super) const STEP_LOGS_MAX: u64 = 16;
-/// A step syncs at most one log per this many bytes of the checkpoint interval, so a very short interval has smaller
-/// steps.
+/// The checkpoint interval in bytes is divided by this number to limit the logs in one step. A very short interval
+/// therefore has smaller steps.
 const INTERVAL_BYTES_PER_LOG: u64 = 64 << 10;
 /// The longest pause between two steps, and the longest duration of the whole checkpoint. These limits set the pace
 /// under a light load.

@@ -6,11 +6,13 @@
 //!    ▲◄─ no faster than the journal was, no longer saturated, or after ten minutes ─┘
 //! ```
 //!
-//! The journal needs one sync for all logs, but each byte is written twice: to the journal and to its segment. Which
-//! path is faster depends on the device's limits and on the clients' bytes in flight, so both paths are measured. While
-//! segments are chosen, smaller appends [bypass](super::bypass) the journal, and their sync may wait for more appends.
-//! No durability guarantee depends on the choice. In a burst, everything goes to the journal until the device is
-//! saturated. A small commit may first wait for more appends (see the `gather` module).
+//! The journal needs one sync for all logs, but each byte is written twice: to the journal and to its segment. The
+//! faster path depends on the device's limits and on how many bytes the clients have in flight, so both paths are
+//! measured. No durability guarantee depends on the choice.
+//!
+//! While the segment path is chosen, the size threshold is lower, so smaller appends [bypass](super::bypass) the
+//! journal too. A segment sync may then wait for more appends. In a burst, all appends go to the journal until the
+//! device is saturated. A small journal commit may also wait for more appends (see the `gather` module).
 
 mod gather;
 
@@ -26,35 +28,37 @@ const PERIOD: Duration = Duration::from_millis(250);
 const PERIOD_COMMITS_MIN: u64 = 3;
 /// A period with a gap this long between commits does not measure the journal's full throughput.
 const GAP: Duration = Duration::from_millis(100);
-/// Each new period multiplies the weight of the earlier ones by this.
+/// Each new measurement period multiplies the weight of the earlier periods by this factor.
 const DECAY: f64 = 0.875;
-/// While `CommitPath::Segments` is chosen, the size threshold for bypassing the journal is divided by this number. At
-/// the lowered default threshold, the overhead of a segment sync (the last page and the filesystem's metadata) is about
-/// half the cost of also writing the bytes to the journal.
+/// While `CommitPath::Segments` is chosen, the size threshold for bypassing the journal is divided by this number.
+///
+/// A segment sync has a fixed overhead, because it writes the last page and the filesystem's metadata. Consider an
+/// append whose size is the default threshold divided by this number. For that append, the overhead is about half the
+/// cost of writing a second copy to the journal.
 const LOWERING: u64 = 16;
-/// The throughput that a trial of `CommitPath::Segments` must reach after its first and second measurement period, as a
-/// multiple of the journal's throughput.
+/// The throughput that a trial of `CommitPath::Segments` must reach, as a multiple of the journal's throughput. The
+/// first value applies after the first measurement period, and the second value after the second period.
 const TRIAL: [f64; 2] = [0.8, 1.1];
 /// The pauses after consecutive failed trials, in seconds.
 const PAUSES_S: [u64; 4] = [1, 4, 16, 64];
 /// After this long without saturation, the measurements are discarded and the next load counts as new. A measurement
 /// period that lasts this long indicates a pause or a stall, and does not count as saturated.
 const FORGET: Duration = Duration::from_secs(3);
-/// The longest time for which segments stay chosen. The journal is then measured again, because other work may have
-/// slowed it during its last measurement.
+/// The longest time for which `CommitPath::Segments` stays chosen. The journal is then measured again, because other
+/// work may have slowed the journal during its last measurement.
 const SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(600);
-/// In a burst, only this percentage of the journaled bytes counts towards the journal's throughput, because their
-/// second write, to the segments, is deferred. Since this is an estimate, the journal is measured again sooner, after
-/// `BURST_SEGMENTS_PHASE_MAX`.
+/// In a burst, the journal seems faster than it is, because the writes to the segments are deferred. Only this
+/// percentage of the journaled bytes therefore counts towards the journal's throughput. The percentage is an estimate,
+/// so the journal is measured again sooner than usual, after `BURST_SEGMENTS_PHASE_MAX`.
 const BURST_PERCENT: u64 = 60;
 const BURST_SEGMENTS_PHASE_MAX: Duration = Duration::from_secs(30);
-/// With `CommitPath::Segments`, a sync waits for more appends for at most `WAIT_MAX` in total, and at most `QUIET` for
-/// the next one. It waits because each sync costs several writes per file, and a cloud volume allows only a few
-/// thousand writes a second.
+/// With `CommitPath::Segments`, a sync waits to collect more appends. The wait ends after `WAIT_MAX`, or earlier if no
+/// append has arrived for `QUIET`. Waiting helps because each sync costs several writes per file, and a cloud volume
+/// allows only a few thousand writes a second.
 const WAIT_MAX: Duration = Duration::from_millis(25);
 const QUIET: Duration = Duration::from_millis(6);
-/// Parked appends wait at most this long for a running checkpoint. Returning them to the journal at once would prolong
-/// that checkpoint and cause the next one.
+/// Parked appends wait at most this long for a running checkpoint. If they returned to the journal at once, their
+/// journal writes would prolong the running checkpoint and trigger another checkpoint.
 pub(super) const WAIT_WITH_CHECKPOINT_MAX: Duration = Duration::from_secs(1);
 
 /// How appends become durable.
@@ -72,7 +76,7 @@ pub(super) struct Commit {
     pub(super) bytes: u64,
     /// The part of `bytes` that came from logs with at least [`Chooser::bytes_min`] bytes in this commit.
     pub(super) large_bytes: u64,
-    /// The bytes that were pending when the commit ended, including its own.
+    /// The bytes that were pending when the commit ended, including the bytes of this commit.
     pub(super) pending_bytes: u64,
 }
 
@@ -89,15 +93,15 @@ pub(super) struct Waiting {
     pub(super) is_blocked: bool,
 }
 
-/// One measurement period. `bytes` and `large_bytes` count the commits of both paths; `commits` and `waiting` count
-/// only those of the chosen path.
+/// One measurement period. `bytes` and `large_bytes` count the commits of both paths. `commits` and `waiting` count
+/// only the commits of the chosen path.
 #[derive(Clone, Copy, Debug, Default)]
 struct Period {
     began: Option<Instant>,
     bytes: u64,
     large_bytes: u64,
     commits: u64,
-    /// Pending bytes times the seconds that they waited.
+    /// The pending bytes multiplied by their waiting time, in byte-seconds.
     waiting: f64,
     has_gap: bool,
 }
@@ -174,7 +178,7 @@ impl Chooser {
         }
     }
 
-    /// The current number of pending bytes from which a log's appends bypass the journal.
+    /// The current size threshold. A log's appends bypass the journal if the log has at least this many pending bytes.
     pub(super) fn bypass_bytes(&self) -> Option<u64> {
         match self.commit_path() {
             CommitPath::Journal if self.is_burst => None,
@@ -198,7 +202,7 @@ impl Chooser {
         (due > now).then_some(due)
     }
 
-    /// The least that [`Self::bypass_bytes`] can be.
+    /// The lowest value that [`Self::bypass_bytes`] can return.
     pub(super) fn bytes_min(&self) -> Option<u64> {
         self.bypass_bytes.map(|bytes| bytes.div_ceil(LOWERING))
     }
@@ -213,8 +217,9 @@ impl Chooser {
         let last_end = self.last_end.replace(now);
         let period = &mut self.period;
         let Some(began) = period.began else {
-            // Start the measurement period after this commit, without counting it. The first sync of segments would
-            // distort the result, because it also writes what earlier journal commits have left in the page cache.
+            // Start the measurement period after this commit, and do not count the commit. The first sync of segments
+            // would distort the result, because it also writes the data that earlier appends have left in the page
+            // cache.
             let is_overdue = self.load.is_some_and(|load| now >= load.last_seen + FORGET);
             period.began = (is_chosen || is_overdue).then_some(now);
             return;

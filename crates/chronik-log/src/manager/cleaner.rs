@@ -1,9 +1,12 @@
 //! The cleaner: compacts the logs that are dirty enough, one at a time and in turn.
 //!
-//! The cleaner is woken by a closed segment, a finished checkpoint or changed settings. A single timer runs only while
-//! dirty data is held back (by its age, the recovery point, a high watermark or a full disk) or tombstones wait for
-//! their delete horizon. Otherwise idle logs cause no work. Clients have priority, so the cleaner slows down while
-//! commits are slow, and waits while the journal has no space.
+//! The cleaner is woken when a segment is closed, a checkpoint finishes or settings change. It also has a single timer,
+//! which runs only in two cases:
+//! - Dirty data cannot be compacted yet, because of its age, the recovery point, a high watermark or a full disk.
+//! - Tombstones are waiting for their delete horizon.
+//!
+//! Apart from these cases, idle logs cause no work. Clients have priority, so the cleaner slows down while commits are
+//! slow, and waits while the journal has no space.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,8 +27,8 @@ pub(super) async fn run(
     mut stopped: watch::Receiver<bool>,
 ) {
     let clock = &shared.env.clock;
-    // The time since which a log has been held back. The backoff counts from this time, however often the cleaner is
-    // woken or the backoff setting changes meanwhile.
+    // When the cleaner first found a log that cannot be compacted yet. The backoff counts from this time, even if the
+    // cleaner is woken or the backoff setting changes in the meantime.
     let mut since: Option<Instant> = None;
     loop {
         let due = since.map(|since| since + shared.maintenance().cleaner_backoff);
@@ -49,7 +52,7 @@ pub(super) async fn run(
     }
 }
 
-/// Compacts until no log is dirty enough. Returns whether any log is held back.
+/// Compacts logs until no log is dirty enough. Returns whether any log must wait for a later round.
 async fn round(
     shared: &Arc<Shared>,
     callbacks: &Callbacks,
@@ -77,7 +80,8 @@ async fn round(
         }
         match clean(shared, callbacks, log, stopped.clone()).await {
             Ok(Some(_)) => {}
-            // The log is being truncated or deleted or is changing its durability, or the node is stopping.
+            // This happens if the log is being truncated, being deleted or changing its durability. It also happens if
+            // the node is stopping.
             Ok(None) | Err(CleanError::Changed) => failed.push(Arc::clone(log)),
             Err(error) => {
                 tracing::warn!(
@@ -95,7 +99,8 @@ async fn round(
 /// The logs that are ready for compaction, and those that must wait.
 #[derive(Default)]
 struct Candidates {
-    /// The logs to compact, least recently compacted first. Among those not compacted yet, the dirtiest comes first.
+    /// The logs to compact, least recently compacted first. Among the logs that were never compacted, the dirtiest log
+    /// comes first.
     dirty: Vec<Arc<PartitionLog>>,
     waiting: Vec<Arc<PartitionLog>>,
     wants_checkpoint: bool,
@@ -151,7 +156,8 @@ async fn clean(
     Ok(run)
 }
 
-/// Runs [`clean`] on its own task, because a swap that has begun must finish even if the caller is cancelled.
+/// Runs [`clean`] on its own task. Once a compaction has begun to replace segments, it must finish even if the caller
+/// is cancelled.
 pub(super) async fn clean_detached(
     shared: &Arc<Shared>,
     callbacks: Arc<Callbacks>,

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::LogManager;
 
-/// The most logs whose files one call checks.
+/// The maximum number of logs that one call of `removed_segment` checks.
 const CHECKED_LOGS_MAX: usize = 128;
 
-/// Counters since the start. Reading them takes no lock, so a hanging write does not block it.
+/// Disk counters since the start. They are read without a lock, so a hanging write does not block the reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskActivity {
     /// Commits of the journal.
@@ -50,8 +50,8 @@ impl LogManager {
         }
     }
 
-    /// Returns the path of the current journal file if that file has been deleted from the disk. The next start would
-    /// not find its records.
+    /// Returns the path of the current journal file if that file has been deleted from the disk. The records in such a
+    /// file would be lost at the next start.
     #[must_use]
     pub fn removed_journal_file(&self) -> Option<PathBuf> {
         self.shared.journal.files.removed_file()

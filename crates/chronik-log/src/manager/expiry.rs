@@ -1,8 +1,8 @@
-//! Expires the idle producers of all logs, and keeps their state within its memory budget.
+//! Expires the idle producers of all logs, and keeps the producer state within its memory budget.
 //!
-//! Producers are never rejected for lack of memory. Instead, while the state exceeds the budget, the expiration time of
-//! the logs with a large producer state is halved repeatedly, but not below [`EXPIRATION_MS_MIN`]. On those logs only,
-//! a batch that is retried within `producer.id.expiration.ms` can then be stored twice (I7).
+//! Producers are never rejected for lack of memory. Instead, if the state exceeds the budget, logs with a large
+//! producer state get a shorter expiration time. The time is halved repeatedly, but not below [`EXPIRATION_MS_MIN`].
+//! Only those logs can then store a batch twice although it was retried within `producer.id.expiration.ms` (I7).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const EXPIRATION_MS_MIN: u64 = 3_600_000;
 const LOGS_PER_STEP: usize = 256;
 
 impl LogManager {
-    /// Expires the idle producers of all logs. The caller does so at intervals.
+    /// Expires the idle producers of all logs. This must be called periodically.
     pub async fn expire_producers(&self) {
         let mut expiration_ms = self.maintenance().producer_expiration_ms;
         expire_after(self.all(), expiration_ms).await;

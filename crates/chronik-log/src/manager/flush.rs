@@ -11,8 +11,8 @@ use crate::error::LogError;
 use crate::log::PartitionLog;
 
 impl PartitionLog {
-    /// Syncs everything appended before the call. Returns false if a full disk or a truncation
-    /// prevented that, so that the caller can try again.
+    /// Syncs everything that was appended before the call. Returns false if a full disk or a truncation prevented the
+    /// sync. The caller can then try again.
     pub async fn flush_to_disk(self: &Arc<Self>) -> Result<bool, LogError> {
         if self.shared().is_closing.load(Ordering::Relaxed) {
             return Err(LogError::Closed);
@@ -27,8 +27,8 @@ impl PartitionLog {
             .push(Arc::clone(self));
         let (sender, done) = oneshot::channel();
         let shared = Arc::clone(self.shared());
-        // The checkpoint runs on its own task so that cancelling the caller cannot interrupt it. Once it has marked
-        // files as clean, it must sync them.
+        // The checkpoint runs on its own task, so that it is not interrupted if the caller is cancelled. A checkpoint
+        // that has marked files as clean must go on to sync those files.
         spawn_owner(&self.shared().env.exit, "log flush", async move {
             checkpoint_requested(&shared).await;
             let _ = sender.send(());

@@ -1,7 +1,7 @@
-//! The housekeeper: checkpoints when the journal needs one, prepares journal files, closes segment
-//! files when descriptors are scarce.
+//! The housekeeper task has three jobs. It runs the checkpoints that the journal needs, prepares journal files, and
+//! closes segment files when file descriptors are scarce.
 //!
-//! The housekeeper is woken by events, and by a timer only while work is postponed because of a full disk. A failed
+//! The housekeeper is woken by events. It uses a timer only while work is postponed because of a full disk. A failed
 //! sync ends the process.
 
 use std::sync::Arc;
@@ -26,14 +26,14 @@ const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
 /// How often a paced checkpoint checks its schedule.
 const PACE_TICK: Duration = Duration::from_millis(10);
 
-/// After this long without an append, a checkpoint is no longer paced, because it delays no commits.
+/// After this long without an append, a checkpoint runs at full speed, because there are no commits for it to delay.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// The most logs that are synced together.
 const CHECKPOINT_LOGS: usize = 256;
 
-/// Splits the logs into groups that are synced together. The groups are limited, because each log opens up to five more
-/// files for its sync.
+/// Splits the logs into groups that are synced together. The size of a group is limited, because each log opens up to
+/// five more files for its sync.
 pub(super) fn in_parts<'a>(
     shared: &Shared,
     logs: &'a [Arc<PartitionLog>],
@@ -92,8 +92,8 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
         done => done?,
     }
     let due = shared.is_checkpoint_due();
-    // Take these flags before the conditions below, because taking a flag also clears it, and short-circuit evaluation
-    // would skip that.
+    // Take these flags outside the conditions below. Taking a flag also clears it, and short-circuit evaluation could
+    // leave a flag set.
     let is_requested = shared.housekeeper.take_request();
     let is_retried = again && shared.housekeeper.take_put_off();
     if shared.housekeeper.take_urgent() || shared.journal.files.wants_checkpoint() || is_retried {
@@ -108,7 +108,8 @@ async fn work(shared: &Arc<Shared>, logs: &Mutex<Logs>, again: bool) -> Result<(
     Ok(())
 }
 
-/// Preallocates journal files. While the journal has space, it backs off if commits are slow.
+/// Preallocates journal files. If commits are slow and the journal still has space, the preallocation pauses between
+/// its steps.
 async fn prepare_journal_files(shared: &Shared) -> Result<(), FileError> {
     let mut backoff = Backoff::new(shared);
     let pause = || {
@@ -124,8 +125,8 @@ async fn prepare_journal_files(shared: &Shared) -> Result<(), FileError> {
     shared.journal.files.prepare_ahead(pause).await
 }
 
-/// Closes the files that are synced. If too many remain, syncs those of `quorum-fsync` logs, and
-/// then those of `quorum-memory` logs too.
+/// Closes the files that are synced. If too many files stay open, the `quorum-fsync` logs are synced. If that is not
+/// enough, the `quorum-memory` logs are synced too.
 async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), FileError> {
     let logs: Vec<_> = logs.lock().by_id.values().cloned().collect();
     for log in logs {
@@ -139,8 +140,8 @@ async fn close_files(shared: &Arc<Shared>, logs: &Mutex<Logs>) -> Result<(), Fil
     Ok(())
 }
 
-/// Runs [`checkpoint`] on its own task, so that cancelling the caller cannot interrupt it. Once it has marked files as
-/// clean, it must sync them.
+/// Runs [`checkpoint`] on its own task, so that it is not interrupted if the caller is cancelled. A checkpoint that has
+/// marked files as clean must go on to sync those files.
 pub(super) async fn checkpoint_detached(
     shared: &Arc<Shared>,
     scope: Scope,
@@ -181,7 +182,8 @@ pub(super) async fn checkpoint_only(
     done.await.map_err(|_| LogError::Closed)
 }
 
-/// Syncs every dirty log, records that in the journal, and frees the journal files that no operation needs.
+/// Syncs every dirty log, and records the syncs in the journal. Then frees the journal files that recovery does not
+/// need.
 async fn checkpoint(shared: &Arc<Shared>, scope: Scope) -> Result<(), FileError> {
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let needed_from = begin_checkpoint(shared).await?;
@@ -225,8 +227,8 @@ async fn paced_checkpoint(shared: &Arc<Shared>) -> Result<(), FileError> {
     }
 }
 
-/// Whether other work is waiting for the housekeeper, or for the journal files that its checkpoint frees. The
-/// housekeeper then stops pacing itself.
+/// Whether other work is waiting for the housekeeper, or for a checkpoint to free journal files. If so, the housekeeper
+/// works without pauses.
 fn is_awaited(shared: &Shared) -> bool {
     let files = &shared.journal.files;
     files.is_writer_blocked()
@@ -242,7 +244,7 @@ async fn begin_checkpoint(shared: &Shared) -> Result<u64, FileError> {
     // The journal switches files, so that recovery need not read the operations that this checkpoint covers. Without a
     // free file, the journal stays in its current file until the next checkpoint.
     let _ = shared.journal.queue.request_next_file().await;
-    // The file being written now is the oldest a concurrent append can go into.
+    // A concurrent append goes into the current journal file or a later file, so the current file must be kept.
     let needed_from = shared.journal.files.current_sequence();
     if BrokenVariant::JournalRecycledEarly.is_active() {
         shared.journal.files.recycle(needed_from).await?;
@@ -267,7 +269,7 @@ async fn end_checkpoint(shared: &Shared, mut needed_from: u64) -> Result<(), Fil
     Ok(())
 }
 
-/// Syncs the logs that have requested it, and waits until the journal has recorded that.
+/// Syncs the logs that have requested a flush, and waits until the journal has recorded the syncs.
 pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     let _alone = shared.housekeeper.checkpointing.lock().await;
     let mut requested = std::mem::take(&mut *shared.housekeeper.flush_requests.lock());
@@ -277,7 +279,8 @@ pub(super) async fn checkpoint_requested(shared: &Arc<Shared>) {
     checkpoint_logs(shared, &requested, Scope::Everything).await;
 }
 
-/// Syncs logs and waits until the journal has recorded that. The caller holds `HousekeeperState::checkpointing`.
+/// Syncs `logs`, and waits until the journal has recorded the syncs. The caller holds
+/// `HousekeeperState::checkpointing`.
 pub(super) async fn checkpoint_logs(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
@@ -288,12 +291,12 @@ pub(super) async fn checkpoint_logs(
         waits.extend(checkpoint_some(shared, logs, scope).await);
     }
     for wait in waits {
-        // A dropped sender means that the journal has ended, and with it the process.
+        // A dropped sender means that the journal writer has ended, in which case the process ends too.
         let _ = wait.await;
     }
 }
 
-/// Syncs one group of logs. Returns receivers that complete once the journal has recorded that.
+/// Syncs one group of logs. Returns receivers that complete once the journal has recorded the syncs.
 async fn checkpoint_some(
     shared: &Arc<Shared>,
     logs: &[Arc<PartitionLog>],
@@ -333,8 +336,8 @@ async fn checkpoint_some(
         let log = &work.log;
         let wait = log.finish_checkpoint(work);
         if wait.is_none() && !log.is_deleted() {
-            // The log changed during the checkpoint, so wake the housekeeper for another one. The log's operations may
-            // still occupy a journal file that the writer needs.
+            // The log changed during the checkpoint, so wake the housekeeper for another checkpoint. The log's
+            // operations may still occupy a journal file that the writer needs.
             shared.housekeeper.wake();
         }
         waits.extend(wait);

@@ -61,8 +61,8 @@ impl LogManager {
         self.shared.integrity.scrub_requested.notified().await;
     }
 
-    /// Makes compacted logs record their gaps in `segment-gaps` from now on. Older releases must not open the directory
-    /// afterwards, because they would not keep those files up to date.
+    /// Makes compacted logs record their offset gaps in `segment-gaps` files. After this call, older releases must not
+    /// open the data directory, because they would not keep those files up to date.
     pub fn enable_gap_files(&self) {
         self.shared
             .integrity
@@ -70,8 +70,9 @@ impl LogManager {
             .store(true, Ordering::Relaxed);
     }
 
-    /// From now on, treats the gaps of a compacted log without `segment-gaps` as corrupt ranges. This is safe once an
-    /// earlier start has written that file for the logs that older releases created.
+    /// Makes `segment-gaps` files mandatory: if a compacted log lacks the file, its offset gaps count as corrupt
+    /// ranges. Older releases created logs without the file. This call is therefore safe only after an earlier start
+    /// has written the file for those logs.
     pub fn require_gap_files(&self) {
         self.shared
             .integrity

@@ -3,17 +3,19 @@
 //!
 //! ```text
 //! wait ─ work ─► fits? ─ yes ─► commit (write + one fdatasync) ─► apply ─► listener ─► wait
-//!   │                  └ no ──► next file (state of all partitions first), or wait for one or a checkpoint
-//!   └─ idle for a while after a commit ─► one empty frame that records it as durable ─► wait
+//!   │                  └ no ──► next file (state of all partitions first), or wait for a file or a checkpoint
+//!   └─ idle for a while after a commit ─► one empty frame that records the commit as durable ─► wait
 //! ```
 //!
-//! Upholds invariant I1: nothing is durable before its sync. Truncations, resets and deletions touch files only in
-//! `apply`, after their record is durable. A failed write or sync ends the process.
+//! Upholds invariant I1: no entry counts as durable before it is synced. Truncations, resets and deletions touch files
+//! only in `apply`, after their journal record is durable. A failed write or sync ends the process.
 //!
-//! The end of the last free file is reserved for checkpoint records, because only they can free another file. An append
-//! that fits into no file is not journaled. It becomes durable once a checkpoint has synced its segment, so a batch of
-//! any size needs no extra journal space. Large appends are sent this way deliberately (see the `bypass` module). The
-//! `chooser` module sets the size threshold for that, and may let a small commit wait for more appends.
+//! The end of the last free file is reserved for checkpoint records, because only a checkpoint can free another file.
+//!
+//! An append that fits into no journal file is not journaled. Such an append becomes durable once a checkpoint has
+//! synced its segment, so even a very large batch needs no extra journal space. Large appends also skip the journal
+//! deliberately (see the `bypass` module). The `chooser` module sets the size threshold for the bypass, and may let a
+//! small commit wait for more appends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -36,7 +38,7 @@ use crate::journal::queue::Next;
 use crate::journal::record::{LogId, Record};
 use crate::log::{Entry, PartitionLog, Shared};
 
-/// How often a blocked writer retries on a timer, because disk space may become free without any event.
+/// How often a blocked writer retries. The timer is needed because disk space may become free without any notification.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A commit takes no more entries once it has this many bytes, so that its first entries do not wait for a long
@@ -62,7 +64,7 @@ pub(super) struct Writer {
     deleting: BTreeMap<String, (LogId, TopicName)>,
     /// Entries taken from the queue and not yet written.
     held: VecDeque<Entry>,
-    /// One more than the greatest completed queue index. Older entries may still be held.
+    /// The highest queue index that has been completed, plus one. Entries with a lower index may still be in `held`.
     taken: u64,
     bypass: Bypass,
     chooser: Chooser,
@@ -75,7 +77,8 @@ pub(super) struct Writer {
 enum Switch {
     /// A free file in which a record of this size fits.
     ForRecord(usize),
-    /// The spare file or a newly created file. Used when no checkpoint can free a file until the writer has switched.
+    /// The spare file or a newly created file. Used when the writer must switch files before a checkpoint can free any
+    /// file.
     LastResort,
 }
 
@@ -277,7 +280,8 @@ impl Writer {
         has_changed
     }
 
-    /// Completes the appends at the front that a checkpoint has made durable, without writing them.
+    /// Completes the appends at the front of `held` if a checkpoint has already made them durable. These appends are
+    /// not written to the journal.
     fn complete_checkpointed(&mut self) -> Result<bool, FileError> {
         let is_durable = |entry: &&Entry| {
             matches!(entry.record, Record::Append { .. })
@@ -291,8 +295,8 @@ impl Writer {
         Ok(count > 0)
     }
 
-    /// Drops the unacknowledged operations of a deleted or offline log. It drops all of them, because recovery treats a
-    /// gap in their numbers as corruption.
+    /// Drops all unacknowledged operations of a deleted or offline log. None may be kept, because recovery treats a gap
+    /// in the operation numbers as corruption.
     fn discard_operations(&mut self, log: &Arc<PartitionLog>) {
         self.bypass
             .route(self.shared.journal.queue.take(), &mut self.held);
@@ -322,7 +326,7 @@ impl Writer {
         Fit::new(self.position.at, limit, self.frame_max())
     }
 
-    /// Takes the held entries from the front that still fit into the current file.
+    /// Takes entries from the front of `held` for as long as they fit into the current file.
     fn choose(&mut self) -> Vec<Entry> {
         // If a next file is available, reserve only one block, for the empty frame that `cover` writes.
         let reserve = if self.shared.journal.files.has_next() {
@@ -341,7 +345,8 @@ impl Writer {
         self.held.drain(..count).collect()
     }
 
-    /// Takes the checkpoint records of known partitions, out of order.
+    /// Takes checkpoint records from anywhere in `held`, ahead of the other entries. A record is taken only if the
+    /// creation of its partition is in the journal.
     fn choose_states(&mut self) -> Vec<Entry> {
         let mut fit = self.fit_below(FRAME_ALIGN);
         let mut chosen = Vec::new();
@@ -386,8 +391,8 @@ impl Writer {
         self.complete(bypassed)
     }
 
-    /// Reserves the file descriptors that the truncations and resets among `entries` will need, waiting if none is
-    /// free. This happens before the commit, because those operations cannot be postponed once their records are
+    /// Reserves file descriptors for the truncations and resets among `entries`, and waits if no descriptor is free.
+    /// The reservation comes before the commit, because a truncation or reset cannot be postponed once its record is
     /// durable.
     async fn reserve_descriptors(&self, entries: &[Entry]) -> Vec<Arc<dyn File>> {
         /// The descriptors that a truncation opens temporarily, in addition to the segment that it leaves open.
@@ -500,8 +505,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes an empty frame that records the last commit as durable, so that recovery can distinguish corruption there
-    /// from a torn write.
+    /// Writes an empty frame that records the last commit as durable. Recovery can then tell whether damage in that
+    /// commit is corruption or a torn write.
     async fn cover(&mut self) -> Result<(), FileError> {
         self.needs_cover = false;
         if self.position.at + FRAME_ALIGN > self.position.file.bytes {
@@ -514,13 +519,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Switches to the next file, and writes every partition's state first. Returns false if no file is available.
+    /// Switches to the next journal file, and starts that file with the state of every partition. Returns false if no
+    /// file is available.
     async fn rotate(&mut self, switch: Switch) -> Result<bool, FileError> {
         /// The largest record that is not an append.
         const SMALL_RECORD_BYTES: usize = 512;
         self.forget_deleted();
-        // Repeat the delete records in the new file, except for a partition that was created again. A delete record
-        // would cancel that partition's new operations, which may be in older files.
+        // Repeat the delete records in the new file, but skip any partition that was created again. Operations of the
+        // recreated partition may be in older files, and a later delete record would cancel those operations.
         let mut catalog = Vec::new();
         let deleting = self.deleting.values();
         for (id, name) in deleting.filter(|(id, _)| !self.logs.contains_key(id)) {
@@ -644,7 +650,7 @@ impl Writer {
     }
 }
 
-/// Whether the journal has the creation of this log instance, rather than of another with the same id.
+/// Whether the journal has recorded the creation of this exact log instance. Another instance may have the same id.
 fn is_known(logs: &BTreeMap<LogId, Arc<PartitionLog>>, log: &Arc<PartitionLog>) -> bool {
     logs.get(&log.id())
         .is_some_and(|known| Arc::ptr_eq(known, log))
@@ -654,7 +660,7 @@ fn state_bytes(log: &PartitionLog) -> usize {
     log.state_record().encoded_bytes_max()
 }
 
-/// Breaks the reference cycle between the queue and its entries' logs. Writes nothing.
+/// Breaks a reference cycle: the queue's entries refer to logs, and the logs refer to the queue. Writes nothing.
 impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.journal.queue.abandon();

@@ -1,13 +1,14 @@
-//! Recovers the logs of a stopped data directory, and starts a fresh journal file.
+//! Recovers the logs of a stopped data directory, and starts a fresh journal file. Upholds invariants I1 and I13.
 //!
-//! Everything that is kept is written again: the segments' tails are replayed from the journal into the page cache, and
-//! the journal's surviving operations are copied into a new file. The new file's header is written only after the file
-//! is synced. That header is the commit point at which the new file supersedes the old ones. If a crash comes before
-//! it, the next recovery starts over from the old files. Upholds invariants I1 and I13.
+//! Recovery writes all surviving operations again. It replays them from the journal into the segments, through the page
+//! cache, and also copies them into a new journal file. The header of the new file is written only after the file is
+//! synced. Writing the header is the commit point at which the new file supersedes the old files. After a crash before
+//! that point, the next recovery starts over from the old files.
 //!
-//! If the disk has no space for a new file, recovery does not copy the operations. Instead it syncs the logs as in a
-//! checkpoint, and writes only their state records, to an unused journal file. It also skips the copy if there is more
-//! than two checkpoints' worth to replay, as after a burst, because copying that would double the startup time.
+//! If the disk has no space for a new file, recovery does not copy the operations. Instead it syncs the logs as a
+//! checkpoint does, and writes only their state records to an unused journal file. Recovery also skips the copy if it
+//! has more than two checkpoint intervals of data to replay, for example after a burst. Copying that much data would
+//! double the startup time.
 
 mod damage;
 
@@ -39,7 +40,7 @@ use crate::log::{
 use crate::manager::checkpoint_files::{CLEAN_SHUTDOWN, closed_with_broker_epoch};
 use crate::shared::remover::Deletion;
 
-/// What the manager starts with.
+/// The recovered state with which the manager starts.
 pub(super) struct Recovered {
     pub(super) logs: Vec<Arc<PartitionLog>>,
     pub(super) position: Position,
@@ -147,8 +148,8 @@ pub(super) async fn recover(
     Ok(recovered)
 }
 
-/// Loads the directories of all partitions into the kernel's cache, several at a time. Errors are ignored, because
-/// later steps list the directories one by one and report them.
+/// Loads the directories of all partitions into the kernel's cache, several at a time. Errors are ignored here, because
+/// later steps list each directory again and report any error.
 fn list_directories(shared: &Shared) {
     let threads = shared.options.recovery_threads;
     if threads > 1
@@ -288,7 +289,7 @@ fn replay(shared: &Arc<Shared>, progress: &Progress) -> Result<Replayed, OpenErr
     })
 }
 
-/// The journal as a start finds it.
+/// The state of the journal at startup.
 struct Journal {
     scanned: Scanned,
     /// The unreadable files that a salvage abandons.
@@ -332,7 +333,7 @@ fn read_journal(shared: &Shared, progress: &Progress) -> Result<Journal, OpenErr
     })
 }
 
-/// A log, the operations to redo, and the damage that keeps it offline.
+/// A log's id, the operations to redo, and the damage, if any, that keeps the log offline.
 type PlannedLog = (LogId, RecoveryPlan, Option<Loss>);
 
 fn plan_logs(
@@ -372,8 +373,8 @@ fn prepare_fresh_file(
     let redone_bytes: u64 = found.iter().map(|(_, found, _)| found.size().0).sum();
     let is_copied = !shared.options.salvages && redone_bytes / 2 <= shared.options.checkpoint_bytes;
     let bytes = new_file_bytes(shared, found, scanned.deleted.len(), is_copied);
-    // Require space for the replayed records in the segments as well as for the new file, because a power cut may have
-    // removed those records from the segments.
+    // The disk needs space for the new journal file, and also for writing the replayed records to the segments. A power
+    // cut may have removed those records from the segments.
     let left = shared.options.cleaner_free_bytes_min;
     let needed = bytes + bytes.max(redone_bytes);
     let has_space = |dir| shared.journal.files.has_space_for(dir, needed, left);
@@ -404,7 +405,7 @@ struct RecoveredLogs {
     appends_redone: u64,
 }
 
-/// Recovers the logs in parallel. A damaged one is salvaged on request, and otherwise stays offline.
+/// Recovers the logs in parallel. A damaged log stays offline, unless a salvage was requested.
 fn recover_logs(
     shared: &Arc<Shared>,
     progress: &Progress,
@@ -472,9 +473,9 @@ fn recover_logs(
     })
 }
 
-/// Returns a journal file that is large enough for the logs' state records, for use when the disk has no space for a
-/// full new file. Unused journal files are truncated to the size of a spare file, which also frees some space for the
-/// logs.
+/// Returns a journal file that is large enough for the logs' state records. Used when the disk has no space for a
+/// full-size new file. Unused journal files are truncated to the size of a spare file, which also frees some space for
+/// the logs.
 fn reuse_file(
     shared: &Shared,
     scanned: &mut Scanned,
@@ -502,8 +503,8 @@ fn reuse_file(
         file.clear()?;
         return Ok(file);
     }
-    // As a last resort, try to create a small file. An unused file may be missing because earlier releases kept no
-    // spare.
+    // As a last resort, try to create a small file. There may be no unused file, because earlier releases kept no spare
+    // file.
     JournalFile::prepare(&*shared.env.disk, &shared.layout.journal(), slot, needed)
 }
 
@@ -562,7 +563,7 @@ fn recover_log(
     )
 }
 
-/// Why a log cannot be trusted, as far as the journal alone shows.
+/// Returns the reason, if any, why a log cannot be trusted. Only the journal is examined, not the log's files.
 fn loss_of(traced: &JournaledPartition, hole: bool) -> Option<Loss> {
     if traced.state.as_ref().is_some_and(|state| state.offline) {
         return Some(Loss::Before);
@@ -573,8 +574,8 @@ fn loss_of(traced: &JournaledPartition, hole: bool) -> Option<Loss> {
     (hole && !traced.seen_after_hole).then_some(Loss::Unproven)
 }
 
-/// The size of the new journal file: enough for the states, and for the operations if they are copied, but at least
-/// `journal_first_file_bytes`.
+/// Returns the size of the new journal file. The file must hold the state records, and also the operations if they are
+/// copied. The size is at least `journal_first_file_bytes`.
 fn new_file_bytes(shared: &Shared, found: &[PlannedLog], deleted: usize, is_copied: bool) -> u64 {
     let frame_max = shared.options.journal_frame_bytes_max as u64;
     let mut total = 0;
@@ -598,7 +599,7 @@ fn new_file_bytes(shared: &Shared, found: &[PlannedLog], deleted: usize, is_copi
 /// The new journal file while it is being filled.
 struct FreshFile {
     position: Position,
-    /// Whether the operations that no checkpoint covers are copied into this file. Otherwise it gets only state
+    /// Whether this file gets a copy of the operations that no checkpoint covers. If false, the file gets only state
     /// records.
     keeps_operations: bool,
     frames: Option<Frames>,
@@ -693,8 +694,8 @@ fn retire(shared: &Shared, old: OldFiles) -> Result<Retired, FileError> {
             && file.bytes.is_multiple_of(FRAME_ALIGN)
             && !file.has_corrupt_header()
         {
-            // Rewrite the end of a file without a header, because its preallocation may not be durable. A file with a
-            // header needs no rewrite, because a header is written only after the whole file was synced.
+            // If a file has no header, its preallocation may not be durable, so rewrite the end of the file. A file
+            // with a header needs no rewrite, because the header is written only after the whole file was synced.
             if !matches!(file.header(), Ok(Some(_)))
                 && unless_out_of_space(file.rewrite_end())?.is_some()
             {
@@ -708,8 +709,7 @@ fn retire(shared: &Shared, old: OldFiles) -> Result<Retired, FileError> {
     Ok(retired)
 }
 
-/// Renames the directories of deleted partitions that are still there and schedules the removal
-/// of everything renamed.
+/// Renames the remaining directories of deleted partitions, and queues all renamed directories for removal.
 fn delete_directories(
     shared: &Shared,
     scanned: &Scanned,
@@ -718,8 +718,8 @@ fn delete_directories(
 ) -> Result<BTreeMap<String, (LogId, TopicName)>, FileError> {
     let disk = &*shared.env.disk;
     let root = &shared.layout.root;
-    // Queue the leftovers of earlier deletions before renaming any directory. Each rename below queues its own
-    // directory, which would otherwise be queued twice.
+    // Queue the leftovers of earlier deletions before renaming any directory. Each rename below queues the renamed
+    // directory itself, so a listing after the renames would queue that directory twice.
     for entry in disk
         .list(root)
         .map_err(|e| FileError::new("list", root, e))?

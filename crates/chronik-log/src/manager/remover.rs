@@ -23,14 +23,14 @@ use crate::shared::remover::Deletion;
 
 /// The most bytes that are freed per second.
 const BYTES_PER_SECOND: u64 = 1 << 30;
-/// How long the removal of a file waits for zero-copy responses that are being sent from it, like Kafka's
-/// `file.delete.delay.ms`. A slower consumer loses its connection and fetches again.
+/// How long the remover waits for zero-copy responses that are still being sent from a deleted file. This corresponds
+/// to Kafka's `file.delete.delay.ms`. A consumer that takes longer loses its connection and fetches again.
 const REGION_WAIT_MAX: Duration = Duration::from_secs(60);
 
 struct Remover {
     shared: Arc<Shared>,
     bandwidth: Mutex<ByteRate>,
-    /// Unlinked files that wait until their file regions are released. The number of regions is bounded.
+    /// Unlinked files that still have zero-copy reads in flight. The number of such reads is bounded.
     awaiting_regions: JoinSet<(PathBuf, Arc<dyn File>)>,
 }
 
@@ -138,8 +138,8 @@ impl Remover {
         let failed = |e| FileError::new("truncate", path, e);
         let mut len = file.len().map_err(failed)?;
         while len > step {
-            // Truncate only at multiples of the step size. A truncation inside a page or a folio zeroes the rest of it,
-            // and a socket may still have to send those bytes.
+            // Truncate only at multiples of the step size. If a truncation falls inside a page or a folio (a group of
+            // pages), the kernel zeroes the remaining bytes there. A socket may still have to send those bytes.
             len = (len - 1) / step * step;
             file.set_len(len).map_err(failed)?;
             let clock = &self.shared.env.clock;
@@ -198,7 +198,7 @@ pub(super) mod tests {
         let before = disk.ops();
         let mut remover = Remover::new(Arc::clone(&shared), 1000);
         remover.remove_file(path).await.unwrap();
-        // The operations are ten truncations and the removal of the rest.
+        // The 11 disk operations are ten truncations and the final removal of the file.
         assert_eq!(disk.ops() - before, 11);
         assert_eq!(
             shared.env.clock.now(),

@@ -1,4 +1,4 @@
-//! The last batch of each producer at one moment, which compaction must keep (I7).
+//! Records the last batch of each producer at one moment. Compaction must keep these batches (I7).
 
 use std::sync::Arc;
 
@@ -16,8 +16,9 @@ impl LastBatches {
         Self(producers.by_id.clone())
     }
 
-    /// Returns a producer's epoch and last offset. The offset is that of its last data batch or, if it has none, of its
-    /// last marker. If the offset is `None`, compaction treats every marker of that epoch as the last batch.
+    /// Returns a producer's epoch, and the offset of the producer's last data batch. For a producer without data
+    /// batches, the offset of the last marker is returned instead. If the offset is `None`, compaction treats every
+    /// marker of that epoch as the last batch.
     pub(crate) fn get(&self, id: &ProducerId) -> Option<(&ProducerEpoch, Option<&Offset>)> {
         let known = self.0.get(id)?;
         Some((&known.epoch, known.last_offset()))

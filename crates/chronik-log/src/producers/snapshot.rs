@@ -1,4 +1,4 @@
-//! Kafka's producer snapshot file, `%020d.snapshot` named by the offset it was taken at.
+//! Kafka's producer snapshot file, `%020d.snapshot`. The number is the offset at which the snapshot was taken.
 //!
 //! ```text
 //! version i16 = 1 | crc32c u32 of what follows | count i32 |
@@ -9,15 +9,17 @@
 //! A producer has one entry for each of its last five batches, oldest first. Kafka writes only the last batch. A reader
 //! that expects Kafka's layout keeps each producer's last entry, so it reads this file correctly.
 //!
-//! Producer expiry uses the time at which this node last saw the producer write, and Kafka's layout has no field for
-//! that time. If it differs from the producer's last timestamp by more than [`SEEN_TOLERANCE_MS`], it is stored in an
-//! extra entry before the producer's other entries. The extra entry has the producer id, the write time as its
-//! timestamp, and -1 in every other field. A reader that expects Kafka's layout overwrites it with the next entry.
-//! Release 0.1.0 writes no extra entries, so in a file without any, every producer counts as last seen when the file
-//! was written. A new file therefore always has an extra entry for its first producer, unless all producers have just
-//! written.
+//! Producer expiry uses the write time, which is when this node last saw the producer write. Kafka's layout has no
+//! field for the write time. If the write time differs from the producer's last timestamp by more than
+//! [`SEEN_TOLERANCE_MS`], the producer gets an extra entry before its other entries. The extra entry has the producer
+//! id, the write time as its timestamp, and -1 in every other field. A reader that expects Kafka's layout overwrites
+//! the extra entry with the next entry.
 //!
-//! A log with aborted or unreplicated transactions appends this section, which the checksum covers:
+//! Release 0.1.0 writes no extra entries. If a file has no extra entry, the file's own write time is therefore used for
+//! every producer. To prevent this fallback, a new file always has an extra entry for its first producer, unless all
+//! producers have just written.
+//!
+//! If a log has aborted or unreplicated transactions, the file ends with this section, which the checksum also covers:
 //!
 //! ```text
 //! version i16 = 1 | unverified u8 |
@@ -46,7 +48,7 @@ const TRANSACTIONS_VERSION: i16 = 1;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) producers: Producers,
-    /// The transaction indexes up to the snapshot's offset, by the base offsets of their segments.
+    /// The digests of the transaction indexes up to the snapshot's offset, keyed by segment base offset.
     pub(crate) indexes: BTreeMap<Offset, IndexDigest>,
     /// Whether the transactions were derived from a log with corrupt batches.
     pub(crate) is_unverified: bool,
@@ -63,7 +65,7 @@ pub(crate) fn file_name(offset: Offset) -> String {
     format!("{:020}.snapshot", offset.get())
 }
 
-/// A lower bound of the file's size that costs nothing to compute.
+/// Returns a lower bound of the snapshot file's size, without encoding the snapshot.
 pub(crate) fn encoded_bytes_min(producers: &Producers) -> u64 {
     (producers.by_id.len() * ENTRY_BYTES) as u64
 }
@@ -173,8 +175,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Snapshot, InvalidSnapshot> {
         }
         let seen = match seen_entry {
             Some((of, seen)) if of == id => seen,
-            // Without an extra entry, the last write time was within the tolerance of the timestamp. Assume the latest
-            // such time, so that the producer never expires early. The next snapshot preserves this estimate.
+            // This producer has no extra entry, so its last write time was within `SEEN_TOLERANCE_MS` of its last
+            // timestamp. Assume the latest possible time, so that the producer never expires early. The next snapshot
+            // preserves this estimate.
             _ => last_timestamp.saturating_add(SEEN_TOLERANCE_MS),
         };
         let is_repeated = previous_id.replace(id) == Some(id);
@@ -259,7 +262,7 @@ fn read_count(input: &mut &[u8], item_bytes: usize) -> Result<usize, InvalidSnap
     fitting.ok_or(InvalidSnapshot)
 }
 
-/// The sequence `delta` before `last`, wrapping below 0.
+/// Subtracts `delta` from the sequence number `last`. The result wraps around instead of becoming negative.
 fn minus(last: i32, delta: i32) -> i32 {
     if last >= delta {
         last - delta
@@ -268,8 +271,8 @@ fn minus(last: i32, delta: i32) -> i32 {
     }
 }
 
-/// Whether a file that [`decode`] rejects looks torn by a power cut: it ends at a sector boundary, or has a sector of
-/// zeros.
+/// Whether an invalid snapshot file looks as if a power cut had interrupted its write. Such a file ends at a sector
+/// boundary, or has a sector of zeros. Used after [`decode`] has rejected the file.
 pub(crate) fn is_torn(bytes: &[u8]) -> bool {
     const SECTOR_BYTES: usize = 512;
     bytes.len().is_multiple_of(SECTOR_BYTES)

@@ -1,12 +1,12 @@
-//! The transactions that hold back a log's last stable offset: open transactions, and ended ones whose marker the high
-//! watermark has not passed. Maintains I8.
+//! The transactions that hold back a log's last stable offset. These are the open transactions, and the ended
+//! transactions whose marker is not yet below the high watermark. Maintains I8.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use chronik_types::{Offset, ProducerId};
 
-/// The limit of unreplicated transactions. Above it, the two oldest are merged, which can only delay the last stable
-/// offset.
+/// The maximum number of unreplicated transactions that are tracked. Above this limit, the two oldest transactions are
+/// merged into one entry. Merging is safe, because it can only delay the last stable offset.
 const UNREPLICATED_MAX: usize = 1024;
 
 /// A transaction whose marker has been appended.
@@ -20,9 +20,9 @@ pub(super) struct Ended {
 pub(super) struct UnstableTransactions {
     /// The open transactions, ordered by first offset.
     open: BTreeSet<(Offset, ProducerId)>,
-    /// The ended transactions whose markers are not replicated yet, sorted by both first offset and marker offset. A
-    /// transaction whose offset range lies within that of a later one is omitted, because the later one already holds
-    /// back the last stable offset.
+    /// The ended transactions whose markers are not replicated yet. Both the first offsets and the marker offsets
+    /// ascend. A transaction is omitted if a transaction that ended later spans its whole offset range, because the
+    /// enclosing transaction already holds back the last stable offset.
     unreplicated: VecDeque<Ended>,
 }
 

@@ -46,8 +46,8 @@ impl Producers {
         Ok((!is_open).then_some(VerificationGuard { write, markers }))
     }
 
-    /// Checks that a transactional batch continues an open transaction of its epoch or has a valid guard, and that a
-    /// producer writes no non-transactional batch during a transaction.
+    /// Checks two rules. A transactional batch must either continue an open transaction with the same epoch, or have a
+    /// valid guard. A non-transactional batch must not come from a producer that has an open transaction.
     pub(super) fn check_transaction(
         &self,
         header: &Header,
@@ -85,15 +85,15 @@ impl Producers {
         }
     }
 
-    /// Returns the marker number before which the producer's guards are invalid, or 0 for an unknown producer. See
-    /// [`Producer::guards_from`].
+    /// Returns [`Producer::guards_from`], or 0 for an unknown producer. The producer's guards are invalid if they were
+    /// taken before the marker with this number.
     pub(crate) fn guards_from(&self, id: ProducerId) -> u64 {
         self.by_id.get(&id).map_or(0, |known| known.guards_from)
     }
 
     /// Restores the producer's `guards_from` after a marker of transaction version 2, so that the marker invalidates no
-    /// guard. The producer's next transaction may already hold a guard. This is safe because the marker's new epoch
-    /// fences the transaction that it ends.
+    /// guard. This is needed because the producer's next transaction may already hold a guard. It is safe because the
+    /// marker has a new epoch, which fences late batches of the ended transaction.
     pub(crate) fn keep_guards(&mut self, id: ProducerId, guards_from: u64) {
         if let Some(known) = self.get_mut(id) {
             known.guards_from = guards_from;

@@ -1,7 +1,7 @@
-//! Throttles background writes while they slow down journal commits.
+//! Throttles background writes when they slow down journal commits.
 //!
-//! While commits are slow, background work pauses after each step for as long as the step took, so it still runs at no
-//! less than half speed.
+//! While commits are slow, background work pauses after each step. The pause is as long as the step was, so the work
+//! still runs at half speed or faster.
 
 use std::time::Duration;
 

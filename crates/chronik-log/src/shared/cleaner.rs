@@ -16,7 +16,7 @@ pub(crate) struct CleanerState<L> {
     is_enabled: bool,
     work: Notify,
     /// The logs that may need compaction. The references are weak to avoid a cycle, because the logs point to this
-    /// state. No other lock is taken while this one is held.
+    /// state. No other lock is taken while this lock is held.
     candidates: Mutex<BTreeMap<LogId, Weak<L>>>,
     /// Held during a compaction, so that only one runs at a time and only one key map is in memory.
     pub(crate) exclusive: tokio::sync::Mutex<()>,

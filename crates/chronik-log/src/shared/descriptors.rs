@@ -1,7 +1,7 @@
 //! Keeps the number of open segment files within `open_files_max`.
 //!
-//! A file with unsynced bytes stays open until a checkpoint has synced it. An append that finds the limit reached, or
-//! nearly reached, makes the housekeeper sync and close files.
+//! A file with unsynced bytes stays open until a checkpoint has synced it. If the number of open files is at or near
+//! the limit during an append, the housekeeper is asked to sync and close files.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -39,8 +39,8 @@ impl Descriptors {
         self.open.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Whether over half of the limit is used. Files without unsynced bytes are then closed, and readers keep none
-    /// open.
+    /// Whether more than half of the allowed files are open. In that case, fully synced files are closed, and readers
+    /// do not keep files open.
     pub(crate) fn is_over_half_of_limit(&self) -> bool {
         self.open() > self.max / 2
     }
@@ -55,7 +55,8 @@ impl Descriptors {
         self.open() >= self.max
     }
 
-    /// Whether an append may open another file. A rejection counts as a wait until [`Self::end_wait`].
+    /// Whether an append may open another file. If not, the node is recorded as waiting for file descriptors until
+    /// [`Self::end_wait`] is called.
     pub(crate) fn admit(&self, env: &Env) -> bool {
         let is_admitted = !self.is_at_limit();
         if !is_admitted {

@@ -1,5 +1,5 @@
-//! The housekeeper's part of the shared state: the logs that need a checkpoint, and the reasons to begin one. No other
-//! lock is taken while one of its synchronous locks is held.
+//! The housekeeper's part of the shared state: the logs that need a checkpoint, and the reasons to begin a checkpoint.
+//! No other lock is taken while a synchronous lock of this state is held.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,8 +17,8 @@ pub(crate) struct HousekeeperState<L> {
     /// The logs that need a checkpoint. The references are weak to avoid a cycle: the logs point to this state, and are
     /// owned by the manager and the journal writer.
     dirty: Mutex<BTreeMap<LogId, Weak<L>>>,
-    /// A checkpoint holds this lock from taking a log's unsynced files until the journal has recorded that they are
-    /// synced. It is also held while journal files are freed.
+    /// A checkpoint acquires this lock before it takes a log's unsynced files, and holds the lock until the journal has
+    /// recorded the sync. The lock is also held while journal files are freed.
     pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
     /// Logs that wait in `PartitionLog::flush_to_disk`.
     pub(crate) flush_requests: Mutex<Vec<Arc<L>>>,
@@ -69,13 +69,13 @@ impl<L> HousekeeperState<L> {
 
     pub(crate) fn dirty(&self) -> Vec<Arc<L>> {
         let mut dirty = self.dirty.lock();
-        // Drop the entries of deleted logs here, because no checkpoint will remove them, and a weak reference keeps the
-        // log's allocation alive.
+        // Drop the entries of deleted logs here, because no checkpoint will remove those entries. Even a weak reference
+        // keeps the log's allocation alive.
         dirty.retain(|_, log| log.strong_count() > 0);
         dirty.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Forgets a log, unless a later log of the same partition has replaced it.
+    /// Removes a log from the dirty logs. Does nothing if the entry belongs to a newer log of the same partition.
     pub(crate) fn remove_dirty(&self, id: LogId, log: &Arc<L>) {
         let mut dirty = self.dirty.lock();
         if dirty

@@ -1,4 +1,4 @@
-//! The memory that the producer state of all logs takes, readable without the lock of any log.
+//! Tracks the memory used by the producer state of all logs. The total can be read without locking any log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ impl ProducerMemory {
         self.0.load(Ordering::Relaxed) * PRODUCER_BYTES
     }
 
-    /// Returns an empty charge for a new log.
+    /// Returns the memory share of a new log, which starts at zero.
     pub(crate) fn new_charge(&self) -> ProducerCharge {
         ProducerCharge {
             memory: self.clone(),

@@ -1,4 +1,4 @@
-//! Counts the zero-copy reads in flight by file, so that the remover can wait for them.
+//! Counts the zero-copy reads in flight for each file, so that the remover can wait for those reads.
 
 use std::collections::BTreeMap;
 

@@ -30,7 +30,7 @@ pub(crate) struct RemoverState<L> {
     deletions: Mutex<Vec<Deletion>>,
     /// The renames in progress, by directory name.
     renaming: Mutex<BTreeMap<String, Renaming<L>>>,
-    /// The names of directories whose deletion is durable, so that the journal no longer needs to record it.
+    /// The names of directories whose deletion is durable. The journal can drop the deletion records for these names.
     gone: Mutex<Vec<String>>,
     /// The zero-copy reads that the remover waits for.
     pub(crate) regions: FileRegions,
@@ -63,8 +63,9 @@ impl<L: WaitsForDirectory> RemoverState<L> {
         self.work.notified().await;
     }
 
-    /// Renames a partition's directory to an unused name in Kafka's format: the old name, 32 hex digits and the suffix,
-    /// in at most 255 bytes. Returns the new name, or `None` if the directory does not exist.
+    /// Renames a partition's directory to an unused name in Kafka's format. The new name consists of the old name, 32
+    /// hex digits and `suffix`, and has at most 255 bytes. Returns the new name, or `None` if the directory does not
+    /// exist.
     pub(crate) fn rename_aside(
         &self,
         dir_name: &str,
@@ -222,8 +223,8 @@ pub(crate) fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> io::Res
     disk.remove_dir(from)
 }
 
-/// The number of pending deletions that will rename a directory, and the new log, if any, that waits to reuse the
-/// directory's name.
+/// The state of one directory name. The first field counts the pending deletions that will rename the directory. The
+/// second field is the new log, if any, that is waiting to reuse the name.
 type Renaming<L> = (u32, Option<Arc<L>>);
 
 /// A renamed file or directory that is to be removed in the background.

@@ -1,4 +1,4 @@
-//! Kafka's transaction index, `%020d.txnindex`: the aborted transactions whose markers are in one
+//! Kafka's transaction index, `%020d.txnindex`. Each file lists the aborted transactions whose markers are in one
 //! segment, in the order of the markers.
 //!
 //! ```text
@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The format has no checksum, and a missing entry would expose aborted records to consumers. Two checks detect such
-//! damage: a checksum of each block of entries is kept in memory and verified on every read, and the producer snapshot
-//! stores an [`IndexDigest`] of the file. The entries after the last full block are kept in memory.
+//! damage. First, a checksum of each block of entries is kept in memory and verified on every read. Second, the
+//! producer snapshot stores an [`IndexDigest`] of the file. The entries after the last full block are kept in memory.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -76,7 +76,8 @@ pub(crate) struct IndexDigest {
     pub(crate) entries: u32,
     /// The offset of the last entry's marker.
     pub(crate) last_offset: Offset,
-    /// A chained checksum: for each entry in turn, the CRC-32C of the previous value (0 at first) and the entry.
+    /// A chained checksum that starts at 0. For each entry, the new value is the CRC-32C of the previous value and the
+    /// entry.
     pub(crate) crc: u32,
 }
 
@@ -176,7 +177,7 @@ impl TransactionIndex {
         self.tail.push(entry);
     }
 
-    /// Whether the last push has filled a block, which the next flush drops from memory.
+    /// Whether the last push has completed a block. The next flush drops the entries of that block from memory.
     pub(crate) fn has_filled_block(&self) -> bool {
         self.tail.len().is_multiple_of(BLOCK_ENTRIES)
     }
@@ -216,7 +217,7 @@ impl TransactionIndex {
         self.is_dirty.then(|| self.path.clone())
     }
 
-    /// Marks the file as synced. The caller must sync it, or else end the process.
+    /// Marks the file as synced. The caller must then sync the file, and must end the process if the sync fails.
     pub(crate) fn set_clean(&mut self) {
         self.is_dirty = false;
     }
@@ -248,7 +249,8 @@ impl TransactionIndex {
         (self.blocks.len() * BLOCK_BYTES + self.tail_written * ENTRY_BYTES) as u64
     }
 
-    /// Records that the whole tail is in the file, and replaces its full blocks in memory with their summaries.
+    /// Records that all entries of `tail` are in the file. In memory, each full block of entries is then replaced by a
+    /// summary.
     fn note_written(&mut self) {
         let whole = self.tail.len() - self.tail.len() % BLOCK_ENTRIES;
         for entries in self.tail[..whole].chunks(BLOCK_ENTRIES) {

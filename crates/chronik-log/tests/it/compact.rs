@@ -56,7 +56,7 @@ pub(crate) fn keyed(
     BytesMut::from(&builder.build().unwrap()[..])
 }
 
-/// Appends batches of three records over 40 keys, every tenth of them a tombstone.
+/// Appends batches of three records each, using 40 different keys. Every tenth record is a tombstone.
 pub(crate) fn fill(log: &Arc<PartitionLog>, batches: usize, written: &mut Records) {
     for n in 0..batches {
         let records: Vec<_> = (0..3)
@@ -107,8 +107,8 @@ fn last_of_each(records: &Records) -> Records {
         .collect()
 }
 
-/// Checks I11: every record in `found` was written, and each written key either has its last record in `found`, or
-/// ended in a tombstone and has no record in `found`.
+/// Checks I11. Every record in `found` must have been written. For each written key, `found` must contain the key's
+/// last record. If that last record is a tombstone, `found` may instead have no record with the key.
 pub(crate) fn is_compaction_of(found: &Records, written: &Records) -> bool {
     let genuine = found
         .iter()
@@ -309,7 +309,7 @@ async fn a_producers_sequence_survives_the_loss_of_all_its_records() {
     assert!(append(&log, keyed(Codec::None, stamp(2), &record)).is_ok());
 }
 
-/// Appends `count` records whose keys repeat after 1,999, and returns the offset below which all segments are closed.
+/// Appends `count` records that cycle through 1,999 keys. Returns the offset below which all segments are closed.
 fn fill_table(log: &Arc<PartitionLog>, count: usize, written: &mut Records) -> Offset {
     for batch in 0..count / 50 {
         let base = log.offsets().log_end.get();
@@ -463,8 +463,8 @@ async fn a_damaged_segment_stops_the_compaction_of_its_partition_alone() {
     assert_eq!(*world.ended.lock().unwrap(), []);
 }
 
-/// A batch can be stored without being decompressed. If it has a valid checksum but cannot be decompressed, compaction
-/// must not treat it as disk corruption.
+/// The log stores a batch without decompressing it, so a batch may have a valid checksum and still fail to decompress.
+/// Compaction must not treat such a batch as disk corruption.
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_cannot_be_decompressed_is_kept_and_the_rest_is_compacted() {
     let world = SimWorld::new();
@@ -565,7 +565,8 @@ async fn a_compaction_does_not_use_the_reserved_free_space() {
     assert!(clean(&manager).await.is_some(), "the compaction is retried");
 }
 
-/// The test does not call the cleaner: it starts once a segment is closed and a checkpoint covers that segment.
+/// The test does not call the cleaner. The cleaner starts by itself once a segment is closed and a checkpoint covers
+/// that segment.
 #[tokio::test(start_paused = true)]
 async fn the_cleaner_starts_automatically_once_enough_is_dirty() {
     let world = SimWorld::new();
@@ -670,8 +671,8 @@ enum Change {
     Delete,
 }
 
-/// Each sync of the log's files takes a second, so that a compaction is slow. The test is repeated with the change made
-/// at each half second of the compaction.
+/// Each sync of the log's files takes a second, so that a compaction is slow. The test is run repeatedly, and each run
+/// changes the log half a second later in the compaction.
 #[tokio::test(start_paused = true)]
 async fn a_change_of_the_log_during_a_compaction_survives_a_crash() {
     for change in [
@@ -769,8 +770,8 @@ async fn change_during_compaction(change: Change, after: Duration) {
     assert_eq!(found, before, "{change:?} after {after:?}");
 }
 
-/// The reader has found the segment, and compaction replaces the segment and its index before the reader opens the
-/// index.
+/// The reader finds a segment and is paused before it opens the index. Compaction then replaces both the segment and
+/// the index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_is_retried_if_a_compaction_replaces_its_segment() {
     let world = RealWorld::new();
@@ -875,7 +876,7 @@ async fn retention_deletes_the_oldest_segments_of_a_log_with_both_cleanup_polici
     assert!(is_compaction_of(&found, &written.split_off(&start.get())));
 }
 
-/// The test appends transactional data and markers by producer id, as they appear in a log taken over from Kafka.
+/// The test appends transactional batches and markers directly, as they would appear in a log taken over from Kafka.
 #[tokio::test]
 async fn aborted_data_is_removed_and_nothing_above_an_open_transaction_is_compacted() {
     let world = RealWorld::new();

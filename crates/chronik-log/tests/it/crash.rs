@@ -1,7 +1,7 @@
 //! Power-cut tests. Each round runs random operations, cuts the power at a random moment, and recovers. A second power
 //! cut may interrupt the recovery. Afterwards, every log must be in exactly the state that it had after one of its
-//! operations, and no acknowledged operation may be lost. The one compacted log must be a compaction of such a state
-//! (I11).
+//! operations, and no acknowledged operation may be lost. One of the logs is compacted, and must contain a valid
+//! compaction of such a state (I11).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -69,8 +69,8 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// The state of a log at one moment: its start offset and its batches. `None` before its creation or after its
-/// deletion.
+/// The state of a log at one moment: its start offset and its batches. The state is `None` if the log does not exist at
+/// that moment.
 type LogState = Option<(i64, Vec<(i64, i64, Bytes)>)>;
 
 #[derive(Default)]
@@ -212,7 +212,7 @@ fn config(partition: usize) -> LogConfig {
 
 struct Node {
     manager: LogManager,
-    /// How often each partition's topic was created, which is part of its topic id.
+    /// How often the topic of each partition has been created. This count is part of the topic id.
     topic_generations: BTreeMap<usize, u8>,
     disk: SimDisk,
 }
@@ -271,8 +271,8 @@ impl Node {
                 };
                 let mut to = (end_of(&Some((start, batches.clone()))) - i64::from(back)).max(start);
                 if partition == COMPACTED {
-                    // Truncates only within the active segment, because a truncation inside a compaction gap would
-                    // leave a log end that no batch ends at.
+                    // Truncate only within the active segment. After a truncation inside a compaction gap, the log end
+                    // offset would not be the end of any batch.
                     let active = log.segments().last().map_or(0, |s| s.base_offset.get());
                     to = to.max(active + 1);
                 }
@@ -427,10 +427,10 @@ fn describe(moment: &LogState) -> String {
 async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     let world = SimWorld::new();
     let rng = Rng::seeded(seed);
-    // In two runs of three, all appends or the larger ones bypass the journal.
+    // The seed selects one of three cases: no append bypasses the journal, every append does, or only large appends do.
     let bypass_bytes = [None, Some(1), Some(3000)][(seed % 3) as usize];
-    // Half of the runs use options with which any load counts as a burst. Their small `checkpoint_bytes` also keeps
-    // recovery from copying the replayed appends to a new journal file.
+    // In half of the runs, the options make any load count as a burst. These options also have a small
+    // `checkpoint_bytes`, so that recovery does not copy the replayed appends to a new journal file.
     let options = || match seed / 3 % 2 {
         0 => LogManagerOptions {
             bypass_bytes,

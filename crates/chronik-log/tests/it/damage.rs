@@ -37,7 +37,7 @@ impl Replica {
         }
     }
 
-    /// Two segments of six batches with two records each, in two epochs.
+    /// Creates a replica with two segments and two leader epochs. Each segment has six batches of two records.
     async fn plain() -> Self {
         let config = LogConfig {
             segment_bytes: 6 * batch_bytes() as u64,
@@ -106,7 +106,7 @@ fn put(log: &Arc<PartitionLog>, key: &str, value: Option<&str>) {
     append(log, keyed(Codec::None, None, &[record])).unwrap();
 }
 
-/// A compacted log with a segment for each batch.
+/// Returns the configuration of a compacted log in which each batch has its own segment.
 fn compacted_singly() -> LogConfig {
     LogConfig {
         segment_bytes: 100,
@@ -144,7 +144,7 @@ async fn every_changed_byte_costs_one_batch_until_it_is_repaired() {
     let intact = Replica::plain().await;
     let expected = each_batch(&intact.log);
     let size = batch_bytes();
-    // The first and last batch of each segment, and batches with and without an index entry.
+    // The tested batches include the first and last batch of each segment. Some have an index entry and some do not.
     for batch in [0, 2, 3, 5, 6, BATCHES - 1] {
         for (byte, mask) in (0..size).flat_map(|byte| [(byte, 0x02), (byte, 0xff)]) {
             let what = format!("batch {batch}, byte {byte}, mask {mask}");
@@ -389,8 +389,8 @@ async fn a_value_that_a_repair_restores_is_compacted_away_again() {
 
 #[tokio::test(start_paused = true)]
 async fn compacted_segments_outlive_the_loss_of_the_checkpoint_that_allowed_their_compaction() {
-    // The cases place the recovery point in the first or in a later one of the segments that compaction merges. With
-    // `quorum-memory`, the recovery point is at the start of a segment.
+    // Compaction merges several segments. Depending on the case, the recovery point is in the first of these segments
+    // or in a later segment. With `quorum-memory`, the recovery point is at the start of a segment.
     for (durability, batches) in [
         (Durability::QuorumMemory, 30),
         (Durability::QuorumFsync, 30),

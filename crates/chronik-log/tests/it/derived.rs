@@ -1,4 +1,4 @@
-//! Files that are derived from the log: recovery never trusts one that the log contradicts.
+//! Tests of the files that are derived from the log. Recovery never trusts a derived file that contradicts the log.
 
 use chronik_log::LogConfig;
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};

@@ -15,7 +15,8 @@ use crate::support::*;
 const BATCHES: i32 = 70;
 const END: i64 = 2 * BATCHES as i64;
 
-/// The closed segment at 0 has 26 batches, and the active one begins at 104.
+/// The derived files to damage. The segment at offset 0 is closed and has 26 batches. The segment at offset 104 is the
+/// active segment.
 const FILES: [&str; 13] = [
     "orders-0/00000000000000000000.index",
     "orders-0/00000000000000000000.timeindex",
@@ -72,8 +73,8 @@ fn path(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
 }
 
-/// Returns the data directory of a cleanly stopped node, and the bytes of an older producer snapshot for use as a stale
-/// file.
+/// Returns the data directory of a cleanly stopped node. Also returns the bytes of an older producer snapshot, which
+/// the tests use as a stale file.
 async fn stopped() -> (SimWorld, Vec<u8>) {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
@@ -107,7 +108,7 @@ async fn damage_file(world: &SimWorld, name: &str, damage: Damage, older_snapsho
         }
         Damage::Plausible if is_epochs => bytes = b"0\n4\n1 0\n3 44\n5 80\n7 120\n".to_vec(),
         Damage::Plausible if name.ends_with(".index") => {
-            // Each entry gets the position of the next.
+            // Overwrite the file position in each index entry with the position from the next entry.
             for at in (4..bytes.len() - 8).step_by(8) {
                 bytes.copy_within(at + 8..at + 12, at);
             }
@@ -129,7 +130,7 @@ async fn damage_file(world: &SimWorld, name: &str, damage: Damage, older_snapsho
 fn lookups(log: &PartitionLog) -> String {
     let end = log.offsets().log_end;
     let mut text = String::new();
-    // Backwards, so that no read begins where the last one ended.
+    // Read the offsets in descending order, so that no read begins where the previous read ended.
     for offset in (0..end.get()).rev().map(Offset::new) {
         let read = log.read(offset, 1, end, true).map(|read| read.next_offset);
         writeln!(text, "{offset}: {read:?} {:?}", log.epoch_at(offset)).unwrap();

@@ -1,4 +1,4 @@
-//! Producer ids expire on idle logs and across restarts, by the time of their last write.
+//! Tests that a producer id expires based on the time of its last write, even on an idle log and across restarts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -141,7 +141,8 @@ async fn a_snapshot_without_times_does_not_expire_producers_by_their_record_time
     let node = Node::new().await;
     node.send(1, -1000);
     node.manager.close().await.unwrap();
-    // Rewrites the snapshot as release 0.1.0 writes it: without the first of the two entries.
+    // Rewrite the snapshot in the format of release 0.1.0. To do so, remove the first of the two entries, which stores
+    // the producer's last write time.
     let path = Path::new(DIR).join("t-0/00000000000000000001.snapshot");
     let mut bytes = read_file(&node.world.disk, &path);
     bytes.drain(10..56);

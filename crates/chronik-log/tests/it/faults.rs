@@ -240,8 +240,8 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
     let (manager, report) = world.open_with(options).await;
     let read = world.disk.counters("*").bytes_read - before;
     assert!(report.appends_redone >= 32);
-    // The limit allows recovery to read the journal file in use once in full, and the part after the last checkpoint
-    // two more times.
+    // The limit allows recovery to read the current journal file once in full. It also allows two more reads of the
+    // part after the last checkpoint.
     assert!(read < 20 << 20, "read {read} of {size} bytes");
     let key = key("t", 0);
     let log = manager.get(key.topic_id, key.partition).unwrap();
@@ -249,7 +249,8 @@ async fn recovery_reads_what_was_not_checkpointed_and_not_the_log() {
     assert_eq!(log.producers().len(), 1);
 }
 
-/// The topic is deleted after the checkpoint has collected its files, while it waits for the disk.
+/// The topic is deleted while the checkpoint is waiting for the disk. By then, the checkpoint has already collected the
+/// files to sync.
 #[tokio::test(start_paused = true)]
 async fn deleting_a_partition_while_a_checkpoint_syncs_it_does_not_stop_the_node() {
     let world = SimWorld::new();

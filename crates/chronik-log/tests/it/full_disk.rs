@@ -1,4 +1,4 @@
-//! A disk without a free byte: recovery, deletions and the journal need no new space.
+//! Tests on a completely full disk. Recovery, deletions and the journal must work without any new space.
 
 use std::sync::Arc;
 use std::time::Duration;

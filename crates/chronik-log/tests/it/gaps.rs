@@ -1,4 +1,5 @@
-//! Missing segments: they are detected, are repaired by fetching only their own bytes, and do not block retention.
+//! Tests of missing segments. A missing segment is detected and does not block retention. Its repair fetches only the
+//! missing bytes.
 
 use std::sync::Arc;
 
@@ -17,8 +18,8 @@ fn config() -> LogConfig {
     }
 }
 
-/// Returns a log of ten segments with two batches each and a start offset of 2. The segments with the `missing` base
-/// offsets are removed.
+/// Returns a log whose start offset is 2. The log is written as ten segments of two batches each. The segments whose
+/// base offsets are listed in `missing` are then removed.
 async fn without(missing: &[i64]) -> (RealWorld, LogManager, Arc<PartitionLog>) {
     let (world, manager, log) = RealWorld::with_log(Durability::QuorumFsync, config()).await;
     for fill in 0..20 {

@@ -17,7 +17,7 @@ use crate::support::*;
 const NOW: i64 = 1_700_000_000_000;
 const DURABILITIES: [Durability; 2] = [Durability::QuorumFsync, Durability::QuorumMemory];
 
-/// Returns options with which the state of more than eleven producers counts as large.
+/// Returns options under which a producer state counts as large if it has more than eleven producers.
 fn small_limits() -> LogManagerOptions {
     LogManagerOptions {
         index_sync_bytes: 4096,

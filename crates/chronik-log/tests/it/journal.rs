@@ -105,8 +105,8 @@ async fn a_hole_below_durable_up_to_takes_the_logs_concerned_offline_and_no_othe
                 .unwrap()
         })
         .collect();
-    // Write three group commits: the first to all logs, the second to log 0, and the third to logs 0 and 1. The second
-    // is corrupted below, and log 2 has no record after it.
+    // Write three group commits. The first commit covers all logs, the second only log 0, and the third logs 0 and 1.
+    // The test corrupts the second commit below. Log 2 has no record after that commit.
     for group_commit in [vec![0, 1, 2], vec![0], vec![0, 1]] {
         for n in group_commit {
             write(&logs[n], 1, b"value");
@@ -181,7 +181,8 @@ async fn damage_in_the_last_group_commit_is_a_torn_tail() {
 
 #[tokio::test(start_paused = true)]
 async fn a_first_record_of_any_size_gets_the_journal_file_that_it_needs() {
-    // The first file has 128 KiB, the others 256 KiB.
+    // The append sizes lie on both sides of the journal's file sizes. The first journal file has 128 KiB, and later
+    // files have 256 KiB.
     for kib in [100, 120, 130, 160, 200, 250, 300, 1000] {
         let world = SimWorld::new();
         let (manager, _) = world.open().await;

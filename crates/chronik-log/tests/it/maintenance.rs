@@ -10,7 +10,7 @@ use chronik_types::Durability;
 use crate::compact::keyed;
 use crate::support::*;
 
-/// Returns a log with ten keys in a few closed segments, all of them dirty.
+/// Returns a log with a few closed segments, all of which are dirty. The records use ten different keys.
 fn dirty_log(manager: &LogManager) -> Arc<PartitionLog> {
     let config = LogConfig {
         segment_bytes: 4096,
@@ -49,7 +49,7 @@ async fn a_running_compaction_reports_its_progress_and_adopts_a_new_rate() {
     let cleaning = tokio::spawn(async move { cleaner.clean(of.topic_id, of.partition).await });
     tokio::time::sleep(Duration::from_secs(60)).await;
     let running = log.compaction().running.unwrap();
-    // The dirty part is read for its keys, and once more to be rewritten.
+    // Compaction reads the dirty part twice: once to collect the keys, and once to rewrite the segments.
     assert_eq!(running.total_bytes, before.dirty_bytes * 2);
     assert!(
         running.read_bytes > 0 && running.read_bytes < before.dirty_bytes,

@@ -128,8 +128,8 @@ async fn retention_syncs_only_the_log_that_it_waits_for() {
     assert!(retain().await.unwrap().freed > 0);
 }
 
-/// Returns how long the removal of the directories of 40 deleted partitions takes, while each journal commit takes
-/// `commit`.
+/// Deletes 40 partitions, and returns how long it takes to remove their directories. `commit` is the duration of each
+/// journal commit.
 async fn time_to_delete(commit: Duration) -> Duration {
     let world = SimWorld::new();
     let (manager, logs) = in_a_checkpoint(&world).await;

@@ -27,8 +27,8 @@ impl PausedDisk {
         }
     }
 
-    /// Pauses the next reader for which no pause is queued yet. Returns a receiver that completes when the reader is
-    /// paused, and a sender that resumes the reader.
+    /// Queues a pause. Each queued pause applies to one reader, in order. Returns a receiver that completes when the
+    /// reader is paused, and a sender that resumes the reader.
     pub(crate) fn hold_next(&self) -> (oneshot::Receiver<()>, mpsc::Sender<()>) {
         let (notify_paused, paused) = oneshot::channel();
         let (resume, resumed) = mpsc::channel();

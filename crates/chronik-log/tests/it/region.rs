@@ -75,7 +75,8 @@ async fn consecutive_regions_are_contiguous_and_read_only_batch_headers() {
     let (world, _manager, log) = log_of(&[10_000; 20]).await;
     let read_zero_copy = |n: i64| log.read_zero_copy(Offset::new(n * 10), 110_000, Offset::new(40));
     let regions = [0, 1, 2, 3].map(|n| read_zero_copy(n).unwrap());
-    // Each read but the last has also read the header of the batch that did not fit.
+    // The reads cover 20 batch headers of 61 bytes. Each of the first three reads also reads the header of the next
+    // batch, which does not fit. That makes 23 headers.
     assert_eq!(world.disk.counters("*.log").bytes_read, 23 * 61);
     assert!(regions.map(|mut region| region.read(ALL).unwrap()).concat() == read_all(&log));
 }
@@ -176,8 +177,8 @@ mod in_a_socket {
         LogManager::open(&env, dir, options()).await.unwrap().0
     }
 
-    /// Returns a log with one record. It is created in the build directory, because `/tmp` may be a memory filesystem,
-    /// where zero-copy reads are not used.
+    /// Returns a log with one record. The log is created in the build directory, because `/tmp` may be a memory
+    /// filesystem, where zero-copy reads are not used.
     async fn one_record() -> (tempfile::TempDir, LogManager, Arc<PartitionLog>) {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let manager = open(dir.path()).await;

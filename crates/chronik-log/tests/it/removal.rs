@@ -48,7 +48,7 @@ fn put(log: &Arc<PartitionLog>, key: &str, value: Option<&str>) {
     append(log, keyed(Codec::None, None, &[record])).unwrap();
 }
 
-/// Closes the active segment, and compacts everything before the new one.
+/// Closes the active segment, and compacts all closed segments.
 async fn roll_and_clean(manager: &LogManager, log: &Arc<PartitionLog>) {
     for _ in 0..2 {
         put(log, "filler", Some(&"x".repeat(3000)));
@@ -222,7 +222,8 @@ async fn a_marker_that_was_replicated_without_its_data_waits_for_the_end_of_the_
     for _ in 0..2 {
         put(&log, "filler", Some(&"x".repeat(3000)));
     }
-    // The record that superseded the transaction's data on the leader is still in the active segment of this replica.
+    // On the leader, a later record has superseded the transaction's data. On this replica, that record is still in the
+    // active segment.
     let superseding = log.offsets().log_end;
     put(&log, "superseded", Some("later"));
     manager.checkpoint().await.unwrap();

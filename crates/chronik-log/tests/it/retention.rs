@@ -96,7 +96,7 @@ async fn the_next_deletion_is_reported_in_advance() {
     assert_eq!(log.next_deletion(), None);
 }
 
-/// For records without timestamps, the age counts from the last append to their segment, not from the segment's
+/// If records have no timestamps, the age of their segment counts from the last append, not from the segment's
 /// creation.
 #[tokio::test]
 async fn retention_of_records_without_timestamps_counts_from_the_last_append() {

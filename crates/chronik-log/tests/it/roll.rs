@@ -18,7 +18,7 @@ fn greatest_age(log: &Arc<PartitionLog>) -> i64 {
     (0..=21).take_while(joins).last().unwrap()
 }
 
-/// Returns, for each of eight logs, how many milliseconds earlier than its `segment.ms` of 20 it rolls.
+/// Creates eight logs with `segment.ms=20`. Returns for each log how many milliseconds early the jitter makes it roll.
 async fn cut_short(segment_jitter_ms: u64) -> Vec<i64> {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
@@ -68,7 +68,7 @@ async fn a_segment_rolls_once_its_first_record_reaches_the_max_compaction_lag() 
 async fn a_segment_rolls_once_one_of_its_indexes_is_full() {
     let config = LogConfig {
         segment_index_bytes: 80,
-        // Every batch but a segment's first gets an entry.
+        // Every batch gets an index entry, except for the first batch of a segment.
         index_interval_bytes: 0,
         ..LogConfig::default()
     };

@@ -32,7 +32,7 @@ fn send(log: &Arc<PartitionLog>, id: i64, sequence: i32, bytes: usize) -> bool {
     append(log, batch).unwrap().duplicate
 }
 
-/// Producer 1 writes `count` batches, with a checkpoint for every half of a segment.
+/// Writes `count` batches as producer 1. Runs a checkpoint after every ten batches, which is half a segment.
 async fn fill(manager: &LogManager, log: &Arc<PartitionLog>, count: i32) {
     for sequence in 0..count {
         send(log, 1, sequence, 900);
@@ -199,7 +199,7 @@ async fn snapshots_that_are_larger_than_segments_take_no_more_space_than_the_log
         send(&log, id, 0, 1);
     }
     fill(&manager, &log, 300).await;
-    // Allow for the newest snapshots in addition, because they are kept until a later snapshot is synced.
+    // The limit includes extra space for the newest snapshots, because they are kept until a later snapshot is synced.
     let newest = 7 * 205 * 46;
     assert!(snapshot_bytes(&world) <= log.size_bytes() + newest);
 }

@@ -43,8 +43,8 @@ pub(crate) fn env(disk: Arc<dyn Disk>) -> Env {
 
 pub(crate) struct RealWorld {
     dir: tempfile::TempDir,
-    /// The manager that was opened last. Its tasks keep running after a test has dropped it, so it is kept here to be
-    /// aborted before the next open.
+    /// The manager that was opened last. A manager's tasks keep running after a test has dropped it. This handle is
+    /// kept so that the tasks can be aborted before the next manager is opened.
     previous: Mutex<Option<LogManager>>,
 }
 
@@ -275,7 +275,7 @@ impl SimWorld {
             .unwrap();
     }
 
-    /// Creates the data directory durably, which the manager expects of its caller before the logs are opened.
+    /// Creates the data directory and syncs it. The manager requires a durable directory before it opens the logs.
     pub(crate) async fn make_dir(&self) {
         self.disk.create_dir_all(Path::new(DIR)).unwrap();
         self.disk.sync_dir(Path::new("/")).await.unwrap();

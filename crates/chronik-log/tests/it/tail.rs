@@ -1,4 +1,4 @@
-//! Reads at the end of a log come from memory, and equal those from the file.
+//! Tests that reads at the end of a log are served from memory, and return the same bytes as reads from the file.
 
 use chronik_io::Rng;
 use chronik_log::{LogConfig, LogManagerOptions};

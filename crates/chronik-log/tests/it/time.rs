@@ -103,7 +103,8 @@ async fn with_log_append_time_the_max_timestamp_is_at_the_first_record_of_its_ba
     manager.close().await.unwrap();
 }
 
-/// The batches are as compaction leaves them: one has no records, and one lacks its first record.
+/// The test builds batches as compaction would leave them. One batch has no records, and another lacks its first
+/// record.
 #[tokio::test]
 async fn a_search_by_log_append_time_finds_the_first_remaining_record() {
     const TIME: i64 = 1_700_000_000_000;

@@ -60,7 +60,7 @@ fn verdicts(found: &OpenTransactions) -> Vec<(i64, bool, Option<HangingReason>)>
 #[test]
 fn a_transaction_hangs_if_it_stays_open_while_no_coordinator_has_it() {
     let before = open(&[(1, 30), (2, 20), (3, 10), (4, 40), (5, 50)]);
-    // Producer 4 has ended its transaction, and producer 5 has started the next.
+    // Producer 4 has ended its transaction, and producer 5 has started a new transaction.
     let after = open(&[(1, 30), (2, 20), (3, 10), (5, 60)]);
     let mut found = OpenTransactions::default();
     found.compare(&before, &Ok(coordinated(None)), after);

@@ -186,7 +186,8 @@ pub struct Unplaced {
 
 impl Plan {
     /// Converts a response to a plan. NOT_CONTROLLER and REQUEST_TIMED_OUT are returned as errors, because the request
-    /// may be retried after them. Any other code is a final refusal, even if it is retriable in other APIs.
+    /// may be retried in those cases. Any other error code is a final refusal, even if other APIs treat that code as
+    /// retriable.
     pub(super) fn read(response: m::OperateClusterResponse) -> Result<Self, ClientError> {
         let message = response.error_message.as_deref();
         let checked = ClientError::check(ApiKey::OperateCluster, "", response.error_code, message);

@@ -1,8 +1,10 @@
-//! Derives a log's transaction indexes and open transactions from its batches.
+//! Derives a log's transaction indexes and open transactions from its batches. Upholds invariants I8 and I13.
 //!
-//! Recovery and truncation keep the index files that match the producer snapshot's digests, and
-//! replay the batches after the snapshot. If a file does not match, a read finds a corrupt block, or
-//! a repair has replaced transactional batches, the whole log is replayed. Upholds invariants I8 and I13.
+//! Recovery and truncation keep each index file that matches its digest in the producer snapshot. They then replay the
+//! batches after the snapshot. The whole log is replayed in three cases:
+//! - An index file does not match its digest.
+//! - A read finds a corrupt block in an index.
+//! - A repair has replaced transactional batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,7 +32,7 @@ pub(in crate::log) struct Replay {
     from: Offset,
     /// The end of the last batch that was applied.
     next: Offset,
-    /// The latest time at which the batches can have been written, in wall-clock ms.
+    /// An upper bound on the time at which the batches were written, in wall-clock milliseconds.
     pub(in crate::log) now: i64,
     aborted: Vec<AbortedTransaction>,
     has_transactions: bool,
@@ -91,8 +93,8 @@ impl Replay {
         }
     }
 
-    /// Marks the outcomes as unknown from the oldest open transaction on, because the unreadable batches may have ended
-    /// any open transaction.
+    /// Marks the outcomes of transactions as unknown, starting at the oldest open transaction. The unreadable batches
+    /// may have ended any of the open transactions.
     fn note_corrupt(&mut self, segment: &Range<Offset>) {
         let open = self.producers.first_open_transaction();
         let start = open.map_or(segment.start, |open| open.min(segment.start));
@@ -104,18 +106,18 @@ impl Replay {
 /// A transaction index whose file exists.
 #[derive(Debug)]
 pub(in crate::log) struct IndexFile {
-    /// The offsets of the index's segment.
+    /// The offset range of the segment that the index belongs to.
     pub(in crate::log) offsets: Range<Offset>,
     pub(in crate::log) in_memory: Option<IndexDigest>,
 }
 
-/// The transaction indexes as of a producer snapshot, by the base offsets of their segments.
+/// The transaction indexes that match a producer snapshot, keyed by segment base offset.
 #[derive(Debug)]
 pub(in crate::log) struct MatchedIndexes {
     /// The indexes to keep. `None` means that the index in memory is kept.
     kept: BTreeMap<Offset, Option<Box<TransactionIndex>>>,
     unused: Vec<Offset>,
-    /// Whether every index that the snapshot needs is among those kept.
+    /// Whether `kept` contains every index that the snapshot needs.
     pub(in crate::log) is_intact: bool,
 }
 
@@ -142,8 +144,9 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Finds the indexes that match a snapshot's digests, without changing anything. A file is read only if the index
-    /// in memory does not match. Aborted records below `floor` are gone, so their indexes are not needed.
+    /// Finds the indexes that match the digests in a snapshot, without changing anything. An index file is read only if
+    /// the index in memory does not match. The log has no aborted records below `floor`, so an index that ends below
+    /// `floor` is not needed.
     pub(in crate::log) fn match_transaction_indexes(
         &self,
         files: Vec<IndexFile>,
@@ -219,7 +222,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Adds the aborted transactions of a replay to the indexes, and returns its producers.
+    /// Adds the aborted transactions that a replay found to the indexes, and returns the replayed producer state.
     pub(in crate::log) fn finish_replay(&self, state: &mut State, replay: Replay) -> Producers {
         for aborted in replay.aborted {
             self.index_aborted(state, aborted);
@@ -234,7 +237,7 @@ impl PartitionLog {
         replay.producers
     }
 
-    /// Replaces the indexes and the open transactions by those of a replay of the whole log.
+    /// Replaces the indexes and the open transactions with the results of a replay of the whole log.
     pub(in crate::log) fn replace_transactions(
         &self,
         state: &mut State,
@@ -248,7 +251,8 @@ impl PartitionLog {
         replay.has_transactions = true;
         let replayed = self.finish_replay(state, replay);
         state.producers.adopt_transactions(replayed);
-        // A replay does not notice a missing segment, so the transactions before one are marked as unverified here.
+        // A replay does not notice that a segment is missing. The transactions before a missing segment are therefore
+        // marked as unverified here.
         if let Some(end) = state
             .findings
             .values()
@@ -291,8 +295,8 @@ impl PartitionLog {
         );
     }
 
-    /// Replays the whole log while appends and reads go on. May wait for the disk. Returns false if
-    /// another thread is doing so already, or if the log was closed.
+    /// Replays the whole log while appends and reads continue. May wait for the disk. Returns false if another thread
+    /// is already replaying the log, or if the log was closed.
     pub(in crate::log) fn rebuild_transactions(self: &Arc<Self>) -> Result<bool, FileError> {
         if std::mem::replace(&mut self.lock().transactions.is_rebuilding, true) {
             return Ok(false);
@@ -333,8 +337,8 @@ impl PartitionLog {
             drop(state);
             let read = replay.read(&scan, position, &offsets);
             state = self.lock();
-            // Look up the segment's index again, because retention may have removed earlier segments, or this one,
-            // while the lock was released.
+            // Look up the segment's position in the list again. While the lock was released, retention may have removed
+            // this segment or earlier segments.
             match state.segment_of(offsets.start) {
                 Some(moved) if versions(&state) == began => (at, position) = (moved, scan.size),
                 _ => return Ok(Attempt::Changed),
@@ -348,16 +352,18 @@ impl PartitionLog {
         self.replay_to_end(&mut state, &mut replay, (at, position))?;
         self.replace_transactions(&mut state, replay)?;
         self.list_dirty(&mut state);
-        // Clear the flags before releasing the lock under which the result was installed, so that a later repair starts
-        // its own rebuild.
+        // Install the result and clear the flags without releasing the lock in between, so that a later repair starts a
+        // new rebuild.
         state.transactions.is_rebuilding = false;
         state.transactions.is_rebuild_due = false;
         Ok(Attempt::Done)
     }
 
-    /// Prepares the transaction state for a repair, before another replica's batches replace a corrupt range. The
-    /// batches may restore aborted records that compaction had removed from this log, together with their index
-    /// entries. If so, the range is marked as unverified until the indexes are rebuilt.
+    /// Prepares the transaction state for a repair, which replaces a corrupt range with batches from another replica.
+    ///
+    /// Compaction may have removed aborted records and their index entries from this log, and the other replica's
+    /// batches may bring those records back. If that is possible, the range is marked as unverified until the indexes
+    /// are rebuilt.
     pub(in crate::log) fn begin_transaction_repair(
         &self,
         damage: &Damage,
@@ -368,11 +374,11 @@ impl PartitionLog {
         let has_filler = headers(&intact.batches).any(|(_, header)| header.count == 0);
         let is_transactional =
             has_filler || headers(&intact.batches).any(|(_, header)| header.is_transactional());
-        // An empty batch may replace an abort marker that an index still lists. Consumers would then never see the
-        // transaction end, and would skip its producer's later records.
+        // An empty batch may replace an abort marker that an index still lists. Consumers would then never see the end
+        // of the aborted transaction, and would skip all later records from the same producer.
         let may_drop_aborted = has_filler && state.transactions.aborted_end > damage.offsets.start;
-        // A rebuild is also due if an open transaction starts in the range, because an earlier replay may have derived
-        // it from a corrupt header.
+        // A rebuild is also due if an open transaction starts in the corrupt range. An earlier replay may have derived
+        // that transaction from a corrupt header.
         let open = state.producers.first_open_transaction();
         let is_due = is_transactional || open.is_some_and(|first| damage.offsets.contains(&first));
         let may_restore_aborted = is_transactional
@@ -399,9 +405,10 @@ impl PartitionLog {
         }
     }
 
-    /// Whether [`Self::rebuild_transactions`] must run after a completed repair. If no range is unverified, the rebuild
-    /// waits until all corrupt ranges are repaired: the current state may be correct, and a replay could not read those
-    /// ranges.
+    /// Whether [`Self::rebuild_transactions`] must run after a completed repair.
+    ///
+    /// If no range is unverified, the current state may be correct. The rebuild then waits until all corrupt ranges are
+    /// repaired, because a replay could not read the ranges that are still corrupt.
     pub(in crate::log) fn needs_transaction_rebuild(&self) -> bool {
         let state = self.lock();
         let is_due = state.transactions.is_rebuild_due && state.findings.is_empty();
@@ -429,7 +436,8 @@ impl State {
             .is_some_and(|at| self.segments[at].base == offset)
     }
 
-    /// Marks the outcomes of all transactions below `end` as unknown until a repair, because markers are missing there.
+    /// Marks the outcomes of all transactions below `end` as unknown until the log is repaired. Used when markers below
+    /// `end` are missing.
     pub(in crate::log) fn doubt_transactions_below(&mut self, end: Offset) {
         self.transactions.unverified = Some(hull(
             self.transactions.unverified.take(),

@@ -1,32 +1,33 @@
 //! Decides whether a group commit waits for more appends. No I/O.
 //!
 //! A producer with five requests in flight sends them one after the other. If a commit begins as soon as the first
-//! request arrives, the other four need a second commit. The producer sends a new request for each response, so its
-//! requests then stay split into two groups indefinitely. To merge the groups, the writer waits for as many appends as
-//! were in flight when one of the last two commits ended.
+//! request arrives, the other four requests need a second commit. The producer sends a new request for each response,
+//! so its requests then stay split into two groups indefinitely. To merge the groups, the writer counts the appends in
+//! flight at the end of each commit. It then waits for the larger of the last two counts.
 //!
-//! Invariant: waiting does not raise the appends' mean latency by more than a small share of a commit. Waiting delays
-//! the appends that are already queued, but saves later appends from waiting out a running commit. It continues only
-//! while the saving exceeds the delay.
+//! Invariant: waiting raises the mean latency of appends by at most a small fraction of a commit's duration. Waiting
+//! delays the appends that are already queued. In return, later appends do not have to wait for a running commit to
+//! finish. The writer keeps waiting only as long as the time saved exceeds the delay.
 
 use std::time::Duration;
 
-/// A commit with at least this many bytes begins at once. At this size, writing while the next appends are being
-/// received gains more than waiting to include them.
+/// A commit with at least this many bytes begins at once. From this size on, it is faster to write while the next
+/// appends arrive than to wait for those appends.
 pub(in crate::manager) const ENOUGH_BYTES: u64 = 56 << 10;
-/// A longer commit counts as this long, so that a slow disk does not cause long waits.
+/// The cap on the measured duration of a commit, in microseconds. The cap keeps a slow disk from causing long waits.
 const COMMIT_MAX_US: i64 = 10_000;
 /// The cap on the measured duration of the first commit, in microseconds.
 const COMMIT_FIRST_US: i64 = 100;
-/// Each committed append earns a commit's duration divided by this number as credit for trying to wait. This bounds the
-/// latency that failed trials add to each append.
+/// Waiting is paid for with latency credit. Each committed append earns credit equal to the commit duration divided by
+/// this number. This bounds the latency that unsuccessful waits add to each append.
 const TRIAL_PART: i64 = 128;
-/// The credit at which waiting is turned on, and the most credit that is saved up, both in commit durations per append.
-/// Credit is needed in advance because the first wait, which merges two groups of appends, is the longest.
+/// Waiting is turned on once the credit exceeds `CREDIT_TO_TRY`, and the credit is capped at `CREDIT_MAX`. The unit of
+/// both is commit durations per append. Credit must be saved up in advance, because the first wait has to merge two
+/// groups of appends and is therefore the longest.
 const CREDIT_TO_TRY: i64 = 2;
 const CREDIT_MAX: i64 = 16;
 
-/// The wait of a group commit for more appends.
+/// The state that decides whether a group commit waits for more appends.
 #[derive(Debug, Default)]
 pub(in crate::manager) struct Gather {
     /// The number of appends to wait for. It is the greater of the last two values of `under_way`, because a client may
@@ -86,8 +87,8 @@ mod tests {
 
     const COMMIT: Duration = Duration::from_millis(1);
 
-    /// Runs 10,000 group commits of one append, with `others` more arriving after `delay`. Returns how many of the
-    /// commits waited.
+    /// Runs 10,000 group commits. Each commit starts with one append, and `others` more appends arrive after `delay`.
+    /// Returns how many of the commits waited.
     fn waits(gather: &mut Gather, others: usize, delay: Duration) -> usize {
         gather.on_committed(COMMIT, 1, others);
         let waits = (0..10_000).filter(|_| {

@@ -1,7 +1,7 @@
-//! Handles a journal that is so damaged that recovery cannot tell whether the partitions' logs are complete.
+//! Handles severe journal damage, where recovery cannot tell whether the partitions' logs are complete.
 //!
-//! In that case, startup fails before any log is truncated (I1, I13). A salvage continues instead, and recovers the
-//! logs from their own files.
+//! In that case, startup fails before any log is truncated (I1, I13). If a salvage was requested, recovery continues
+//! instead, and recovers the logs from their own files.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::journal::record::LogId;
 use crate::journal::scan::{JournaledPartition, Scanned};
 use crate::log::{Loss, OWNER_FILE, PartitionKey, Shared, dir_name_of, is_partition_dir};
 
-/// Fails if the journal's damage could make incomplete logs look complete. In a salvage, it returns true instead, and
-/// adds the partitions that are known only from their directories.
+/// Fails if damage in the journal could make incomplete logs look complete. In a salvage, this function returns true
+/// instead of failing. It then also adds the partitions that are known only from their directories to `scanned`.
 pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bool, OpenError> {
     if scanned.lost_end.is_none() && scanned.hole.is_none() && !scanned.live.is_empty() {
         return Ok(false);
@@ -36,8 +36,8 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
         .filter_map(|entry| PartitionKey::of_directory(disk, root, &entry.name));
     let unknown: Vec<_> = keys.filter(|key| !scanned.knows(&key.id())).collect();
     let reason = match (entries.first(), &scanned.lost_end, &scanned.hole) {
-        // The journal is durable before the first partition is created, so partitions without a journal mean that it
-        // was lost.
+        // The journal is durable before the first partition is created. If there are partitions but no journal, the
+        // journal was therefore lost.
         (Some(first), ..) if scanned.live.is_empty() => format!(
             "it has no readable file, but the data directory has partitions, such as {}",
             first.name
@@ -72,8 +72,8 @@ pub(super) fn check_journal(shared: &Shared, scanned: &mut Scanned) -> Result<bo
     Ok(true)
 }
 
-/// Finds the logs whose directory belongs to another log with a name that differs only in case. This applies on a
-/// case-insensitive filesystem.
+/// On a case-insensitive filesystem, two logs whose names differ only in case map to the same directory. Returns each
+/// log whose directory belongs to the other log.
 pub(super) fn case_conflicts(shared: &Shared, scanned: &Scanned) -> BTreeMap<LogId, Loss> {
     let mut by_directory = BTreeMap::<_, Vec<_>>::new();
     for (id, traced) in &scanned.partitions {

@@ -23,7 +23,7 @@ pub(super) const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 /// The value of every record whose transaction aborts.
 const ABORTED: &str = "aborted";
 
-/// A segment holds about 130 transactions of one record.
+/// Returns a configuration in which a segment holds about 130 single-record transactions.
 pub(super) fn small_segments() -> LogConfig {
     LogConfig {
         segment_bytes: 22_000,
@@ -158,8 +158,8 @@ impl Node {
         self.log.append_marker(NOW, LeaderEpoch::new(0), &marker)
     }
 
-    /// Writes one record in epoch 0 of transaction version 1. The record's value shows whether its transaction will
-    /// abort.
+    /// Writes one record with producer epoch 0 and transaction version 1. The record's value shows whether the
+    /// transaction will abort.
     pub(super) fn try_write(
         &self,
         id: i64,

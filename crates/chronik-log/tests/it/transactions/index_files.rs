@@ -14,7 +14,8 @@ use crate::compact::compacted;
 use crate::damage::scrub;
 use crate::support::{DIR, SimWorld, read_file};
 
-/// The files of feature level 4. Every later release must read them; never regenerate them.
+/// Sample files that were written at feature level 4. Every later release must be able to read these files, so never
+/// regenerate them.
 const SAMPLES: [(i64, &str, &[u8]); 2] = [
     (0, "txnindex", include_bytes!("../../data/level-4.txnindex")),
     (3, "snapshot", include_bytes!("../../data/level-4.snapshot")),
@@ -158,7 +159,8 @@ async fn no_outcome_is_guessed_from_a_corrupt_marker_and_a_repair_restores_it() 
     let other = with_aborts().await;
     let stored = stored_batches(&other.log);
     let at = stored[0].1.len() + stored[1].1.len();
-    // Corrupts first the type of the first marker, which then reads as a commit, and then its magic byte.
+    // Each iteration corrupts one byte of the first marker. The first iteration changes the marker's type, so that it
+    // reads as a commit. The second iteration changes the magic byte.
     for byte in [at + 69, at + 16] {
         let damage = |world: &SimWorld| {
             assert!(world.disk.damage(&file(0, "log"), |bytes| bytes[byte] ^= 1));

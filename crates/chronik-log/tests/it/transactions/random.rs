@@ -1,5 +1,6 @@
-//! Runs random transactions, truncations, deletions, compactions and power cuts. After each, the batches in the log
-//! must agree with the last stable offset and `read_committed` reads (I8), and with the producers' sequences (I7).
+//! Runs random transactions, truncations, deletions, compactions and power cuts. After each operation, the test checks
+//! the last stable offset and `read_committed` reads against the batches in the log (I8). It checks the producers'
+//! sequences in the same way (I7).
 
 use std::collections::BTreeMap;
 
@@ -120,8 +121,8 @@ impl Coordinator {
 }
 
 /// Syncs the log if it is `quorum-memory`, so that a power cut cannot bring back truncated records. In a cluster,
-/// replication would truncate such records again. Here they would remain, and the test's coordinator has forgotten
-/// their transactions.
+/// replication would truncate such records again. In this test, the records would remain although the test's
+/// coordinator has forgotten their transactions.
 async fn sync_removals(node: &Node) -> bool {
     node.log.durability() == Durability::QuorumFsync || node.log.flush_to_disk().await.is_ok()
 }
@@ -143,7 +144,8 @@ fn latest_values(node: &Node) -> BTreeMap<String, i64> {
     by_key.collect()
 }
 
-/// Checks that each producer with data in the log has the sequence of its last batch in the log.
+/// Checks each producer that has data in the log. The sequence in the producer state must match the producer's last
+/// batch in the log.
 fn check_sequences(node: &Node) {
     let stored = stored_batches(&node.log);
     let headers = stored.iter().map(|(header, _)| header);

@@ -9,8 +9,8 @@ use super::fixture::*;
 
 const BATCHES: usize = 16;
 
-/// Returns a log in which the transactions of two producers overlap, in every order of outcomes, and one batch has a
-/// flipped bit.
+/// Returns a log with four pairs of overlapping transactions from two producers. The pairs have various combinations of
+/// commit and abort. The batch with the index `batch` has a flipped bit.
 async fn damaged(batch: usize, loses_snapshot: bool) -> Node {
     let node = Node::new(LogConfig::default()).await;
     for (one, other) in [
@@ -97,7 +97,7 @@ async fn a_commit_is_kept_before_an_abort_marker_that_no_index_lists() {
         .iter()
         .map(|(_, bytes)| bytes.len())
         .sum();
-    // An abort marker without records, as compaction leaves it.
+    // Append an abort marker whose transaction has no records in the log. Compaction leaves such markers behind.
     node.end(1, Abort);
     let node = node
         .restart_after(|world| assert!(world.disk.flip_bit(&file(0, "log"), end as u64 - 2, 0)))
