@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::lag::NamedPartition;
 use crate::{Client, ClientError, Connection, Partition, Topic, address_of, node_at};
 
-/// How long a listing waits for each node.
+/// How long the client waits for each node when it collects a list from all nodes.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Topics by name.
@@ -37,7 +37,7 @@ pub enum Position {
     Newest,
 }
 
-/// The nodes that did not contribute to a list, each with the reason.
+/// The nodes whose data is missing from a result, each with the reason.
 #[derive(Clone, Default, Debug)]
 pub struct Unavailable(BTreeMap<NodeId, String>);
 

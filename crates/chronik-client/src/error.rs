@@ -53,14 +53,15 @@ pub enum ClientError {
         /// A human-readable reason.
         reason: String,
     },
-    /// The first response is text, so the port belongs to another protocol.
+    /// The server's first response was plain text, so the port serves a protocol other than Kafka's.
     NotKafka {
         /// The address.
         addr: String,
         /// Whether that protocol is HTTP.
         is_http: bool,
     },
-    /// No response arrived in time. The connection was closed, because no caller would be waiting for a late response.
+    /// No response arrived in time. The client has closed the connection, because a late response would have no caller
+    /// waiting for it.
     TimedOut {
         /// The broker's address.
         addr: String,
@@ -166,8 +167,8 @@ pub enum ClientError {
         /// The last failure.
         last: Box<Self>,
     },
-    /// An earlier record of the same idempotent producer and partition failed, so this record's sequence number can no
-    /// longer be accepted.
+    /// An earlier record that this idempotent producer sent to the same partition has failed. The broker therefore
+    /// cannot accept this record's sequence number.
     EarlierFailed,
     /// The producer was dropped before the record was sent.
     Stopped,

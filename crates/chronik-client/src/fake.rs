@@ -54,8 +54,8 @@ pub(crate) struct State {
     pub(crate) logs: BTreeMap<String, Vec<Vec<Bytes>>>,
     /// The partitions that have no leader.
     pub(crate) leaderless: BTreeSet<(String, usize)>,
-    /// Simulates a stopped leader. Metadata reports that a second broker leads the partition with this index, and that
-    /// the broker listens on this port, which is closed.
+    /// A partition index and a closed port, which simulate a stopped leader. Metadata responses name a second broker as
+    /// the leader of that partition, and give the closed port as the broker's port.
     pub(crate) stopped_leader: Option<(usize, u16)>,
     pub(crate) connections: usize,
     pub(crate) requests: Vec<ApiKey>,
@@ -249,7 +249,8 @@ impl Fake {
             .stopped_leader
             .map(|(_, port)| MetadataResponseBroker {
                 node_id: 2,
-                // Sorts after the fake's own address, so a fetcher connects to it second.
+                // This host name sorts after the fake's own address, so a fetcher connects to the fake before it tries
+                // the stopped leader.
                 host: "localhost".into(),
                 port: port.into(),
                 ..MetadataResponseBroker::default()

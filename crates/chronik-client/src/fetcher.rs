@@ -1,12 +1,12 @@
-//! Reading records of explicit partitions, one record at a time.
+//! Reads the records of the given partitions, one record at a time.
 //!
 //! ```text
 //! cursors without data ─ by leader ─► Fetch (one per node) ─► batches ─► CRC, decode ─► records
 //! ```
-//! Guarantees: the records of a partition are returned in offset order, each once, none below the
-//! start and none at or above the stop. The future of `next` may be dropped without losing records.
-//! Batches are decompressed one at a time, up to a size limit. Transaction markers are skipped, and
-//! with `read_committed` so are aborted batches; the position advances past both.
+//! Guarantees: each record of a partition is returned once, in offset order. No record is returned from below the start
+//! offset, or from the stop offset onwards. The future of `next` may be dropped without losing records. Batches are
+//! decompressed one at a time, up to a size limit. The fetcher skips transaction markers, and with `read_committed` it
+//! also skips aborted batches. The read position advances past everything that is skipped.
 //! Out of scope: consumer groups, fetch sessions, reading ahead, order between partitions.
 
 mod aborted;
@@ -45,13 +45,14 @@ pub struct FetcherOptions {
     pub partition_max_bytes: i32,
     /// The maximum size of a decompressed batch.
     pub batch_memory_max: usize,
-    /// The maximum number of headers per record. A batch that exceeds it fails with [`BatchError::OverBudget`]. With a
-    /// limit, each batch is decompressed twice.
+    /// The maximum number of headers per record. If a record has more headers, its batch fails with
+    /// [`BatchError::OverBudget`]. Setting a limit causes each batch to be decompressed twice.
     pub headers_max: Option<u32>,
-    /// The isolation level. With `read_committed`, the end of a partition is its last stable offset, including when
-    /// [`Start`] and [`Stop`] are resolved.
+    /// The isolation level. With `read_committed`, the last stable offset counts as the end of a partition. This also
+    /// applies when [`Start`] and [`Stop`] are resolved to offsets.
     pub isolation: IsolationLevel,
-    /// Whether markers and aborted records are returned too. [`Fetcher::transaction`] tells them apart.
+    /// Whether transaction markers and aborted records are returned too. Use [`Fetcher::transaction`] to distinguish
+    /// them from committed records.
     pub shows_transactions: bool,
     /// Whether to check each response's list of aborted transactions. The fetch fails with [`ClientError::AbortedList`]
     /// if Java's consumer and librdkafka would disagree on which records are aborted.
@@ -59,7 +60,9 @@ pub struct FetcherOptions {
 }
 
 impl Default for FetcherOptions {
-    /// 500 ms, 1 byte, 32 MiB, 4 MiB, 256 MiB, any number of headers, and `read_uncommitted`.
+    /// By default, the server waits up to 500 ms for at least 1 byte. A response holds up to 32 MiB, and up to 4 MiB
+    /// per partition. A decompressed batch may take 256 MiB, and a record may have any number of headers. The isolation
+    /// level is `read_uncommitted`.
     fn default() -> Self {
         Self {
             max_wait: Duration::from_millis(500),
@@ -95,7 +98,7 @@ pub enum Stop {
     Never,
     /// Before this offset.
     Offset(Offset),
-    /// At the high watermark as of when the fetcher is opened.
+    /// At the high watermark that the partition has when the fetcher is opened.
     HighWatermark,
     /// Before the first record with this timestamp or a later one, or at the high watermark if there is none.
     Time(Timestamp),
@@ -134,7 +137,7 @@ pub struct FetchedRecord {
 }
 
 impl FetchedRecord {
-    /// A copy that does not keep the whole fetch response in memory.
+    /// Returns a copy of the record that does not keep the whole fetch response in memory.
     #[must_use]
     pub fn detached(mut self) -> Self {
         let headers = self.headers.iter_mut();
@@ -147,8 +150,8 @@ impl FetchedRecord {
     }
 }
 
-/// The transaction details of a record's batch. Only batches written by a transactional producer or by its coordinator
-/// have them.
+/// The transaction details of a record's batch. A batch has these details only if a transactional producer or a
+/// transaction coordinator wrote it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionalBatch {
     /// The producer's id.
@@ -285,8 +288,8 @@ impl Fetcher {
                     for (topic, _) in self.cursors.keys() {
                         self.client.forget(topic);
                     }
-                    // Switch to another node once per failure, not once per partition. Each call rotates to the next
-                    // node, so with three partitions on three nodes, three calls would end at the same node again.
+                    // Call `prefer_another_node` once per failure, not once per partition. Each call moves on to the
+                    // next node, so on a cluster of three nodes, three calls would return to the original node.
                     self.client.prefer_another_node();
                     self.retry.again(error).await?;
                 }
@@ -294,7 +297,8 @@ impl Fetcher {
         }
     }
 
-    /// The batch of the record that [`Self::next`] has just returned, if it is part of a transaction.
+    /// Returns the transaction details of the record that [`Self::next`] has just returned, or `None` if the record is
+    /// not part of a transaction.
     pub fn transaction(&self) -> Option<TransactionalBatch> {
         let header = self.open.as_ref()?.1.header();
         (header.is_transactional() || header.is_control()).then(|| TransactionalBatch {
@@ -443,8 +447,8 @@ fn damaged(key: &Key, offset: Offset, error: BatchError) -> ClientError {
     }
 }
 
-/// Whether `position`, which is past the last offset visible at this `isolation` level, is also past the high
-/// watermark.
+/// Whether `position` is past the high watermark. The caller has already found that `position` is past the last offset
+/// visible at this `isolation` level.
 async fn is_past_high_watermark(
     client: &Client,
     range: &PartitionRange,

@@ -60,8 +60,8 @@ pub struct Health {
 pub enum State {
     /// There is no leader, or the leader cannot use its log, so both writes and reads fail.
     Offline,
-    /// Writes are refused because a disk is full. The disk belongs either to the leader or to a follower that is needed
-    /// to meet `min.insync.replicas`.
+    /// Writes are refused because a disk is full. Either the leader's disk is full, or a follower's disk is full and
+    /// `min.insync.replicas` cannot be met without that follower.
     ReadOnly,
     /// Writes that wait for all in-sync replicas are refused.
     UnderMinIsr,
@@ -92,8 +92,8 @@ pub struct PartitionProblem {
     pub known: ReplicatedPartition,
     /// The replicas that are unavailable or out of sync, each with the reason.
     pub missing: Vec<(NodeId, &'static str)>,
-    /// The unclean election command that an operator may run if no running replica can be elected automatically. It may
-    /// lose records.
+    /// The command for an unclean election, which an operator may run if no running replica can be elected
+    /// automatically. An unclean election may lose records.
     pub command: Option<String>,
 }
 
@@ -226,7 +226,7 @@ fn unhealthy_nodes(overview: &Overview) -> Vec<Finding> {
     findings
 }
 
-/// One finding for each state that some partitions are in.
+/// Groups the unhealthy partitions by state, and returns one finding for each group.
 fn partition_counts(partitions: &[PartitionProblem]) -> impl Iterator<Item = Finding> {
     let codes = [
         (State::Offline, code::PARTITIONS_OFFLINE),
@@ -249,8 +249,8 @@ fn partition_counts(partitions: &[PartitionProblem]) -> impl Iterator<Item = Fin
     })
 }
 
-/// Returns a finding for each node that did not report its own findings. Nodes whose version is too old to report them
-/// are skipped, because the note about an unfinished upgrade already names those nodes.
+/// Returns a finding for each node that did not send its diagnostic report. Nodes whose version is too old to send a
+/// report are skipped, because the note about an unfinished upgrade already names them.
 fn missing_reports(overview: &Overview) -> impl Iterator<Item = Finding> {
     let reasons = overview.reported.unavailable.reasons();
     reasons
@@ -272,8 +272,8 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     }
     match &node.registered {
         Some(registered) if registered.fenced => problems.push("is fenced".to_owned()),
-        // Report the node's own reasons for not being ready even though it is unfenced. After a restart, the metadata
-        // still describes the node's previous process.
+        // The node is unfenced, but it may still say that it is not ready, so report its reasons. This happens after a
+        // restart, when the metadata still describes the node's previous process.
         Some(_) => problems.extend(
             node.not_ready
                 .iter()
@@ -313,8 +313,8 @@ fn problems(id: NodeId, node: &Node, overview: &Overview) -> Vec<String> {
     };
     match replica.heard_ago {
         _ if id == quorum.leader => {}
-        // The node reports recent contact with a leader, so this is not a problem: a newly elected controller may not
-        // have heard from every node yet.
+        // The controller has not heard from this node, but the node reports recent contact with a quorum leader. This
+        // is not a problem, because a newly elected controller may not have heard from every node yet.
         None if overview.has_heard_a_leader(id) => {}
         None => {
             let leader = quorum.leader;
@@ -402,8 +402,8 @@ fn missing(
     let stalled = overview
         .stalled_on_followers(topic, id, partition)
         .filter(|_| partition.min_isr <= Some(partition.isr.len()));
-    // Do not blame the followers if there are several in the ISR and the leader is waiting for all of them. In that
-    // case the leader itself is the likelier cause.
+    // Do not blame the followers if the ISR has several followers and the leader is waiting for all of them. In that
+    // case the leader is more likely to be the cause.
     let blamed_followers =
         stalled.filter(|nodes| nodes.len() == 1 || nodes.len() + 1 < partition.isr.len());
     let is_leader_stuck =
@@ -439,8 +439,9 @@ fn missing(
             {
                 "has stepped aside"
             }
-            // An ISR member is healthy only if the partition has a leader. Without a leader, it may be the last ISR
-            // member, which stays in the ISR while its node is down and becomes leader again when the node returns.
+            // A replica in the ISR counts as healthy only if the partition has a leader. In a partition without a
+            // leader, the replica may be the last ISR member. The last member stays in the ISR even if its node is
+            // down, and becomes the leader when the node returns.
             None if in_sync && is_led => return None,
             None if partition.adding.contains(replica) => "is being added",
             None if is_led => "lags behind",
@@ -452,7 +453,8 @@ fn missing(
     missing.collect()
 }
 
-/// The replicas that can lead an offline partition: the ISR and ELR, or else the last known ELR.
+/// Returns the replicas that can lead an offline partition. These are the members of the ISR and the eligible leader
+/// replicas (ELR). If both sets are empty, returns the last known ELR.
 fn leader_candidates(partition: &ReplicatedPartition) -> Vec<NodeId> {
     let whole = [&partition.isr[..], &partition.elr[..]].concat();
     if whole.is_empty() {
@@ -515,8 +517,8 @@ impl Node {
 }
 
 impl Overview {
-    /// Describes a failure of this node that the metadata does not show. This only happens while there is no
-    /// controller, because then no broker is fenced and no new leader is elected.
+    /// Describes a failure of this node that the metadata does not show. The metadata misses failures only when the
+    /// cluster has no controller, because brokers are not fenced and leaders are not elected without a controller.
     fn undetected_failure(&self, node: &Node) -> Option<&'static str> {
         match &self.quorum {
             Ok(_) => None,
@@ -527,7 +529,8 @@ impl Overview {
         }
     }
 
-    /// The followers that a partition waits for, if its leader reports that its writes do not commit.
+    /// If the partition's leader reports that writes are not being committed, returns the followers that the leader is
+    /// waiting for.
     fn stalled_on_followers(
         &self,
         topic: &str,
@@ -554,8 +557,8 @@ impl Overview {
         !is_leader && (is_silent || registered.is_some_and(|registered| registered.fenced))
     }
 
-    /// Whether a node is an observer of the metadata log and is not registered as a broker, which means that it is
-    /// joining or was removed.
+    /// Whether a node is an observer of the metadata log but is not registered as a broker. Such a node is either
+    /// joining the cluster or has been removed from it.
     fn only_follows(&self, node: &Node) -> bool {
         let replica = node.replica.as_ref();
         let follows = replica.is_some_and(|replica| !replica.voter);
@@ -568,8 +571,8 @@ impl Overview {
         ago.is_some_and(|ago| ago <= UNRESPONSIVE_AFTER)
     }
 
-    /// Returns the node whose clock is the reference for the other nodes, and the number of milliseconds by which that
-    /// clock is ahead of this machine's.
+    /// Returns the node whose clock serves as the reference clock. Also returns how many milliseconds the reference
+    /// clock is ahead of this machine's clock.
     fn reference_clock(&self) -> Option<(NodeId, i64)> {
         let leader = self.quorum.as_ref().ok().map(|quorum| quorum.leader);
         let ids = leader.into_iter().chain(self.nodes.keys().copied());

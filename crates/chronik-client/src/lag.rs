@@ -1,9 +1,10 @@
 //! A consumer group's lag, as the commands and the console show it.
 //!
-//! A group's partitions are those for which it has committed an offset, and those assigned to a member. The lag of a
-//! partition without a commit counts from its log start offset, because the consumer's `auto.offset.reset` is unknown.
-//! A share group's lag comes from the brokers, which know which records after its start offset are finished. Deleted
-//! records never count. Out of scope: the requests, which the callers make.
+//! A partition belongs to a group if the group has committed an offset for it, or if it is assigned to a member. If a
+//! partition has no committed offset, its lag is counted from the log start offset, because the consumer's
+//! `auto.offset.reset` is unknown. The lag of a share group comes from the brokers, because they know which records
+//! after the group's start offset have completed delivery. Deleted records never count towards the lag. Out of scope:
+//! sending the requests, which the callers do.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::{GroupMember, GroupOffsets};
 /// A topic name and a partition id.
 pub type NamedPartition = (String, PartitionId);
 
-/// The ends of a partition's log. Each is `None` while no leader reports it.
+/// The start and end offsets of a partition's log. Each offset is `None` if no leader has reported it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogBounds {
     /// The log start offset.
@@ -48,7 +49,7 @@ pub struct Progress<'a> {
     pub partition_key: NamedPartition,
     /// The group's committed offset, or the start offset of a share group.
     pub committed: Option<Offset>,
-    /// The members that read the partition; only a share group has several.
+    /// The members that read the partition. Only in a share group can several members read one partition.
     pub members: Vec<&'a GroupMember>,
     /// Whether the group is a share group.
     pub is_shared: bool,
@@ -89,7 +90,7 @@ impl Progress<'_> {
     }
 }
 
-/// The partitions that a group reads, in order and without their bounds.
+/// Returns the partitions that a group reads, in sorted order. Their log bounds are not filled in.
 pub fn partitions<'a>(positions: &Positions, members: &'a [GroupMember]) -> Vec<Progress<'a>> {
     let Positions {
         offsets,

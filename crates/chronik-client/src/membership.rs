@@ -1,10 +1,10 @@
-//! The requests of one member of a consumer group. The `consumer` module has the requests of KIP-848; the classic
-//! protocol is:
+//! The requests of one member of a consumer group. The requests of the KIP-848 protocol are in the `consumer` module.
+//! In the classic protocol, a member sends these requests:
 //!
 //! ```text
 //! FindCoordinator ─► JoinGroup ─► SyncGroup ─► OffsetFetch ─► OffsetCommit, Heartbeat ─► LeaveGroup
 //! ```
-//! Each call is one attempt on the caller's connection: the caller decides when to retry or rejoin.
+//! Each call makes one attempt on the caller's connection. The caller decides when to retry or rejoin.
 //! Out of scope: static membership and cooperative rebalancing.
 
 mod assignor;
@@ -292,7 +292,7 @@ impl Membership {
         })
     }
 
-    /// Commits offsets for the group. Each offset is that of the next record to read in its partition.
+    /// Commits offsets for the group. For each partition, pass the offset of the next record to read.
     pub fn commit<'a>(
         &'a self,
         coordinator: &'a Connection,

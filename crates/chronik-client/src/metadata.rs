@@ -60,8 +60,8 @@ pub struct Partition {
 }
 
 impl Cluster {
-    /// Applies a Metadata response, and returns the topics in it that have an error. Topics that the response does not
-    /// mention are kept.
+    /// Applies a Metadata response, and returns the topics for which the response has an error. Cached topics that the
+    /// response does not mention are kept.
     pub(crate) fn update(&mut self, response: &MetadataResponse) -> Vec<(String, ErrorCode)> {
         self.id = response.cluster_id.as_ref().map(ToString::to_string);
         self.controller = node(response.controller_id);

@@ -1,8 +1,8 @@
-//! A pool of connections by address. Each is opened on demand, negotiates its API versions once, and is replaced after
-//! it closes.
+//! A pool of connections by address. Each connection is opened on demand, negotiates its API versions once, and is
+//! replaced after it closes.
 //!
-//! Callers that need the same node share one connection attempt, which does not block callers of other nodes. Each kind
-//! of traffic has its own pool, so that no request waits behind a long poll.
+//! Callers that need the same node share one connection attempt. That attempt does not block callers that need other
+//! nodes. Each kind of traffic has its own pool, so that no request waits behind a long poll.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

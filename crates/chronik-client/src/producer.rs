@@ -4,10 +4,9 @@
 //! send ─► budget of bytes ─► the partition's lane ─► batch ─► window of 1..=5 in flight ─► Delivery
 //! ```
 //! A lane is the task that sends the records of one partition.
-//! Guarantees, per partition: records are written in the order of the calls to `send`, and with
-//! idempotence no retry writes a record twice. A failure reports whether the record may have been
-//! written anyway. Without idempotence and with more than one batch in flight, retries may reorder
-//! or duplicate batches, as in Kafka.
+//! Guarantees, per partition: records are written in the order of the calls to `send`. With idempotence, a retry never
+//! writes a record twice. A failure reports whether the record may have been written anyway. If idempotence is off and
+//! more than one batch is in flight, retries may reorder or duplicate batches, as in Kafka.
 //! A batch that the server rejects as too large is split only if `splits_batches` is set.
 
 mod lane;
@@ -69,9 +68,9 @@ pub struct ProducerOptions {
     pub codec: Codec,
     /// The uncompressed size at which a batch is full.
     pub batch_bytes: usize,
-    /// Whether to split and resend a batch that the broker rejects as too large. If set, the producer waits for the
-    /// acknowledgement of any batch that is larger than the largest one the partition has accepted, and only then sends
-    /// the next batch. This keeps the records in order.
+    /// Whether to split and resend a batch that the broker rejects as too large. If this is set, the producer tracks
+    /// the largest batch that each partition has accepted. After sending a larger batch, the producer waits for the
+    /// acknowledgement before it sends the next batch. This keeps the records in order.
     pub splits_batches: bool,
     /// How long a batch waits for more records.
     pub linger: Duration,
@@ -86,8 +85,8 @@ pub struct ProducerOptions {
 }
 
 impl Default for ProducerOptions {
-    /// Idempotent, `acks=all`, no compression, batches of 64 KiB, no linger, 5 batches in flight, a buffer of 32 MiB, a
-    /// delivery timeout of 2 minutes, and no topic creation.
+    /// By default, the producer is idempotent, uses `acks=all`, and does not compress, linger or create topics. A batch
+    /// is full at 64 KiB, and 5 batches may be in flight. The buffer holds 32 MiB. The delivery timeout is 2 minutes.
     fn default() -> Self {
         Self {
             acks: Acks::All,
@@ -132,7 +131,8 @@ impl ProducerRecord {
 pub struct Delivered {
     /// The partition that it was written to.
     pub partition: PartitionId,
-    /// The record's offset. `None` with `acks=0`, or for a duplicate whose offset the server no longer knows.
+    /// The record's offset. It is `None` with `acks=0`. It is also `None` if the record was a duplicate and the server
+    /// has forgotten the original offset.
     pub offset: Option<Offset>,
     /// The timestamp that the server assigned, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<Timestamp>,
@@ -225,8 +225,8 @@ impl ProducerOptions {
     }
 }
 
-/// Writes records. After the producer is dropped, the records already passed to it are still written as long as the
-/// runtime runs; [`Self::flush`] waits for them.
+/// Writes records. Dropping the producer does not cancel queued records: they are still written as long as the tokio
+/// runtime is running. Call [`Self::flush`] to wait for them.
 #[derive(Debug)]
 pub struct Producer {
     core: Arc<Core>,
@@ -305,9 +305,9 @@ impl Producer {
         self.core.identity
     }
 
-    /// Queues a record, and waits while the buffer is full. If `partition` is `None`, the key selects it as in Kafka,
-    /// and records without a key rotate through the partitions. The returned [`Delivery`] resolves to the result, and
-    /// may be dropped.
+    /// Queues a record. If the buffer is full, waits for space first. If `partition` is `None`, the record's key
+    /// selects the partition as in Kafka, and records without a key rotate through the partitions. The returned
+    /// [`Delivery`] resolves to the record's result. The caller may drop it.
     pub async fn send(
         &self,
         topic: &str,
@@ -347,8 +347,8 @@ impl Producer {
     fn open_lane(&self, topic: &str, partition: PartitionId) -> mpsc::UnboundedSender<Queued> {
         let (sender, records) = mpsc::unbounded_channel();
         let lane = Lane::new(Arc::clone(&self.core), topic, partition, records);
-        // If the lane task panics, record the failure. The panic also drops the result channels of the lane's records,
-        // so each of their `Delivery` futures fails.
+        // If the lane task panics, record the failure. The panic also drops the result channel of every record in the
+        // lane, so the `Delivery` future of each record fails.
         let core = Arc::clone(&self.core);
         let on_panic = move || core.record_failure(&ClientError::Stopped);
         drop(task::spawn_isolated(lane.run(), on_panic));

@@ -82,7 +82,7 @@ pub enum Sasl {
 
 /// Signs a login for one broker.
 pub trait HostSigner: fmt::Debug + Send + Sync {
-    /// Returns the signed message for a login, beginning now, to the broker at `host`.
+    /// Returns the signed message for a login to the broker at `host`. The message is signed for the current time.
     fn sign<'a>(&'a self, host: &'a str) -> BoxFuture<'a, Result<Secret, TokenError>>;
 }
 

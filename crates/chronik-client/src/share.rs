@@ -46,9 +46,9 @@ struct Identity {
 pub enum Acquire {
     /// About this many records from each leader, in whole batches. All leaders are read concurrently.
     About(u32),
-    /// At most this many records, from one leader at a time. Use this if the caller may stop early: surplus records
-    /// would be released, and each release counts towards a record's delivery limit. With ShareFetch v1, whole batches
-    /// are still acquired.
+    /// At most this many records, from one leader at a time. Use this mode if the caller may stop early. It avoids
+    /// acquiring surplus records, which would have to be released, and each release counts towards a record's delivery
+    /// limit. ShareFetch v1 acquires whole batches even in this mode.
     AtMost(u32),
 }
 
@@ -156,8 +156,8 @@ impl ShareConsumer {
             let Some(session) = polled.and_then(|leader| self.idle.remove(&leader)) else {
                 return Ok(());
             };
-            // Take the other in-flight requests out of the queue temporarily. `receive` returns the first response to
-            // any request, and here it must wait for this acknowledgement.
+            // Take the other in-flight requests out of the queue temporarily. `receive` returns whichever response
+            // arrives first, but this method needs the response to the acknowledgement.
             let others = std::mem::take(&mut self.flights);
             self.flights.push_back(session.acknowledge(&self.identity));
             let received = self.receive().await;
@@ -167,8 +167,8 @@ impl ShareConsumer {
         })
     }
 
-    /// Takes the error of an acknowledgement that failed since the last call. The records that the acknowledgement
-    /// accepted may be delivered again.
+    /// If an acknowledgement has failed since the last call, returns its error and clears it. Records that were
+    /// accepted in the failed acknowledgement may be delivered again.
     pub fn take_acknowledgement_error(&mut self) -> Option<ClientError> {
         self.acknowledgement_error.take()
     }
@@ -231,8 +231,8 @@ impl ShareConsumer {
         for (leader, session) in std::mem::take(&mut self.idle) {
             match wanted.get(&leader) {
                 None => self.flights.push_back(session.close(&self.identity)),
-                // Attach the acknowledgements to a ShareFetch only if all their partitions are still to be read from
-                // this leader, because a ShareFetch also fetches every partition that it acknowledges.
+                // A ShareFetch also fetches every partition that it acknowledges. So attach the acknowledgements to a
+                // ShareFetch only if the consumer still reads all the acknowledged partitions from this leader.
                 Some(keys) if session.acquired.is_within(keys) && is_parallel => {
                     let flight = session.fetch(&self.identity, keys, acquire);
                     self.flights.push_back(flight);

@@ -5,10 +5,10 @@
 //!                                 └─ a failure ─► Abortable ─ abort ─┘
 //! any state ─ a coordinator rejects the epoch ─► Fenced
 //! ```
-//! A transaction commits only if all its records and offsets were acknowledged. In transaction
-//! protocol V1, the producer bumps its epoch (KIP-360) after a failure, because the sequence numbers
-//! may have a gap. It also bumps the epoch after an EndTxn that got no response, because that request
-//! could arrive late and end the next transaction.
+//! A transaction commits only if all its records and offsets were acknowledged. In transaction protocol V1, the
+//! producer bumps its epoch (KIP-360) after a failure, because the sequence numbers may have a gap. The producer also
+//! bumps its epoch if an EndTxn request got no response, because that request could arrive late and end the next
+//! transaction.
 //! Out of scope: choosing partitions, and two-phase commit (KIP-939).
 
 mod error;
@@ -33,7 +33,7 @@ use session::Session;
 /// How a transactional producer behaves.
 #[derive(Clone, Debug)]
 pub struct TransactionOptions {
-    /// `None` selects the protocol by the cluster's finalised `transaction.version`.
+    /// The transaction protocol. If this is `None`, the cluster's finalised `transaction.version` selects the protocol.
     pub protocol: Option<TransactionVersion>,
     /// How long a transaction may be open before the coordinator aborts it.
     pub timeout: Duration,
@@ -42,7 +42,8 @@ pub struct TransactionOptions {
 }
 
 impl Default for TransactionOptions {
-    /// The cluster's protocol, 60 s, and the default producer.
+    /// By default, the cluster selects the transaction protocol, a transaction times out after 60 s, and records are
+    /// written with the default [`ProducerOptions`].
     fn default() -> Self {
         Self {
             protocol: None,
@@ -78,7 +79,8 @@ impl GroupMetadata {
     }
 }
 
-/// Writes transactions. The first record or offset after a commit or abort starts the next one.
+/// Writes transactions. After a commit or abort, the next transaction starts when the caller sends a record or an
+/// offset.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     session: Session,
@@ -263,9 +265,9 @@ impl TransactionalProducer {
                 Ok(())
             }
             State::Open => match self.producer.failure() {
-                // Require an abort even if the partition leader rejected the producer epoch. The leader returns that
-                // error both to a fenced producer and after a transaction timeout, and only the result of the abort
-                // shows which of the two happened.
+                // Require an abort even if the partition leader rejected the producer epoch. The leader rejects the
+                // epoch in two cases: the producer was fenced, or the transaction timed out. Only the result of the
+                // abort shows which case applies.
                 Some(cause) => Err(self.require_abort(cause)),
                 None => Ok(()),
             },

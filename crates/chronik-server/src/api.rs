@@ -238,14 +238,15 @@ impl<R> From<R> for Handled<R> {
 /// A response, with the memory reservation that it holds until it is sent.
 pub(crate) struct Completed<R> {
     pub(crate) response: R,
-    /// For each records field of the response, in order: the file region to send instead of the field's bytes, if any.
-    /// The list may be shorter than the number of fields.
+    /// One entry for each records field of the response, in order. If the entry is a file region, that region is sent
+    /// instead of the field's bytes. The list may be shorter than the number of fields.
     pub(crate) regions: Vec<Option<FileRegion>>,
     /// The encoded response, if the handler has encoded it itself. In that case `response` is used only to count the
     /// error codes.
     pub(crate) frame: Option<Result<Rope, EncodeError>>,
     pub(crate) held: Option<Reservation>,
-    /// False for a Produce with acks=0. If such a response has an error, the connection is closed.
+    /// Whether the response is sent to the client. It is not sent for a Produce with acks=0. If an unsent response has
+    /// an error, the connection is closed.
     pub(crate) is_sent: bool,
 }
 
@@ -296,8 +297,8 @@ pub(crate) struct Context {
     pub(crate) connection: Arc<ConnectionInfo>,
     /// The connection's principal when the request was admitted.
     pub(crate) principal: Principal,
-    /// The user groups whose ACLs allowed some part of the request, for the audit log. They are collected only if the
-    /// request is administrative and the principal belongs to a group.
+    /// The user groups whose ACLs allowed some part of the request. They are written to the audit log, and are
+    /// collected only if the request is administrative and the principal belongs to a group.
     allowing_groups: Option<Arc<Mutex<BTreeSet<String>>>>,
     pub(crate) api_key: ApiKey,
     needs: Needs,
@@ -343,7 +344,7 @@ pub(crate) enum Answer {
     Nothing,
 }
 
-/// A failure that the protocol has no response for: the connection is closed.
+/// A failure for which the protocol has no response. The connection is closed instead.
 #[derive(Debug)]
 pub(crate) enum Refused {
     /// The header is malformed or names no API.
@@ -424,8 +425,8 @@ pub(crate) fn is_pipelined(frame: &Frame) -> bool {
     api.is_some_and(|api| api.is_pipelined)
 }
 
-/// Admits a request and runs its handler. When this returns the request has taken effect, and the
-/// connection may admit the next one.
+/// Admits a request and runs its handler. When this function returns, the request has taken effect, and the connection
+/// may admit the next request.
 pub(crate) async fn admit(
     node: Arc<Services>,
     connection: Arc<ConnectionInfo>,
@@ -460,7 +461,8 @@ pub(crate) async fn admit(
         if !node.wait_for_acls(&principal).await {
             return Err(Refused::NoCluster);
         }
-        // An ACL that was deleted through another node must not authorize a change here.
+        // An administrative request needs current ACLs. Outdated ACLs could authorize it with an ACL that was already
+        // deleted through another node.
         if api.needs.is_administrative(api_key) && !has_current_acls(&node).await {
             return Err(Refused::StaleAcls);
         }
@@ -488,14 +490,15 @@ pub(crate) async fn admit(
         memory: Arc::new(RequestMemory(Mutex::new(Some(reservation)))),
     };
     if let Some(delay) = context.close_delay(api_key) {
-        // The sleep is boxed so that it does not enlarge this future for all the requests that never get here.
+        // Box the sleep, so that it does not enlarge the future of every request. Most requests never take this branch.
         Box::pin(tokio::time::sleep(delay)).await;
         return Err(Refused::CutOff);
     }
     (api.call)(context, header, limits).await
 }
 
-/// Whether this node has applied all committed metadata. Waits as long as an election may take.
+/// Waits until this node has applied all committed metadata. Returns false after `WAIT_MAX`, which is long enough for a
+/// controller election.
 async fn has_current_acls(node: &Arc<Broker>) -> bool {
     const WAIT_MAX: Duration = Duration::from_secs(10);
     const RETRY: Duration = Duration::from_millis(100);

@@ -55,18 +55,17 @@ pub(crate) async fn append_batch(
     }
     let instant = node.env.clock.now();
     let earlier_error = sequenced.and_then(|b| node.refusals.batches.error_before(&b, instant));
-    // If an earlier batch of this producer was just refused, refuse this one too, so that it cannot overtake the retry.
-    // The exception is a log that has state for the producer: it checks the sequence itself, and the earlier batch may
-    // have been stored through another leader.
+    // If an earlier batch of this producer was just refused, refuse this batch too, so that it cannot overtake the
+    // retry of the earlier batch. This does not apply if the log has state for the producer. Such a log checks the
+    // sequence itself, and the earlier batch may have been stored through another leader.
     if let (Some(code), Some(batch)) = (earlier_error, sequenced)
         && !partition.has_producer(batch.producer_id())
     {
         return Err(Rejected::EarlierBatchRefused(code));
     }
     node.cold_reads.note_write(instant);
-    // In a new log, a producer's first batch must have sequence 0. A log counts as new not only while it is empty but
-    // for `IN_FLIGHT_MAX` after its first write, because another producer may have written just before this batch
-    // arrived.
+    // In a new log, a producer's first batch must have sequence 0. An empty log is new. A log also counts as new for
+    // `IN_FLIGHT_MAX` after its first write, because another producer may have written just before this batch arrived.
     let is_first = sequenced
         .zip(partition.first_written.get())
         .is_some_and(|(batch, at)| {

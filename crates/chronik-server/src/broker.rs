@@ -135,8 +135,8 @@ pub(crate) struct Addresses {
     pub(crate) internal: Option<Endpoint>,
 }
 
-/// Recently refused writes and topic creations. Refused batches are remembered so that later batches cannot overtake
-/// them, and refused topics so that a client's retries are not logged again.
+/// Recently refused writes and topic creations. A refused batch is remembered so that later batches cannot overtake it.
+/// A refused topic is remembered so that the refusal is not logged again each time the client retries.
 #[derive(Default)]
 pub(crate) struct Refusals {
     pub(crate) batches: RefusedBatches,
@@ -226,13 +226,14 @@ impl Broker {
         }
     }
 
-    /// Waits until this node has applied all committed metadata, or until a timeout, and returns whether it has.
-    /// Handlers call it before they reject a request, because the client may have learned of a new topic or leader from
-    /// another node. It costs one request to the controller, or none if there is no controller.
+    /// Waits until this node has applied all committed metadata. Returns false if the wait times out. Handlers call
+    /// this method before they reject a request, because the client may have learned of a new topic or leader from
+    /// another node. A call sends one request to the controller, if there is a controller.
     pub(crate) async fn wait_for_read_barrier(self: &Arc<Self>) -> bool {
         let node = Arc::clone(self);
-        // Run the barrier in its own task, because other requests share it. Inside this request's future it could stall
-        // them all: a connection does not poll its next request while it writes a response.
+        // Run the barrier in its own task, because other requests share the barrier. A connection does not poll its
+        // next request while it is writing a response. If the barrier ran inside this request's future, such a write
+        // could stall every request that shares the barrier.
         let caught_up =
             chronik_io::task::spawn(
                 async move { node.read_barrier.join(node.apply_committed()).await },
@@ -265,7 +266,7 @@ impl Broker {
         true
     }
 
-    /// Waits briefly until this node's image can be trusted, and returns whether it can. Until the node's data
+    /// Waits briefly until this node's image can be trusted. Returns false if the wait times out. Until the node's data
     /// directory is registered in the cluster, the image is empty or stale and may lack topics that exist.
     pub(crate) async fn knows_its_cluster(&self) -> bool {
         let me = self.config.node_id;
@@ -279,9 +280,9 @@ impl Broker {
         matches!(known, Ok(Ok(_)))
     }
 
-    /// Waits briefly for new leaders to be elected, if a partition of the requested topics is led by a node that has
-    /// just disconnected. A client that was given the old leader would keep trying it for a while before it refreshes
-    /// its metadata.
+    /// If a node has just disconnected and it leads a partition of the requested topics, waits briefly for new leaders
+    /// to be elected. Without the wait, the client would be given the old leader, and would keep trying that leader for
+    /// a while before refreshing its metadata.
     pub(crate) async fn wait_for_leader_elections(
         &self,
         requested: impl Fn(&MetadataImage) -> Vec<&TopicImage>,
@@ -309,8 +310,9 @@ impl Broker {
         }
     }
 
-    /// Checks that the cluster's feature level supports `capability`, catching up with the metadata first if it appears
-    /// not to. Used for requests that create records or messages which older nodes cannot read.
+    /// Checks that the cluster's feature level supports `capability`. If the level seems too low, catches up with the
+    /// metadata and checks again. Handlers call this before they create records or messages that older nodes cannot
+    /// read.
     pub(crate) async fn wait_for_level(self: &Arc<Self>, capability: Capability) -> ItemResult<()> {
         if self.image().check_level(capability).is_err() {
             // Catch up with the metadata before refusing. This node may still be starting, or the feature level may
@@ -342,8 +344,8 @@ impl Broker {
             // If the node is still starting, wait until it is ready. That is faster than failing the request and
             // letting the client retry.
             self.health.reached(Stage::Ready).await;
-            // Omit the requester below this feature level, because an older controller could not decode the envelope
-            // that carries it.
+            // Omit the requester below the feature level `Security`, because an older controller could not decode the
+            // envelope that carries the requester.
             let requester = requester.filter(|_| self.image().has_level(ChronikVersion::Security));
             let (index, response) = self
                 .controller
@@ -404,7 +406,7 @@ impl Broker {
         let created = results.iter().filter(|(_, result)| result.is_ok());
         let created = created.map(|(topic, _)| topic.clone()).collect();
         let refused = results.into_iter().filter_map(|(topic, result)| {
-            // TOPIC_ALREADY_EXISTS is no failure, because another client may have created the topic first.
+            // TOPIC_ALREADY_EXISTS is not a failure, because another client may have created the topic first.
             let error = result.err()?;
             (error.code != ErrorCode::TopicAlreadyExists).then_some((topic, error))
         });
@@ -425,7 +427,8 @@ impl Broker {
             .collect()
     }
 
-    /// A broker's address on a listener. For this node the local address is used, because it may not be registered yet.
+    /// Returns a broker's address on a listener. For this node, the address comes from `self.addresses` instead of the
+    /// image, because the node may not be registered yet.
     pub(crate) fn broker(
         &self,
         image: &MetadataImage,
@@ -435,7 +438,7 @@ impl Broker {
         let broker = image.broker(node)?;
         let by_id;
         let (host, port) = if listener == CONSOLE_LISTENER {
-            // The console reaches a node by its id, whatever the node advertises.
+            // The console addresses a node by its id, and ignores the node's advertised address.
             by_id = format!("node-{node}");
             (&by_id, 0)
         } else if node == self.config.node_id {
@@ -462,8 +465,9 @@ impl Broker {
         })
     }
 
-    /// The controller id to advertise to clients. This is the active controller, so that all nodes give the same id. If
-    /// there is none, it is any live broker, because every broker forwards requests to the controller.
+    /// Returns the controller id to advertise to clients. Normally this is the id of the active controller, so that all
+    /// nodes advertise the same id. If there is no active controller, any live broker is advertised, because every
+    /// broker forwards requests to the controller.
     pub(crate) fn controller_hint(&self, image: &MetadataImage) -> Option<NodeId> {
         let leader = self.controller.current_leader();
         let leader = leader.filter(|node| image.is_active(*node));

@@ -1,8 +1,9 @@
 //! Finds the batches of aborted transactions in one partition of a `read_committed` Fetch response.
 //!
-//! The response lists the producer and first offset of each aborted transaction. As in Kafka's consumer, the producer's
-//! transactional batches are aborted from that offset up to its next abort marker. librdkafka interprets the list
-//! differently. This module also implements librdkafka's interpretation, so that the two can be compared.
+//! The response lists the producer and first offset of each aborted transaction. As in Kafka's Java consumer, the
+//! producer's transactional batches count as aborted from that offset up to the producer's next abort marker.
+//! librdkafka interprets the list differently. This module also implements librdkafka's interpretation, so that the two
+//! interpretations can be compared.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,8 +46,8 @@ impl AbortedTransactions {
     }
 }
 
-/// The list of aborted transactions as librdkafka applies it: each abort marker ends only the first of its producer's
-/// entries.
+/// The list of aborted transactions as librdkafka interprets it. librdkafka keeps a queue of aborted transactions for
+/// each producer, and an abort marker removes only the oldest transaction from the queue.
 pub(super) struct AbortedQueues(BTreeMap<i64, Vec<i64>>);
 
 impl AbortedQueues {

@@ -19,7 +19,7 @@ pub(super) struct Cursor {
     pub(super) in_flight: bool,
     /// The number of fetched batches that are not decompressed yet.
     pub(super) buffered: usize,
-    /// The range from the first to the last offset that was skipped because the log had no record there.
+    /// The smallest range that covers all offsets at which the log had no record.
     pub(super) missing: Option<Range<Offset>>,
 }
 

@@ -1,4 +1,5 @@
-//! In-flight fetches: at most one per node, each for the partitions that the node leads.
+//! The Fetch requests that are in flight. Each node has at most one such request, which covers the partitions that the
+//! node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,7 +29,8 @@ type FetchResult = Result<FetchResponse, ClientError>;
 
 pub(super) struct InFlightFetch {
     addr: String,
-    /// The requested partitions, with the topic ids by which the response may identify them.
+    /// The requested partitions, each with its topic id. The id is needed because the response may identify topics by
+    /// id.
     pub(super) keys: Vec<(Key, Option<TopicId>)>,
     response: Pin<Box<dyn Future<Output = FetchResult> + Send>>,
 }
@@ -53,8 +55,8 @@ pub(super) async fn first(flights: &mut [InFlightFetch]) -> (usize, FetchResult)
 }
 
 impl Fetcher {
-    /// Sends a fetch to each node that leads a partition whose buffered data is used up. Skips nodes that already have
-    /// a fetch in flight.
+    /// Sends fetches for the partitions whose buffered data is used up, with one request to each leader. Skips a leader
+    /// that already has a fetch in flight.
     pub(super) fn send_fetches(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
             let mut nodes: BTreeMap<String, Vec<(Key, Leader)>> = BTreeMap::new();
@@ -65,7 +67,8 @@ impl Fetcher {
             for (key, _) in needing_fetch {
                 let leader = match self.client.leader(&key.0, key.1).await {
                     Ok(leader) => leader,
-                    // Skip this partition for now, because other partitions can be read while its leader is unknown.
+                    // This partition's leader is unknown. Skip the partition, so that the other partitions can be read
+                    // in the meantime.
                     Err(_) if !self.flights.is_empty() || !nodes.is_empty() => continue,
                     Err(error) => return Err(error),
                 };
@@ -79,9 +82,9 @@ impl Fetcher {
                 let connection = match self.pool.get(&addr).await {
                     Ok(connection) => connection,
                     Err(error @ ClientError::Security { .. }) => return Err(error),
-                    // Skip this broker for now and keep reading the other partitions. Mark the metadata as stale,
-                    // because a stopped broker would otherwise remain the cached leader for as long as the other
-                    // fetches succeed.
+                    // Skip this broker, and keep reading the other partitions. Also mark the metadata as stale. If the
+                    // metadata were kept, a stopped broker would remain the cached leader as long as the fetches from
+                    // other brokers succeed.
                     Err(_) if !self.flights.is_empty() => {
                         let topics: BTreeSet<_> =
                             requested.iter().map(|(key, _)| &key.0).collect_btree();
@@ -119,7 +122,8 @@ impl Fetcher {
                 });
             }
             if self.flights.is_empty() {
-                // Not expected: every unfinished partition either had a fetch in flight, or was included in one above.
+                // This case should not occur: every unfinished partition either had a fetch in flight already, or was
+                // included in a fetch that was just sent.
                 return Err(ClientError::Incomplete {
                     api: ApiKey::Fetch,
                     subject: "any requested partition".into(),

@@ -32,7 +32,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Reads a record's header count, which follows the attributes, two deltas, the key and the value.
+/// Reads a record's header count. In the record, the count follows the attributes, the timestamp delta, the offset
+/// delta, the key and the value.
 fn header_count(record: &[u8]) -> Option<i64> {
     let mut rest = record.get(1..)?;
     varint(&mut rest)?;

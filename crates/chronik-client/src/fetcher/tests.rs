@@ -259,7 +259,8 @@ async fn a_start_beyond_the_end_fails_even_if_nothing_would_be_read() {
     );
 }
 
-/// A transactional batch whose value is its offset, or a marker.
+/// Builds a transaction marker if `marker` is given. Otherwise builds a transactional batch with one record, whose
+/// value is `offset`.
 fn transactional(offset: i64, producer_id: i64, marker: Option<TransactionResult>) -> Bytes {
     let stamp = ProducerStamp {
         producer_id,

@@ -17,8 +17,8 @@ pub(super) fn findings(operations: &Operations) -> impl Iterator<Item = Finding>
     problems.chain(warnings.map(|finding| finding.with_severity(Severity::Warning)))
 }
 
-/// Reports each responding node that has no backup store, provided that another node has a store or that tiered topics
-/// need one.
+/// Reports each responding node that has no backup store. Nothing is reported unless another node has a store or the
+/// cluster has tiered topics.
 fn nodes_without_store(operations: &Operations) -> impl Iterator<Item = String> {
     let nodes = operations.nodes.iter();
     let is_used = !operations.tiered_topics.is_empty()
@@ -34,8 +34,11 @@ pub(super) fn backup_warnings(operations: &Operations) -> Vec<String> {
     warnings.collect()
 }
 
-/// Describes the problems of the backup: a node's backup lags or fails, the nodes write to different stores, a node has
-/// a shorter restore window than the others, or a node has no store although tiered topics need one.
+/// Describes the problems of the backup, which can be:
+/// - A node's backup lags or fails.
+/// - The nodes write to different stores.
+/// - A node has a shorter restore window than the other nodes.
+/// - A node has no store, although the cluster has tiered topics.
 pub(super) fn backup_problems(operations: &Operations) -> Vec<String> {
     let tiered = &operations.tiered_topics;
     let without = nodes_without_store(operations).filter(|_| !tiered.is_empty());

@@ -22,8 +22,8 @@ pub struct BackupStatus<'a> {
     pub incomplete: BTreeSet<&'a String>,
     /// The partitions that have lost records which the backup still has.
     pub shortened: BTreeSet<&'a String>,
-    /// The number of partitions whose backup state is unknown, because they have no leader, or their leader has no
-    /// store or does not respond.
+    /// The number of partitions whose backup state is unknown. The state is unknown if the partition has no leader, if
+    /// the leader has no store, or if the leader does not respond.
     unknown: usize,
 }
 
@@ -239,8 +239,8 @@ impl<'a> ShorterWindow<'a> {
         now_ms.saturating_sub(window).max(0)
     }
 
-    /// The text of the warning. `start` is [`Self::start_ms`] as text, and `lost` lists the topics that were deleted
-    /// before that time, if they are known.
+    /// Returns the text of the warning. `start` is [`Self::start_ms`] as text. `lost` lists the topics that were
+    /// deleted before `start`, and is `None` if those topics are unknown.
     pub fn warning(&self, start: &str, lost: Option<Vec<String>>) -> String {
         let before = self
             .backup

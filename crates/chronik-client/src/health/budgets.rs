@@ -4,9 +4,10 @@ use chronik_findings::{Finding, Severity, Subject, code};
 
 use super::Overview;
 
-/// A budget that is used to this percentage or more gets a warning. The alert rule has the same threshold.
+/// A warning is reported when a budget's usage reaches this percentage. The alert rule has the same threshold.
 const WARNING_PERCENT: u64 = 90;
-/// A budget that is used to this percentage or more counts as exhausted, because the rest is too small to rely on.
+/// A budget counts as exhausted when its usage reaches this percentage, because the remaining capacity is too small to
+/// rely on.
 const EXHAUSTED_PERCENT: u64 = 99;
 
 pub(super) fn findings(overview: &Overview) -> Vec<Finding> {

@@ -1,5 +1,5 @@
-//! Reports the share groups that cannot write to their dead-letter topic: a warning at first, and a problem once a dead
-//! letter is lost.
+//! Reports the share groups that cannot write to their dead-letter topic. The finding starts as a warning, and becomes
+//! a problem once a record meant for that topic is lost.
 
 use std::collections::BTreeMap;
 

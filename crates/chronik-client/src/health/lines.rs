@@ -8,8 +8,8 @@ use super::Health;
 const LINES_MAX: usize = 5;
 
 impl Health {
-    /// Returns the lines of text for the findings of one severity. A finding from this crate's health rules is printed
-    /// as its cause alone. A finding that a node reported is printed with its remedy and its code as well.
+    /// Returns the lines of text for the findings of one severity. For a finding from this crate's health rules, only
+    /// the cause is printed. For a finding that a node reported, the remedy and the finding code are printed too.
     pub fn lines(&self, severity: Severity) -> Vec<String> {
         let findings: Vec<_> = self
             .findings

@@ -1,5 +1,6 @@
 //! Reports faulty links between nodes, nodes that are cut off from the controller, and nodes that have stepped aside. A
-//! node that has stepped aside is a leader or ISR member only where a partition needs it.
+//! node steps aside when it has a disk fault or slows down other nodes. It then gives up its leaderships and leaves the
+//! ISRs, except in partitions that need it.
 
 use chronik_findings::{Finding, Severity, code};
 use chronik_types::{AsideCause, NodeId};
@@ -29,8 +30,8 @@ impl Overview {
         self.nodes.keys().all(|id| self.image_of(*id).is_some())
     }
 
-    /// Whether the node is unfenced while a controller is active, which means that the controller receives the node's
-    /// heartbeats.
+    /// Whether the cluster has an active controller and the node is unfenced. Together, these show that the controller
+    /// receives the node's heartbeats.
     fn is_serving(&self, node: &Node) -> bool {
         self.quorum.is_ok()
             && node
@@ -39,8 +40,8 @@ impl Overview {
                 .is_some_and(|registered| !registered.fenced)
     }
 
-    /// Whether the node is active in its cluster but is unreachable from this client, although other nodes respond at
-    /// their advertised addresses.
+    /// Whether this client cannot reach the node, although the node is active in its cluster. This is true only if the
+    /// client can reach other nodes at their advertised addresses.
     pub(super) fn is_lost_to_clients(&self, node: &Node) -> bool {
         node.is_silent() && node.not_ready.is_none() && self.is_serving(node) && self.is_chronik()
     }

@@ -1,8 +1,9 @@
 //! A snapshot of everything that the nodes report about the cluster.
 //!
-//! Nodes and topics are read from the leader of the metadata log if it is reachable, because its metadata is the
-//! newest. Each node is also queried for how current its metadata is, how full its disk is, and whether it can use its
-//! logs. A node that times out is left out, and a node in another cluster gets no further requests.
+//! The lists of nodes and topics are read from the leader of the metadata log if that leader is reachable, because the
+//! leader has the newest metadata. Each node also reports how current its metadata is, how full its disk is, and
+//! whether it can use its logs. A node that times out is left out. A node that belongs to another cluster gets no
+//! further requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub struct Overview {
     pub quorum: Result<Quorum, String>,
     pub nodes: BTreeMap<NodeId, Node>,
     pub topics: BTreeMap<String, ReplicatedTopic>,
-    /// The bootstrap addresses at which a node of another cluster responds, each with that cluster's id.
+    /// The bootstrap addresses that lead to a different cluster, each with the id of that cluster.
     pub foreign_addresses: BTreeMap<String, String>,
     /// The state of administrative operations such as drains, replica moves and upgrades. It is `None` if no responding
     /// node runs a release that can describe them.
@@ -49,7 +50,7 @@ pub struct Overview {
 pub struct Node {
     pub registered: Option<RegisteredNode>,
     pub replica: Option<QuorumReplica>,
-    /// The node's report of its own state, or the error of the request for it.
+    /// The node's report of its own state, or the error if the request failed.
     pub image: Option<Result<NodeImage, String>>,
     /// Why the node is not ready, if it was reached and did not confirm its readiness.
     pub not_ready: Option<String>,
@@ -69,7 +70,7 @@ type ErrorFormatter = fn(&ClientError) -> String;
 type Partitions = BTreeMap<String, Vec<PartitionId>>;
 
 impl Overview {
-    /// Queries the cluster. `bootstrap` has the addresses that the user gave for reaching it.
+    /// Queries the cluster. `bootstrap` lists the bootstrap addresses that the user gave.
     pub async fn take(
         client: &Client,
         bootstrap: &[String],
@@ -169,15 +170,14 @@ type NodesAndTopics = (
     BTreeMap<String, ReplicatedTopic>,
 );
 
-/// Requests the quorum's description from all nodes concurrently, and returns it from the first node that knows a
-/// leader.
+/// Sends DescribeQuorum to all nodes concurrently, and returns the first response that names a leader.
 async fn quorum_of_any(
     client: &Client,
     nodes: &BTreeMap<NodeId, RegisteredNode>,
 ) -> Option<Quorum> {
     let mut requests = JoinSet::new();
     for addr in nodes.values().map(|node| node.addr.clone()) {
-        // Separate connections keep a request that times out from delaying the next request to that node.
+        // Use separate connections, so that a request that times out does not delay the next request to the same node.
         let client = client.with_own_connections();
         requests.spawn(async move {
             tokio::time::timeout(QUORUM_TIMEOUT, client.quorum_at(&addr))
@@ -201,8 +201,8 @@ async fn newest(client: &Client, leader: Option<&str>) -> Option<NodesAndTopics>
     Some((nodes, topics))
 }
 
-/// Returns the cluster's open transactions. The partitions are not queried if `__transaction_state` does not exist,
-/// because the cluster has then never had a transaction.
+/// Returns the cluster's open transactions. If `__transaction_state` does not exist, the cluster has never had a
+/// transaction, so the partitions are not queried.
 async fn open_transactions(
     client: &Client,
     topics: &BTreeMap<String, ReplicatedTopic>,
@@ -285,8 +285,8 @@ async fn other_cluster(client: &Client, addr: &str) -> Result<Option<String>, Cl
     }
 }
 
-/// Returns the partitions to check for offline logs on a node: those that it leads, and those where its replica is not
-/// in the ISR. Any offline log of the node is among them.
+/// Returns the partitions whose logs could be offline on a node. A log can be offline only if the node leads the
+/// partition, or if the node's replica is not in the ISR.
 fn partitions_to_check(id: NodeId, topics: &BTreeMap<String, ReplicatedTopic>) -> Partitions {
     let mut found = Partitions::new();
     for (name, topic) in topics {
@@ -316,8 +316,8 @@ async fn query_node(
     let outcome = async {
         node.foreign_cluster_id = other_cluster(client, &addr).await?;
         if node.foreign_cluster_id.is_none() {
-            // Set a provisional reason for not being ready. It stays in place if the next request times out, which can
-            // happen while a node opens many partitions.
+            // Mark the node as not ready, with a provisional reason. The reason stays in place if the next request
+            // times out. That can happen when a node is busy opening many partitions.
             node.not_ready = Some("it accepts connections but does not respond".to_owned());
             // A server other than Chronik reports no metadata image.
             let image = client.node_image(&addr).await?;

@@ -17,7 +17,8 @@ pub(super) fn pending_upgrade(overview: &Overview) -> Option<Finding> {
     Some(cluster_finding(code::UPGRADE_PENDING, cause))
 }
 
-/// Names the nodes that started with an empty data directory while there is no quorum to admit them.
+/// Reports the nodes that started with an empty data directory and cannot join, because the cluster has no quorum to
+/// admit them.
 pub(super) fn empty_nodes(overview: &Overview) -> Option<Finding> {
     let nodes = overview.nodes.iter().filter(|(_, node)| node.is_empty());
     let nodes: Vec<_> = nodes.map(|(id, _)| format!("node {id}")).collect();
@@ -86,8 +87,8 @@ pub(super) fn unregistered_nodes(overview: &Overview) -> Vec<Finding> {
     nodes.map(finding).collect()
 }
 
-/// Reports how old the displayed metadata is while there is no controller. The metadata may be stale then, because no
-/// broker is fenced or unfenced without a controller.
+/// Reports the age of the displayed metadata when the cluster has no controller. The metadata may be stale, because
+/// only a controller can fence or unfence a broker.
 pub(super) fn last_contact(overview: &Overview) -> Finding {
     let nodes = overview.nodes.keys();
     let contacts = nodes.filter_map(|id| overview.image_of(*id)?.contact_ago);
@@ -99,7 +100,7 @@ pub(super) fn last_contact(overview: &Overview) -> Finding {
     )
 }
 
-/// Topics with replication factor 1 in a cluster that has enough nodes for more.
+/// Reports the topics with replication factor 1, if the cluster has enough nodes for more replicas.
 pub(super) fn unreplicated_topics(overview: &Overview) -> Option<Finding> {
     const NODES: usize = 3;
     if overview.nodes.len() < NODES {
@@ -149,7 +150,8 @@ pub(super) fn clock_skews(overview: &Overview) -> Vec<Finding> {
     nodes.filter_map(finding).collect()
 }
 
-/// Reports the nodes that have suspended time-based deletion because their clocks are far from the voters' median.
+/// Reports the nodes that have suspended time-based deletion. A node does so if its clock is far from the median of the
+/// voters' clocks.
 pub(super) fn suspended_deletions(overview: &Overview) -> Vec<Finding> {
     let finding = |id: &NodeId| {
         let ahead = overview.image_of(*id)?.excessive_skew_ms?;

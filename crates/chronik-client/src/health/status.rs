@@ -19,8 +19,8 @@ pub struct Status {
 }
 
 impl Status {
-    /// Returns a node's state as a broker. Without a controller, a failed broker is not fenced, so the state then
-    /// depends on whether the node responded when the overview was taken.
+    /// Returns a node's state as a broker. If the cluster has no controller, failed brokers are not fenced. In that
+    /// case the state depends on whether the node responded when the overview was taken.
     pub fn state(&self, node: &Node) -> &'static str {
         let has_controller = self.overview.quorum.is_ok();
         match &node.registered {
@@ -47,7 +47,8 @@ impl Status {
         })
     }
 
-    /// Counts the topics and their partitions: the internal topics if `internal` is set, and all others if not.
+    /// Counts topics and their partitions. Counts only internal topics if `internal` is true, and only user topics if
+    /// it is false.
     pub fn topic_counts(&self, internal: bool) -> (usize, usize) {
         let topics = self.overview.topics.values();
         let topics = topics.filter(|topic| topic.internal == internal);

@@ -11,8 +11,8 @@ use serde::{Serialize, Serializer};
 
 use super::cluster_finding;
 
-/// How long a gap in a table's offsets causes a warning after it was found. The table itself keeps its record of the
-/// gap for longer.
+/// A gap in a table's offsets is reported as a warning for this long after the gap was found. The table itself records
+/// the gap for longer.
 const GAP_WARNING_MS: i64 = 86_400_000;
 
 /// The tables that a user may describe, at one moment.
@@ -20,7 +20,8 @@ const GAP_WARNING_MS: i64 = 86_400_000;
 pub struct TablesStatus {
     /// The `chronik.table.url` of the first node that has one.
     pub url: Option<String>,
-    /// Whether every writer has a schema registry, without which rows have no typed columns.
+    /// Whether every node that writes a table has a schema registry. Without a registry, the rows have no typed
+    /// columns.
     pub has_registry: bool,
     /// The tables, ordered by topic name.
     pub tables: Vec<TableStatus>,
@@ -50,7 +51,7 @@ pub struct TableStatus {
     pub rows: Option<i64>,
     /// The rows that were written with a `kafka_error`.
     pub bad_rows: Option<i64>,
-    /// The number of committed offsets that the table still lacked the last time its writer updated it.
+    /// The number of committed offsets that were not yet in the table at the writer's last update.
     pub lag_offsets: Option<i64>,
     /// The table's lag in milliseconds. The table contains every record that was committed longer ago than this.
     pub lag_ms: Option<i64>,
@@ -63,13 +64,13 @@ pub struct TableStatus {
     pub upkeep_error: Option<String>,
     /// The most recent gaps.
     pub gaps: Vec<Gap>,
-    /// The extra columns that were added for fields whose definition changed. Each such field is in its original column
-    /// in some rows, and in the extra column in others.
+    /// The extra columns that were added because the definition of a field changed. Some rows store such a field in its
+    /// original column, and other rows store it in the extra column.
     pub second_columns: Vec<SecondColumn>,
-    /// The time at which the old files that still contain erased rows expire, or `None` once the last such file is
-    /// deleted.
+    /// Old files may still contain erased rows. This is the time at which those files expire, or `None` once all of
+    /// them are deleted.
     pub erased_until_ms: Option<i64>,
-    /// For a stopped table, the id of the former topic whose rows it holds.
+    /// If the table is stopped, the id of the earlier topic that the table's rows came from.
     #[serde(skip)]
     pub former_topic: Option<TopicId>,
     /// Whether the topic was created by a restore or a migration.
@@ -77,8 +78,8 @@ pub struct TableStatus {
     pub is_imported: bool,
 }
 
-/// A range of offsets in which a table and its topic differ. It is recorded when the table's read position is found to
-/// be outside the topic's log.
+/// A range of offsets in which a table differs from its topic. A gap is recorded when the table's read position is
+/// found to be outside the topic's log.
 #[derive(Clone, Debug, Serialize)]
 pub struct Gap {
     partition: i32,
@@ -101,11 +102,11 @@ pub struct SecondColumn {
 /// What a table is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TableState {
-    /// The table was fully caught up within the last two intervals plus a minute.
+    /// The table has recently caught up completely: at most two intervals plus one minute ago.
     Current,
     /// The writer took over the table recently, and has not caught up yet.
     Starting,
-    /// Records are being added, but the table has not caught up for longer than two intervals plus a minute.
+    /// Records are being added, but more than two intervals plus one minute have passed since the table last caught up.
     Behind,
     /// The table's topic is being imported.
     Waiting,
@@ -161,8 +162,8 @@ impl TablesStatus {
             .iter()
             .filter_map(|(id, response)| Some((id.get(), response.as_ref()?)));
         let responding: BTreeMap<_, _> = responding.collect_btree();
-        // While leadership moves, the nodes disagree on a table's writer. A node that names itself as the writer takes
-        // precedence.
+        // During a leadership change, the nodes may disagree about which node writes a table. Prefer the response of a
+        // node that names itself as the writer.
         let mut described = BTreeMap::new();
         let mut reports = BTreeMap::new();
         for (id, response) in &responding {
@@ -200,8 +201,9 @@ impl TablesStatus {
             status.check_tables(now);
         }
         for finding in &status.findings {
-            // The table status lists notes as problems. A writer that does not respond is only a note in the cluster
-            // status, because it may be unreachable from this machine alone.
+            // A finding with the severity `Note` means that a table's writer does not respond. The table status lists
+            // this as a problem. The cluster status shows it only as a note, because the writer may be unreachable only
+            // from this machine.
             let lines = match finding.severity {
                 Severity::Problem | Severity::Note => &mut status.problems,
                 Severity::Warning => &mut status.warnings,

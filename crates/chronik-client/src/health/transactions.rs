@@ -1,4 +1,5 @@
-//! Reports the transactions that hold back a last stable offset: as a problem, as a note, or in JSON.
+//! Reports the open transactions that keep a partition's last stable offset from advancing, both as findings and in
+//! JSON.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ pub(super) fn hanging(overview: &Overview) -> Option<Finding> {
     ))
 }
 
-/// Names the oldest transaction that has held a last stable offset for long, and counts the others.
+/// Reports the long-running transactions that keep a last stable offset from advancing. The finding names the oldest
+/// transaction, and counts the rest.
 pub(super) fn long_running(overview: &Overview) -> Option<Finding> {
     let age = |open: &OpenTransaction| {
         let millis = overview

@@ -85,7 +85,7 @@ fn promotion(overview: &Overview) -> Option<String> {
             .flatten()
             .copied(),
     );
-    // A node offers to become a voter only if its own settings list it as one.
+    // A node offers to become a voter only if its own settings list it as a voter.
     pending.retain(|id| intended(id).is_none_or(|own| own.contains(id)));
     pending.retain(|id| replica(id).is_none_or(|replica| !replica.voter));
     let is_running = |id: &NodeId| {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum Assignor {
     /// Each subscriber of a topic gets a contiguous range of its partitions.
     Range,
-    /// The partitions of all topics go to the subscribers in turn.
+    /// The partitions of all topics are assigned to the subscribers in round-robin order.
     RoundRobin,
 }
 

@@ -87,7 +87,7 @@ impl Membership {
 }
 
 impl Client {
-    /// Fails if the group's coordinator lacks the consumer protocol, or has it switched off.
+    /// Fails if the group's coordinator does not support the consumer protocol, or if the protocol is disabled.
     pub fn check_consumer_protocol<'a>(
         &'a self,
         group: &'a str,

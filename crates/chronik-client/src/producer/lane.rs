@@ -351,7 +351,7 @@ impl Lane {
         self.core.options.splits_batches && is_too_large && is_alone
     }
 
-    /// Requeues the records of the only batch in flight, to be sent in batches of half its size.
+    /// Requeues the records of the only batch in flight, so that they are resent in batches of half the size.
     fn split(&mut self) {
         let Some(flight) = self.window.pop_front() else {
             return;
@@ -397,8 +397,8 @@ impl Lane {
     }
 
     fn fail(&self, waiting: Vec<PendingRecord>, cause: &ClientError, maybe_written: bool) {
-        // Record the failure before the records' buffer permits are released. A commit waits for those permits when it
-        // flushes, and must then see the failure.
+        // Record the failure before the buffer permits of the failed records are released. A transaction commit flushes
+        // the producer by waiting for those permits, and the commit must see the failure when that wait ends.
         self.core.record_failure(cause);
         for pending in waiting {
             let cause = cause.clone();
@@ -414,7 +414,8 @@ impl Lane {
         tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "sending again");
         let mut left = VecDeque::new();
         for (index, mut flight) in std::mem::take(&mut self.window).into_iter().enumerate() {
-            // Do not await the first batch's response again: it was already received, and is `error`.
+            // Do not await the first batch's response again. That response has already arrived, and the caller passed
+            // it in as `error`.
             let result = match index {
                 0 => Err(error.clone()),
                 _ => (&mut flight.response_future).await,

@@ -3,8 +3,8 @@
 
 use chronik_types::PartitionId;
 
-/// The partition of a key, out of `count` partitions (at least 1). It is derived from the key's Murmur2 hash with the
-/// sign bit cleared.
+/// Returns the partition for a key. `count` is the number of partitions, and must be at least 1. The partition is the
+/// key's Murmur2 hash, with the sign bit cleared, modulo `count`.
 pub fn partition_for_key(key: &[u8], count: i32) -> PartitionId {
     let positive = (murmur2(key) & 0x7fff_ffff).cast_signed();
     PartitionId::new(positive % count.max(1))
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn keys_hash_as_in_kafka() {
-        // The vectors of Kafka's own test of Utils.murmur2.
+        // These test vectors come from Kafka's own test of `Utils.murmur2`.
         for (key, hash) in [
             ("21", -973_932_308),
             ("foobar", -790_332_482),

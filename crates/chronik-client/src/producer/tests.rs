@@ -134,7 +134,7 @@ async fn a_batch_does_not_overtake_an_earlier_one_that_could_not_be_sent() {
     fake.lock().accepts_any_first_sequence = true;
     let producer = Producer::new(client(&fake).await, options()).await.unwrap();
     fake.fail(ApiKey::Produce, [Fault::Lost]);
-    // The producer's first connection works; the second, for the retry, does not.
+    // The producer's first connection succeeds. Its second connection, which it opens for the retry, fails.
     fake.fail(ApiKey::ApiVersions, [Fault::Nothing, Fault::Lost]);
     let results = send(&producer, 5).await;
     assert_eq!(fake.values("t", 0), numbers(5));
@@ -253,7 +253,7 @@ async fn a_full_buffer_makes_send_wait_and_flush_waits_for_everything() {
     let producer = Producer::new(client(&fake).await, options).await.unwrap();
     for n in 0..50 {
         assert!(producer.buffer.available_permits() <= 200);
-        // Every tenth record is larger than the buffer, and reserves all of it.
+        // Every tenth record is larger than the producer's buffer, and so reserves the whole buffer.
         let text = "x".repeat(if n % 10 == 0 { 500 } else { 5 });
         drop(producer.send("t", None, value(text)).await.unwrap());
     }

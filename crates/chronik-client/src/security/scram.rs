@@ -17,9 +17,9 @@ use ring::{digest, hmac, pbkdf2};
 
 use super::{Secret, SecurityError};
 
-/// The range of PBKDF2 iteration counts that the client accepts from a broker. A lower count would let an impostor
-/// broker guess the password cheaply, and a higher one would stall the client. Kafka's credentials use 4096 to 16384
-/// iterations.
+/// The range of PBKDF2 iteration counts that the client accepts from a broker. A lower count would let an attacker who
+/// poses as a broker guess the password cheaply. A higher count would stall the client. Kafka's credentials use 4096 to
+/// 16384 iterations.
 const ITERATIONS: RangeInclusive<u32> = 4096..=262_144;
 
 /// The hash function of a SCRAM credential. Each discriminant is the mechanism's id in the Kafka protocol.

@@ -1,8 +1,8 @@
 //! The offsets that one ShareFetch acquired, and their acknowledgements.
 //!
-//! A response contains whole batches, but only the records at acquired offsets are returned to the caller. An acquired
-//! offset without a record, such as that of a transaction marker or of a record removed by compaction, is acknowledged
-//! as a gap.
+//! A response contains whole batches, but only the records at acquired offsets are returned to the caller. Some
+//! acquired offsets have no record, for example because they hold a transaction marker or because compaction removed
+//! the record. These offsets are acknowledged as gaps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,13 +24,14 @@ const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
 pub(super) struct Acquired {
-    /// The acquired offsets in the order in which their records were returned, which is ascending within a partition.
+    /// The acquired offsets, in the order in which the records were returned to the caller. Within a partition, the
+    /// offsets ascend.
     runs: Vec<Run>,
-    /// The number of accepted records, counted from the first.
+    /// The number of records that the caller has accepted, counted from the first returned record.
     pub(super) accepted: usize,
 }
 
-/// A range of consecutive offsets, of which either all or none have a record.
+/// A range of consecutive offsets. Either every offset in the range has a record, or the whole range is a gap.
 struct Run {
     key: Key,
     offsets: Range<i64>,

@@ -21,9 +21,9 @@ use crate::{Client, ClientError};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
-/// The initial heartbeat interval, which doubles until it reaches the interval that the coordinator sets. It is short
-/// so that a new member gets its partitions quickly: the coordinator assigns a partition only after the partition's
-/// share state is initialised.
+/// The initial heartbeat interval. The interval doubles until it reaches the value that the coordinator sets. It starts
+/// short because the first heartbeat may return no partitions: the coordinator assigns a partition only after the
+/// partition's share state is initialised. Frequent heartbeats let a new member get its partitions quickly.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The assigned partitions with the names of their topics.

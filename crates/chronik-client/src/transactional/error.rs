@@ -15,8 +15,8 @@ pub struct TransactionError {
     pub cause: ClientError,
 }
 
-/// The effect of a failed call on the transaction. If a commit fails with any kind other than `Unknown`, it has not
-/// taken effect.
+/// The effect of a failed call on the transaction. A failed commit has definitely not taken effect, unless the kind is
+/// `Unknown`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TransactionErrorKind {
     /// The call did not end the transaction, and may be repeated.

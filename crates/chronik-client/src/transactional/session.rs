@@ -20,8 +20,8 @@ use crate::{Client, ClientError, Connection, GroupOffsets, ProducerIdentity};
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// The last version of TxnOffsetCommit and of EndTxn in protocol V1.
 const FIRST_PROTOCOL_VERSION_MAX: i16 = 4;
-/// The maximum version of TxnOffsetCommit and EndTxn in protocol V2. It is the last version of TxnOffsetCommit that
-/// identifies topics by name, and the newest version of EndTxn.
+/// The maximum version of TxnOffsetCommit and EndTxn in protocol V2. For TxnOffsetCommit, v5 is the last version that
+/// identifies topics by name. For EndTxn, v5 is the newest version.
 const SECOND_PROTOCOL_VERSION_MAX: i16 = 5;
 
 #[derive(Debug)]
@@ -192,8 +192,8 @@ impl Session {
         }
     }
 
-    /// Sends a request to the coordinator of `group`, or else to the transaction coordinator. Retries until the request
-    /// succeeds, fails with a fatal error, or the client's retry timeout expires.
+    /// Sends a request to the coordinator of `group`, or to the transaction coordinator if `group` is `None`. Retries
+    /// until the request succeeds, the request fails with a fatal error, or the client's retry timeout expires.
     async fn call<R: Request + 'static>(
         &mut self,
         group: Option<&str>,
@@ -261,16 +261,17 @@ fn identity(id: i64, epoch: i16) -> ProducerIdentity {
     }
 }
 
-/// The error code that explains a failure. OPERATION_NOT_ATTEMPTED ranks last, because it only means that another
-/// partition failed.
+/// Picks the error code that best explains a failure. OPERATION_NOT_ATTEMPTED is picked only if there is no other
+/// error, because it merely means that another partition failed.
 fn first_error(codes: impl Iterator<Item = i16>) -> i16 {
     let failed = codes.filter(|code| *code != ErrorCode::None.code());
     let cause = failed.min_by_key(|code| *code == ErrorCode::OperationNotAttempted.code());
     cause.unwrap_or(ErrorCode::None.code())
 }
 
-/// Whether a failed request may have taken effect. NOT_COORDINATOR and COORDINATOR_NOT_AVAILABLE count, because a
-/// coordinator also returns them if it loses its shard after it has appended the request's record.
+/// Whether a failed request may have taken effect. This includes requests that failed with NOT_COORDINATOR or
+/// COORDINATOR_NOT_AVAILABLE. A coordinator also returns these errors if it appends the request's record and then loses
+/// the leadership of its shard.
 fn may_have_taken_effect(error: &ClientError) -> bool {
     error.outcome_unknown()
         || matches!(

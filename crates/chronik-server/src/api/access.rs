@@ -1,9 +1,9 @@
 //! The ACL operations that each API requires, and the checks that handlers share.
 //!
-//! Every handler declares an [`Access`]. Admission applies a cluster-wide check before the handler
-//! runs. Topics and groups are checked one by one, with the declared operation, when the handler
-//! resolves them through its [`Context`]; `cargo xtask tidy` rejects any other lookup of a topic.
-//! A denied name gets the same error whether or not the topic exists.
+//! Every handler declares an [`Access`]. A required permission on the cluster is checked before the handler runs. Each
+//! topic and group is checked for the declared operation when the handler resolves it through the [`Context`]. `cargo
+//! xtask tidy` rejects a handler that looks up a topic in any other way. If access to a topic name is denied, the error
+//! is the same whether or not the topic exists.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub(crate) type Denial<R> = fn(&Context, &R, ApiError) -> <R as Request>::Respon
 /// The checks of one API.
 pub(crate) struct Access<R: Request> {
     pub(super) needs: Needs,
-    /// Builds the response for a client that lacks the permission on the cluster. `Some` if and only if `needs.cluster`
-    /// is `Some`.
+    /// Builds the response for a client that lacks the permission on the cluster. This field is `Some` if and only if
+    /// `needs.cluster` is `Some`.
     denial: Option<Denial<R>>,
 }
 
@@ -103,7 +103,7 @@ impl Needs {
         use AclOperation::{Alter, AlterConfigs, Create, Delete};
         let operation = self.cluster.or(self.groups).or(self.topics);
         // RecoverQuorum does not count as administrative. Administrative requests wait for the metadata quorum to
-        // confirm the ACLs, and this request is sent when there is no quorum.
+        // confirm that the ACLs are current, but RecoverQuorum is sent when there is no quorum.
         matches!(
             api_key,
             ApiKey::CreateDelegationToken | ApiKey::WriteTxnMarkers
@@ -140,8 +140,8 @@ impl Context {
         }
     }
 
-    /// Whether the client may perform an operation. A denial is not logged, so use this to filter results or to try one
-    /// of several sufficient permissions.
+    /// Whether the client may perform an operation. A denial is not logged. Use this method to filter results, or to
+    /// test a permission when another permission would also be enough.
     pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
         self.note_allowing_group(operation, resource);
         self.node.may(self.caller(), operation, resource)
@@ -201,9 +201,9 @@ impl Context {
         Ok(topic)
     }
 
-    /// Whether this node's image may be missing topics that exist: a starting node, especially on a new disk, has not
-    /// read the metadata log yet. This matters because a librdkafka consumer that gets "unknown topic" skips to the end
-    /// of the log.
+    /// Whether this node's metadata image may be missing topics that exist. This is the case when the node is starting,
+    /// especially on a new disk, and has not read the metadata log yet. Such a node must not report a topic as unknown,
+    /// because a librdkafka consumer would then skip to the end of the log.
     pub(super) fn may_lack_topics(&self) -> bool {
         self.node.health.stage() < Stage::Ready
     }
@@ -232,7 +232,8 @@ impl Context {
         image.topic(name).filter(|_| may_delete)
     }
 
-    /// The partition count of a topic that the handler has already authorized, used to charge a quota.
+    /// Returns a topic's partition count, so that the partitions can be charged to a quota. The handler must have
+    /// authorized the topic already.
     pub(super) fn partition_count(&self, topic: &TopicRef) -> Option<usize> {
         let image = self.node.image();
         let topic = match topic {
@@ -242,7 +243,7 @@ impl Context {
         topic.map(TopicImage::partition_count)
     }
 
-    /// All topics that the client may describe, by name; the others are hidden.
+    /// Returns the topics that the client may describe, ordered by name.
     pub(super) fn visible_topics<'i>(
         &self,
         image: &'i MetadataImage,

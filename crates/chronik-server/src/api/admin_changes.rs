@@ -26,16 +26,16 @@ impl Context {
             return self.submit_unless_stranded(None, request, timeout_ms).await;
         }
         // Submit from a detached task, so that the audit line is written even if the connection closes. The change
-        // itself can close it, by deleting the client's user.
+        // itself can close the connection, if it deletes the client's user.
         let context = self.clone();
         let request = request.into_request();
         let submitted = async move { context.submit_audited(request, timeout_ms).await };
         task::detached(submitted).await.map(R::response)
     }
 
-    /// Submits a change, but fails with NOT_CONTROLLER if this node stays cut off from the controller. The change is
-    /// then removed from the queue of requests for the controller, so that it is not applied long after the client has
-    /// retried.
+    /// Submits a change, but fails with NOT_CONTROLLER if this node stays cut off from the controller. On that failure,
+    /// the change is removed from the queue of requests for the controller. If the change stayed queued, it could be
+    /// applied long after the client has retried.
     async fn submit_unless_stranded<R: TypedRequest>(
         &self,
         requester: Option<Requester>,
@@ -122,8 +122,8 @@ impl Context {
         })
     }
 
-    /// Whether the client's changes are written to the audit log. They are, unless the client is anonymous and the node
-    /// has no authorizer.
+    /// Whether the client's changes are written to the audit log. Auditing is skipped only if the client is anonymous
+    /// and the node has no authorizer.
     fn is_audited(&self) -> bool {
         self.node.config.authorizer.is_some() || self.principal != Principal::anonymous()
     }

@@ -10,21 +10,23 @@ use chronik_controller::acl::Acls;
 use chronik_protocol::ApiKey;
 use chronik_types::{Groups, Principal, TopicId};
 
-/// The maximum number of cache entries. If a connection cycles through more topics than this, some are checked against
-/// the ACLs every time.
+/// The maximum number of cache entries. If a connection cycles through more topics than this, some of the topics are
+/// checked against the ACLs on every request.
 const TOPICS_MAX: usize = 64;
-/// The maximum number of cache entries for a principal that belongs to user groups. It is higher because an ACL check
-/// costs one search per group. A full cache takes at most 80 KiB.
+/// The maximum number of cache entries for a principal that belongs to user groups. This limit is higher than
+/// `TOPICS_MAX`, because an ACL check for such a principal costs one search per group. A full cache takes at most 80
+/// KiB.
 const TOPICS_WITH_GROUPS_MAX: usize = 4096;
 
-/// An API, its version and a topic. The version is included because the permissions that AddPartitionsToTxn needs
-/// depend on it. A topic id always maps to the same name.
+/// A cache entry: an API, its version and a topic. The version is included because AddPartitionsToTxn needs different
+/// permissions in different versions. The topic id can stand for the topic name, because an id always maps to the same
+/// name.
 type Use = (ApiKey, i16, TopicId);
 
 /// A connection's cache of authorized topics. It allocates nothing until a topic is inserted.
 #[derive(Debug, Default)]
 pub(crate) struct AllowedTopics {
-    /// Weak, so that an idle connection keeps no old ACLs alive.
+    /// The reference is weak, so that an idle connection does not keep old ACLs in memory.
     acls: Weak<Acls>,
     principal: Option<Principal>,
     /// Sorted, for binary search.
@@ -47,7 +49,8 @@ impl AllowedTopics {
             Groups::Known(_) | Groups::Unknown => TOPICS_WITH_GROUPS_MAX,
         };
         if let Err(at) = self.uses.binary_search(&allowed) {
-            // Evicting only the last entry keeps the others useful when a client cycles through many topics.
+            // If the cache is full, evict the last entry. All other entries stay cached, so a client that cycles
+            // through many topics still gets cache hits.
             self.uses.truncate(limit - 1);
             self.uses.insert(at.min(limit - 1), allowed);
         }
@@ -84,8 +87,8 @@ mod tests {
         assert!(!allowed.contains(&acls, &alice, (ApiKey::Fetch, 9, produce(1).2)));
         assert!(!allowed.contains(&acls, &alice, (ApiKey::Produce, 8, produce(1).2)));
         assert!(!allowed.contains(&acls, &Principal::user("bob"), produce(1)));
-        // Simulate an ACL change the way a metadata image makes it, with `Arc::make_mut`. This must invalidate the
-        // cache even though the `Arc` has only one owner.
+        // Simulate an ACL change with `Arc::make_mut`, which is how a metadata image changes its ACLs. The change must
+        // invalidate the cache even though the `Arc` has only one owner.
         Arc::make_mut(&mut acls);
         assert!(!allowed.contains(&acls, &alice, produce(1)));
         allowed.insert(&acls, &alice, produce(2));

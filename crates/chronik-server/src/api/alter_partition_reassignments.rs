@@ -1,11 +1,12 @@
 //! AlterPartitionReassignments: v0-v1. Reassigns partitions to other replicas (KIP-455).
 //!
-//! Behaviour: the response is sent once the reassignment has begun; ListPartitionReassignments lists it until it is
-//! done. A null replica list cancels it. Version notes: v1 can forbid a change of the replication factor (KIP-860).
+//! Behaviour: the response is sent once the reassignment has begun. ListPartitionReassignments lists the reassignment
+//! until it is done. A null replica list cancels a reassignment. Version notes: v1 can forbid a change of the
+//! replication factor (KIP-860).
 //!
-//! The controller adds the new replicas, and the leader proposes each one for the ISR once it has caught up. The
-//! controller then removes the old replicas. `replica/manager/deletions.rs` deletes the log of a removed replica, or
-//! keeps it as a stray partition if the other replicas may lack some of its records.
+//! The controller adds the new replicas. When a new replica has caught up, the leader proposes it for the ISR. The
+//! controller then removes the old replicas. `replica/manager/deletions.rs` deletes the log of a removed replica. If
+//! the other replicas may lack some of that log's records, the log is kept as a stray partition instead.
 
 use std::ops::RangeInclusive;
 
@@ -100,7 +101,7 @@ fn respond(
     }
 }
 
-/// Gives every requested partition of the topic the request's top-level error.
+/// Builds a topic's response in which every requested partition has the error `code`.
 fn failed(topic: &ReassignableTopic, code: ErrorCode) -> ReassignableTopicResponse {
     let partitions = topic.partitions.iter();
     let partitions = partitions.map(|partition| ReassignablePartitionResponse {

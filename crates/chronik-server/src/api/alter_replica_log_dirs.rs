@@ -1,8 +1,8 @@
 //! AlterReplicaLogDirs: v1-v2. Moves replicas to another data directory of this node (KIP-113).
 //!
 //! Behaviour: a node has only one data directory, so no replica ever moves. A request for that directory succeeds, and
-//! any other path gets LOG_DIR_NOT_FOUND. If this node does not host the partition, it does not remember the requested
-//! directory for later, because there is no other directory to choose.
+//! any other path gets LOG_DIR_NOT_FOUND. If this node does not host the partition, the node does not remember the
+//! requested directory for a future replica, because there is no other directory to choose.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,11 +1,12 @@
-//! ApiVersions: v0-v5. The APIs and versions that this node serves, taken from the table of handlers.
+//! ApiVersions: v0-v5. Lists the APIs and versions that this node serves. The list comes from the table of handlers.
 //!
 //! Behaviour: an unknown version gets a v0 response with UNSUPPORTED_VERSION and the version range of ApiVersions
-//! itself, so that the client can retry with a lower version (KIP-511). Produce is advertised from v0 although v0 to v2
-//! are refused, because librdkafka up to 2.11.0 otherwise sends uncompressed batches (KAFKA-18659). Version notes: v3
-//! names the client's software (KIP-511) and lists features (KIP-584); below v4 features with minimum 0 are left out
-//! (KAFKA-17011); in v5 the client names the cluster and node that it expects at this address, and bootstraps again if
-//! they differ (KIP-1242).
+//! itself, so that the client can retry with a lower version (KIP-511). Produce is advertised from v0, although v0 to
+//! v2 are refused. librdkafka up to 2.11.0 compresses batches only if v0 is advertised (KAFKA-18659).
+//!
+//! Version notes: v3 names the client's software (KIP-511) and lists features (KIP-584). Before v4, features with a
+//! minimum level of 0 are left out (KAFKA-17011). In v5, the client names the cluster and node that it expects at this
+//! address. If it has reached a different cluster or node, the client bootstraps again (KIP-1242).
 
 use std::ops::RangeInclusive;
 
@@ -53,8 +54,9 @@ impl Handler for ApiVersions {
             .filter(|feature| context.version >= 4 || feature.min > 0);
         let mut api_keys = api_keys();
         if context.node.client_metrics.subscriptions(&image).is_empty() {
-            // Without subscriptions, hide the telemetry APIs, as Kafka does when it has no metrics receiver. If they
-            // were advertised, every librdkafka client would log a line about its instance id.
+            // Hide the telemetry APIs if there are no client metrics subscriptions. Kafka does the same when it has no
+            // metrics receiver. If these APIs were advertised, every librdkafka client would log a line about its
+            // instance id.
             let telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
             api_keys.retain(|api| telemetry.iter().all(|key| key.code() != api.api_key));
         }
@@ -129,7 +131,7 @@ fn is_valid_software_string(text: &str) -> bool {
     edge(text.bytes().next()) && edge(text.bytes().last()) && text.bytes().all(inner)
 }
 
-/// Responds to an unsupported version in v0, which every client can read.
+/// Builds the response to a request with an unsupported version. The response uses v0, which every client can read.
 pub(super) fn unsupported(correlation_id: i32) -> Result<Answer, Refused> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -12,13 +12,12 @@ use crate::replica::error_code::Failure;
 use crate::replica::validator::Rejected;
 use crate::telemetry::clients::Direction;
 
-/// The minimum age at which a produced batch's timestamp is compared with the topic's retention. Younger batches skip
-/// that check.
+/// A produced batch's timestamp is compared with the topic's retention only if the timestamp is at least this old.
 const FRESH_MS: i64 = 60_000;
 
 impl ConnectionInfo {
-    /// Records that a client failed before it logged in, together with the listener's security protocol, which the
-    /// client may not match.
+    /// Records that a client failed before it logged in. The record includes the listener's security protocol, because
+    /// the client may be configured for a different protocol.
     pub(crate) fn note_mismatch(&self, fault: Fault, reason: &str) {
         if let Some(activity) = &self.activity {
             activity.note_fault(
@@ -40,8 +39,8 @@ impl Context {
         }
     }
 
-    /// Remembers the group id or transactional id that a request names, so that the connection's later errors and
-    /// commits can be attributed to it.
+    /// Remembers the group id or transactional id that a request names, so that later errors and commits on this
+    /// connection can be attributed to that id.
     pub(super) fn note_resource(&self, resource: Resource<'_>) {
         match (&self.connection.activity, resource.resource_type) {
             (Some(activity), ResourceType::Group) => activity.set_group(resource.name),

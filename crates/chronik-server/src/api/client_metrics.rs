@@ -35,8 +35,8 @@ impl Handler for GetTelemetrySubscriptions {
         let subscription = metrics.subscriptions(&node.image()).of(&client);
         let response = match metrics.subscribe(node.env.clock.now(), &client, &subscription) {
             Ok(()) => GetTelemetrySubscriptionsResponse {
-                // Always return the instance id, because the Java client rejects a zero id even if it sent the id
-                // itself.
+                // Always return the instance id. The Java client rejects a response with a zero id, even if its request
+                // already contained the id.
                 client_instance_id: instance_id,
                 subscription_id: subscription.id,
                 push_interval_ms: subscription.interval.as_millis() as i32,

@@ -23,7 +23,8 @@ use crate::telemetry::log_levels::{LevelChange, LogLevel};
 /// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// A requested change to one resource that has passed the checks this node can make without the controller.
+/// A requested change to one resource. The change has passed all the checks that this node can make without the
+/// controller.
 pub(super) enum Change {
     Stored(ConfigAlteration),
     Loggers(Vec<LevelChange>),
@@ -119,8 +120,8 @@ pub(super) async fn apply_changes(
     changes.into_iter().map(outcome).collect()
 }
 
-/// Returns the id of the topic if the change turns its tiering off. Turning tiering off deletes the topic's evicted
-/// records.
+/// If the change disables tiered storage for a topic, returns the topic's id. Disabling tiered storage deletes the
+/// records that have been evicted from the local disk.
 fn untiered_topic(
     context: &Context,
     image: &MetadataImage,

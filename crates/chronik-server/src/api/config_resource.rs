@@ -27,7 +27,8 @@ pub(super) fn invalid(text: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
-/// Checks an operation on the topic or group of that name, or else on the cluster.
+/// Authorizes an operation on the named topic or group. For any other resource type, authorizes the operation on the
+/// cluster.
 pub(super) fn authorize(
     context: &Context,
     operation: AclOperation,
@@ -69,7 +70,7 @@ pub(super) fn resource(kind: i8, name: &str, own: NodeId) -> Result<Resource, Ap
     }
 }
 
-/// Like [`resource`], but for DescribeConfigs, for which Kafka has different error messages.
+/// Like [`resource`], but with the error messages that Kafka uses for DescribeConfigs.
 pub(super) fn described(kind: i8, name: &str, own: NodeId) -> Result<Resource, ApiError> {
     let refused =
         |rest: &str| format!("Unexpected broker id, expected {own}{rest} received {name}");

@@ -1,12 +1,15 @@
-//! DeleteRecords: v0-v2. Advances a partition's log start offset; -1 means the high watermark.
+//! DeleteRecords: v0-v2. Advances a partition's log start offset. The offset -1 means the high watermark.
 //!
 //! Behaviour: success means that the records are deleted durably on this node and are gone from all live replicas, even
 //! if the request is a retry. Retention deletes whole segments later. The deletion starts on all partitions at once, so
-//! that a slow replica of one partition does not delay the others. The request's timeout ends the wait but not the
-//! deletion. For a tiered partition, the response also waits until any future leader is guaranteed to read a manifest
-//! that no longer lists the records. The request is refused for internal topics. It is refused if `cleanup.policy` has
-//! `compact` without `delete`, because only compaction may remove records from such a topic. It is also refused for a
-//! topic that is being imported, which must keep the same records as its source.
+//! that a slow replica of one partition does not delay the other partitions. The request's timeout ends the wait but
+//! not the deletion. For a tiered partition, the response also waits until the records are removed from the manifest,
+//! and until every future leader is guaranteed to read that updated manifest.
+//!
+//! The request is refused for:
+//! - An internal topic.
+//! - A topic whose `cleanup.policy` has `compact` without `delete`. Only compaction may remove its records.
+//! - A topic that is being imported. It must keep the same records as its source.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -34,8 +37,9 @@ use crate::replica::partition::Partition;
 use crate::tables::Deletions;
 
 const HIGH_WATERMARK: i64 = -1;
-/// The minimum time allowed for syncing the deletion to this node's disk, however short the request's timeout is. Kafka
-/// reports success for a partition with one replica even if the timeout is zero, so clients may rely on that.
+/// The minimum time allowed for syncing the deletion to this node's disk, even if the request's timeout is shorter. For
+/// a partition with one replica, Kafka reports success even with a timeout of zero, and clients may rely on that
+/// behaviour.
 const OWN_SYNC_MIN: Duration = Duration::from_secs(5);
 
 pub(super) struct DeleteRecords;
@@ -139,7 +143,7 @@ struct Deletion {
     has_moved: bool,
 }
 
-/// A partition with its started deletion, or with the error that prevented it.
+/// A partition, together with either its deletion in progress or the error that prevented the deletion.
 type StartedDeletion = (NamedPartition, Result<Deletion, ErrorCode>);
 
 /// Returns the partition and its new log start offset, if the deletion is allowed.
@@ -204,8 +208,8 @@ async fn synced(context: &Context, begun: &[StartedDeletion], deadline: Instant)
     let peer = context.connection.peer;
     let replicas = Arc::clone(&node.replicas);
     let client = context.client_id.clone();
-    // The sync task keeps the request's reservation, so that timed-out requests still count against the memory budget
-    // while the disk hangs.
+    // The sync task keeps the request's memory reservation. If the disk hangs, requests that have timed out therefore
+    // still count against the memory budget.
     let memory = Arc::clone(&context.memory);
     let syncing = task::spawn_owner(&node.env.exit, "DeleteRecords sync", async move {
         replicas.logs().flush().await;

@@ -1,4 +1,5 @@
-//! DeleteTopics: v1-v6. By name, from v6 also by id, never by both.
+//! DeleteTopics: v1-v6. Deletes topics by name. From v6 a topic can be given by id instead, but never by both name and
+//! id.
 
 use std::ops::RangeInclusive;
 
@@ -56,7 +57,7 @@ impl Handler for DeleteTopics {
     }
 }
 
-/// Returns the topic that an entry identifies, or an error unless it has exactly one of name and id.
+/// Returns the topic that an entry identifies. Fails if the entry has both a name and an id, or neither.
 fn read(topic: &DeleteTopicState) -> Result<TopicRef, &'static str> {
     match (&topic.name, topic.topic_id.is_zero()) {
         (Some(name), true) => Ok(TopicRef::Name(name.to_string())),
@@ -149,8 +150,8 @@ fn respond(
         }
     }
     if context.version < 6 {
-        // Before v6 the name is not nullable. It is never missing there, because those versions cannot delete a topic
-        // by id.
+        // Before v6, the name in the response is not nullable. In those versions the name is always known, because they
+        // cannot delete a topic by id.
         response.name.get_or_insert_with(Default::default);
     }
     response

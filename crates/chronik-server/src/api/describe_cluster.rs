@@ -1,7 +1,7 @@
-//! DescribeCluster: v0-v2. The cluster's id and brokers (KIP-700).
+//! DescribeCluster: v0-v2. Returns the cluster's id and brokers (KIP-700).
 //!
-//! Version notes: v1 adds the endpoint type, and this listener supports only brokers (1); v2 includes fenced brokers on
-//! request.
+//! Version notes: v1 adds the endpoint type. This listener supports only type 1, which means brokers. v2 includes
+//! fenced brokers on request.
 
 use std::ops::RangeInclusive;
 

@@ -1,9 +1,9 @@
-//! DescribeConfigs: v1-v4. Returns the configurations of topics, this broker, all brokers, groups and client metrics,
-//! and this node's log levels, each with its source.
+//! DescribeConfigs: v1-v4. Returns the configurations of topics, this broker, all brokers, groups and client metrics.
+//! It also returns this node's log levels. Each value is returned with its source.
 //!
 //! Behaviour: a sensitive value is never shown, and an unknown configuration counts as sensitive. A large response is
-//! charged to the memory budget; resources that do not fit get INVALID_REQUEST. Version notes: v1 synonyms; v3 types
-//! and documentation.
+//! charged to the memory budget, and resources that do not fit get INVALID_REQUEST. Version notes: v1 adds synonyms; v3
+//! adds types and documentation.
 
 mod entries;
 mod frame;
@@ -60,8 +60,9 @@ impl Handler for DescribeConfigs {
             if results.is_complete() {
                 break;
             }
-            // The response did not fit. Discard the results and build them again with a larger reservation, because a
-            // request must hold no memory while it waits for the memory budget.
+            // The response did not fit into the reserved memory. Discard the results, make a larger reservation, and
+            // build the results again. They cannot be kept, because a request must hold no memory when it waits for the
+            // memory budget.
             results = Results::new(&context, &entries, &request.resources);
             drop(held.take());
             let reserved = budget.reserve_reported(bytes, env, WaitCause::ResponseMemory);
@@ -138,7 +139,7 @@ impl<'a> Results<'a> {
         }
     }
 
-    /// Describes resources until they take `memory` bytes, and lets other tasks run in between.
+    /// Describes resources until the results take up `memory` bytes. Yields to other tasks along the way.
     async fn extend_within(&mut self, memory: usize) {
         let fits =
             |frame: &FrameBuilder| frame.memory() < memory && frame.wire_bytes() < WIRE_BYTES_MAX;

@@ -1,8 +1,9 @@
-//! DescribeLogDirs: v1-v5. The data directory, its filesystem and the size of each partition.
+//! DescribeLogDirs: v1-v5. Describes the data directory, its filesystem and the size of each partition.
 //!
-//! Behaviour: the usable bytes exclude the disk reserve, so 0 means that Produce requests are refused. Version notes:
-//! v3 top-level error; v4 total and usable bytes (KIP-827); v5 whether the directory is cordoned. A client that sets a
-//! Chronik tagged field also gets each partition's compaction progress and its next deletion by retention.
+//! Behaviour: the usable bytes exclude the disk reserve, so 0 usable bytes means that Produce requests are refused.
+//! Version notes: v3 adds a top-level error; v4 adds the total and usable bytes (KIP-827); v5 reports whether the
+//! directory is cordoned. If the client sets a Chronik tagged field, the response also has each partition's compaction
+//! progress and the next deletion that retention will make in the partition.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

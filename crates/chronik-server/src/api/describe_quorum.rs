@@ -1,10 +1,12 @@
-//! DescribeQuorum: v0-v2. The replicas of the metadata log and their progress (KIP-595, KIP-836).
+//! DescribeQuorum: v0-v2. Describes the replicas of the metadata log and their progress (KIP-595, KIP-836).
 //!
-//! Behaviour: every node responds with the view of the metadata log's leader, or with NOT_LEADER_OR_FOLLOWER while
-//! there is no leader. The only valid partition is the metadata log itself. If a request names any other partition, or
-//! more than one, all of them are reported as unknown, as in Kafka. Voters are listed before observers. Version notes:
-//! v1 the last fetch and last caught-up timestamps; v2 directory ids, addresses and messages (KIP-853). In v2 a Chronik
-//! client may also request how current the receiving node's image is.
+//! Behaviour: every node describes the quorum as the leader of the metadata log sees it. If there is no leader, the
+//! error is NOT_LEADER_OR_FOLLOWER. The only valid partition is the metadata log itself. If a request names any other
+//! partition, or several partitions, every requested partition is reported as unknown, as in Kafka. Voters are listed
+//! before observers.
+//!
+//! Version notes: v1 adds the last fetch and last caught-up timestamps; v2 adds directory ids, addresses and error
+//! messages (KIP-853). In v2, a Chronik client may also request the age of the receiving node's metadata image.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -54,8 +56,8 @@ impl Handler for DescribeQuorum {
         let mut response = if requests_metadata_log(&request) {
             match node.quorum.describe().await {
                 Some(mut quorum) => {
-                    // Hide removed nodes. Such a node stays a Raft learner for a moment, but only so that it receives
-                    // the record of its own removal.
+                    // Hide removed nodes. A removed node briefly stays a Raft learner, only so that it can receive the
+                    // record of its own removal.
                     let image = node.image();
                     quorum.replicas.retain(|replica| {
                         !image.is_removed(replica.member.node_id, replica.member.directory_id)

@@ -1,8 +1,8 @@
-//! DescribeTopicPartitions: v0. Topics page by page, with eligible leader replicas (KIP-966).
+//! DescribeTopicPartitions: v0. Describes topics page by page, including their eligible leader replicas (KIP-966).
 //!
-//! Behaviour: topics are returned in name order, starting at the cursor, until the partition limit is reached; the
-//! response then has a cursor for the next page. Authorised operations are always included. A Chronik client may also
-//! request how many replicas an acks=all write needs.
+//! Behaviour: topics are returned in name order, starting at the cursor. When the partition limit is reached, the
+//! response ends with a cursor for the next page. Authorised operations are always included. A Chronik client may also
+//! request the number of replicas that an acks=all write needs.
 
 use std::ops::RangeInclusive;
 

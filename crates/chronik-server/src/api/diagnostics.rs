@@ -1,9 +1,10 @@
 //! DescribeDiagnostics and AlterAlerts: v0, Chronik extensions. The request and response bodies are JSON, with the
 //! types in `chronik_findings::report`.
 //!
-//! Behaviour: a user sees a finding, alert or event only with the Describe permission on every resource that it
+//! Behaviour: to see a finding, alert or event, a user needs the Describe permission on every resource that the item
 //! concerns. Items that are not about a group also need Describe on the cluster. Free text could name any resource, so
-//! seeing it needs Alter on the cluster. That is enough because a user with Alter can create any ACL anyway.
+//! a user needs Alter on the cluster to see it. Alter is sufficient because a user with Alter can create any ACL
+//! anyway.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -114,8 +115,8 @@ async fn alter(context: &Context, body: &[u8]) -> Result<Vec<Delivery>, ApiError
                 duration_ms,
                 "a mute of alerts was set or ended"
             );
-            // Save the mute to disk now, because alerts are often muted just before a restart. A timeout is ignored: if
-            // the disk hangs, the other nodes still have the mute.
+            // Save the mute setting to disk immediately, because alerts are often muted just before a restart. Ignore a
+            // timeout: if this node's disk hangs, the other nodes still have the setting.
             let _ = tokio::time::timeout(Duration::from_secs(1), diagnostics.save()).await;
             Ok(Vec::new())
         }

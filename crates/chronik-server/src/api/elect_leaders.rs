@@ -1,9 +1,9 @@
 //! ElectLeaders: v0-v2. Triggers preferred or unclean leader elections (KIP-460).
 //!
 //! Behaviour: a null topic list means every partition, and the response then omits the partitions that need no
-//! election. Type 0 elects the preferred replica if it is in sync. Type 1 elects the running replica with the most
-//! records for a partition without a leader. A request for many partitions is sent to the controller in parts. Version
-//! notes: v0 supports only type 0; v1 adds a top-level error.
+//! election. Election type 0 (preferred) elects the preferred replica if it is in sync. Type 1 (unclean) applies to a
+//! partition without a leader, and elects the running replica that has the most records. A request for many partitions
+//! is sent to the controller in parts. Version notes: v0 supports only type 0; v1 adds a top-level error.
 
 use std::ops::RangeInclusive;
 

@@ -1,9 +1,9 @@
 //! EraseTableRows: v0, a Chronik extension. Makes a table's writer remove the rows that have the given keys.
 //!
 //! Behaviour: the request needs Delete on the topic, and does not wait for the erasure to finish. The client repeats
-//! the request with the same erasure id until it is done, even if the table's writer changes. A response that reports
-//! erased rows is sent only after the erasure is recorded in `chronik.table.erasures`. NOT_LEADER_OR_FOLLOWER means
-//! that this node does not write the table.
+//! the request with the same erasure id until the erasure is done, even if the table's writer changes. A response that
+//! reports erased rows is sent only after the erasure is recorded in `chronik.table.erasures`. NOT_LEADER_OR_FOLLOWER
+//! means that this node does not write the table.
 
 use std::ops::RangeInclusive;
 
@@ -85,8 +85,8 @@ fn erase(context: &Context, request: &Request) -> Result<Response, ApiError> {
     Ok(response)
 }
 
-/// Records the erasure in the topic's configuration. Otherwise the erased rows could come back if the topic were later
-/// written to a table in another store or under another name.
+/// Records the erasure in the topic's configuration. Without this record, the erased rows could reappear if the topic
+/// were later written to a new table, such as one in another store or with another name.
 async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiError> {
     let image = context.node.image();
     let Some(topic) = context.deletable_topic(&image, &request.topic) else {
@@ -96,8 +96,8 @@ async fn note_erasure(context: &Context, request: &Request) -> Result<(), ApiErr
     let mut erasures = Erasures::parse(image.config(&resource, ERASURES).unwrap_or_default());
     let id = Some(request.erasure_id.to_string());
     let is_noted = erasures.0.insert(topic.name.to_string(), id.clone()) == Some(id);
-    // Below this feature level the erasure is not recorded. An older release does not know this configuration, and
-    // would refuse every later change to a topic that has it.
+    // Do not record the erasure below the feature level `Decisions`. An older release does not know the configuration
+    // that stores erasures, and would refuse every later change to a topic with that configuration.
     if is_noted || !image.has_level(ChronikVersion::Decisions) {
         return Ok(());
     }

@@ -1,13 +1,15 @@
 //! Fetch: v4-v18.
 //!
-//! Reads up to the high watermark (I2). `read_committed` reads up to the last stable offset, and also gets the aborted
-//! transactions (I8). Returns at least one batch whatever the limits (KIP-74). A fetch is parked until `min_bytes` are
-//! available, a partition has an error, or the timeout expires; it holds no records meanwhile. It waits up to half a
-//! second for evicted records to load from the store, as in Kafka. A request with a replica id is refused, because
-//! otherwise any client could pose as a follower and move a high watermark.
+//! A fetch reads up to the high watermark (invariant I2). With `read_committed`, it reads up to the last stable offset,
+//! and the response also lists the aborted transactions (invariant I8). The first batch is returned even if it exceeds
+//! the size limits (KIP-74). A fetch is parked until `min_bytes` are available, a partition has an error, or the
+//! timeout expires. A parked fetch holds no records in memory. As in Kafka, a fetch waits up to half a second for
+//! evicted records to load from tiered storage. A request with a replica id is refused, so that no client can pose as a
+//! follower and move a high watermark.
 //!
-//! Version notes: v7 sessions (KIP-227); v9 leader epoch (KIP-320); v11 fetching from a follower in the consumer's rack
-//! (KIP-392); v12 diverging epochs (KIP-595); v13 topic ids (KIP-516); v16 leader hints (KIP-951).
+//! Version notes: v7 adds sessions (KIP-227); v9 adds the leader epoch (KIP-320); v11 can fetch from a follower in the
+//! consumer's rack (KIP-392); v12 adds diverging epochs (KIP-595); v13 uses topic ids (KIP-516); v16 adds leader hints
+//! (KIP-951).
 
 mod read;
 mod response;
@@ -75,7 +77,7 @@ impl Handler for Fetch {
         let Some(outcome) = wait_and_read(&mut visitor, min_bytes, bytes_max, deadline).await
         else {
             // The client is over its quota, so it gets an empty response. Its fetch session still advances to the next
-            // epoch, but the state remembered for each partition stays as it was last sent.
+            // epoch. The session's record of what was last sent for each partition does not change.
             return throttled(begun.session.filter(|_| begun.incremental)).into();
         };
         let mut throttle_time_ms = 0;
@@ -155,8 +157,8 @@ async fn read_within_quota(visitor: &mut Visitor<'_>, bytes_max: usize) -> Optio
     (outcome.bytes == 0 || allowed_bytes().is_some()).then_some(outcome)
 }
 
-/// The longest that a fetch stays parked while other requests are waiting for memory. A parked fetch holds its
-/// request's memory reservation, and responding early frees it.
+/// If other requests are waiting for memory, a fetch stays parked for at most this long. A parked fetch holds the
+/// memory reservation of its request, so responding early frees memory.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 
 fn size(raw: i32) -> usize {

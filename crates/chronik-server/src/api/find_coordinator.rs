@@ -1,9 +1,9 @@
-//! FindCoordinator: v0-v6. The node that coordinates a group or a transactional id.
+//! FindCoordinator: v0-v6. Returns the node that coordinates a group or a transactional id.
 //!
-//! Behaviour: the first lookup creates the coordinator's internal topic, and waits until it exists. Lookups of a share
-//! coordinator are refused with an error that clients do not retry. So are lookups of a transaction coordinator, until
-//! the feature level supports transactions. Version notes: v1 key types and error messages; v4 many keys, each with an
-//! error of its own (KIP-699); v6 share coordinators.
+//! Behaviour: the first lookup creates the coordinator's internal topic, and waits until the topic exists. Lookups of a
+//! share coordinator are refused with an error that clients do not retry. Lookups of a transaction coordinator are
+//! refused in the same way if the feature level does not support transactions. Version notes: v1 adds key types and
+//! error messages; v4 takes many keys, and returns a separate error for each (KIP-699); v6 adds share coordinators.
 
 use std::ops::RangeInclusive;
 
@@ -92,8 +92,8 @@ fn authorize(context: &Context, key_type: i8, key: &str) -> Result<(), Missing> 
     allowed.map_err(|code| Missing::new(code, "Authorization failed."))
 }
 
-/// Does the work that all keys of a request share: creates the coordinator's topic if it is missing, or waits for its
-/// leaders.
+/// Does the work that is needed only once for all keys of a request. If the coordinator's topic is missing, creates it.
+/// Otherwise waits for the topic's partitions to have leaders.
 async fn prepare(context: &Context, key_type: i8) {
     let node = &context.node;
     match key_type {

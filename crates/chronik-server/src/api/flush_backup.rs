@@ -1,5 +1,5 @@
-//! FlushBackup: v0, a Chronik extension. Immediately uploads this node's records of the named topics, or of all topics,
-//! to the backup, and waits for the upload.
+//! FlushBackup: v0, a Chronik extension. Immediately uploads this node's records to the backup, and waits for the
+//! upload. The request covers either the named topics or all topics.
 //!
 //! Behaviour: flushing all topics needs Describe on the cluster. Named topics are flushed only if the client may delete
 //! or configure them. After REQUEST_TIMED_OUT the upload continues. KAFKA_STORAGE_ERROR means that waiting longer would

@@ -51,8 +51,8 @@ async fn ask(context: &Context, group: &str, request: Request) -> Result<Reply, 
         .await
 }
 
-/// Like [`ask`], but for a request that may be parked for minutes. Its frame and memory reservation are freed once the
-/// shard has handled it.
+/// Like [`ask`], but for a request that may be parked for minutes. The request's frame and memory reservation are freed
+/// as soon as the shard has processed the request.
 async fn submit_and_park(
     context: Context,
     group: &str,
@@ -66,7 +66,7 @@ async fn submit_and_park(
     groups.submit(&image, group, request, memory).await
 }
 
-/// The error message for a group that uses topics which the client may not describe.
+/// The error message for a client that may not describe all topics of a group.
 const TOPICS_DENIED: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
@@ -141,7 +141,7 @@ fn group_by_shard(context: &Context, groups: &[Str]) -> GroupsByShard {
 }
 
 /// Unwraps a shard's response as the variant `$kind`. A shard always responds with the variant that matches the
-/// request, so any other is a bug.
+/// request, so any other variant is a bug.
 macro_rules! expect_reply {
     ($reply:expr, $kind:ident) => {
         match $reply {

@@ -3,8 +3,8 @@
 //! Behaviour: success means that the partition's whole log is committed. A request without batches can therefore be
 //! used to get the offsets from which an import resumes. OFFSET_OUT_OF_RANGE means that the log does not end where the
 //! request expects. POLICY_VIOLATION means that the topic is not being imported. After the batches are committed, the
-//! log start offset is advanced to that of the source. This happens even if the disk is too full to accept the batches,
-//! because it frees space.
+//! log start offset is advanced to match the source partition. The log start offset is advanced even if the disk is too
+//! full to accept the batches, because advancing it frees space.
 //!
 //! `chronik-import` sends the batches that the target cluster lacks. `replica/validator/imported.rs` validates them and
 //! rewrites their producer fields, and the log appends them at their original offsets. After that they are stored and
@@ -101,8 +101,8 @@ struct PendingImport {
     refusal: Option<Failure>,
 }
 
-/// Validates and appends one partition's batches. Returns `None` while the partition has too many records that are due
-/// for eviction.
+/// Validates and appends one partition's batches. Returns `None` without appending if too many of the partition's
+/// records are still waiting to be evicted to tiered storage.
 async fn begin(
     node: &Broker,
     requested: &ImportedPartition,

@@ -1,8 +1,8 @@
-//! IncrementalAlterConfigs: v0-v1. Changes configurations of topics, brokers, groups and client
-//! metrics, and log levels of this node (KIP-339, KIP-412).
+//! IncrementalAlterConfigs: v0-v1. Changes the configurations of topics, brokers, groups and client metrics. It also
+//! changes this node's log levels (KIP-339, KIP-412).
 //!
-//! Behaviour: see `config_changes`. As in Kafka, a request can change the broker configurations only of the broker that
-//! receives it, or the default for all brokers.
+//! Behaviour: see `config_changes`. As in Kafka, a request cannot change the configurations of another broker. It can
+//! change those of the receiving broker, or the defaults for all brokers.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

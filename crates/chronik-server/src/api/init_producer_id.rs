@@ -1,10 +1,10 @@
 //! InitProducerId: v0-v5. Gives a producer its id and epoch.
 //!
-//! Behaviour: without a transactional id, every request gets a fresh id with epoch 0, from a block that the controller
-//! granted. With a transactional id, the coordinator aborts the open transaction and fences the previous producer. A
-//! cluster without transactions refuses such a request with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which every client
-//! reports at once instead of retrying. Version notes: v3 a running producer's id and epoch (KIP-360); v4
-//! PRODUCER_FENCED.
+//! Behaviour: every request without a transactional id gets a new producer id with epoch 0. The id comes from a block
+//! that the controller granted. If the request has a transactional id, the coordinator aborts the open transaction and
+//! fences the previous producer. A cluster without transactions refuses such a request with
+//! TRANSACTIONAL_ID_AUTHORIZATION_FAILED, because every client reports that error at once instead of retrying. Version
+//! notes: in v3 a running producer can send its current id and epoch (KIP-360); v4 can return PRODUCER_FENCED.
 
 use std::ops::RangeInclusive;
 

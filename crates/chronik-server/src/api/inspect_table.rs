@@ -1,7 +1,8 @@
 //! InspectTable: v0, a Chronik extension. Describes a topic's table as it is in the store, even if the table is turned
 //! off.
 //!
-//! Behaviour: any node serves the request. It needs Describe on the topic, and the columns are listed only with Read.
+//! Behaviour: any node serves the request. The client needs Describe on the topic. The columns are listed only if the
+//! client also has Read on the topic.
 
 use std::ops::RangeInclusive;
 

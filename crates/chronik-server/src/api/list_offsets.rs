@@ -1,12 +1,22 @@
 //! ListOffsets: v1-v11.
 //!
-//! Behaviour: -1 latest (the high watermark; for `read_committed` the last stable offset, which also bounds its
-//! searches by time), -2 earliest, -3 the greatest timestamp (v7), -4 earliest local (v8), -5 last tiered (v9), -6
-//! earliest pending upload (v11). A timestamp of 0 or more finds the first record at or after it; if there is none, the
-//! offset and timestamp are -1. A partition that is requested twice gets a single error. A new leader that does not
-//! know the high watermark yet returns an error if the result would depend on it (KIP-207). Errors that may come from
-//! an outdated image are rechecked after a read barrier, because the client may have learned of a new topic or leader
-//! before this node. A lookup of evicted records waits for the store.
+//! A timestamp of 0 or more finds the first record at or after that time. If there is no such record, the returned
+//! offset and timestamp are -1. Negative timestamps have special meanings:
+//!
+//! | Timestamp | Finds | From |
+//! |---|---|---|
+//! | -1 | the high watermark | v1 |
+//! | -2 | the earliest offset | v1 |
+//! | -3 | the record with the greatest timestamp | v7 |
+//! | -4 | the earliest offset on the local disk | v8 |
+//! | -5 | the last offset in tiered storage | v9 |
+//! | -6 | the earliest offset that is not uploaded yet | v11 |
+//!
+//! Behaviour: with `read_committed`, -1 finds the last stable offset, and searches by time also stop at that offset. A
+//! partition that is requested twice gets a single error. If a result depends on the high watermark, a new leader
+//! returns an error until it knows the high watermark (KIP-207). Errors that may come from an outdated image are
+//! rechecked after a read barrier, because the client may have learned of a new topic or leader before this node did. A
+//! lookup of evicted records waits for tiered storage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -38,7 +48,8 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// The number of concurrent lookups in a request with a tiered topic, where each lookup may wait for the store.
+/// The number of lookups that run concurrently if a request includes a tiered topic. Each such lookup may wait for
+/// tiered storage.
 const PARTITIONS_AT_ONCE: usize = 256;
 
 pub(super) struct ListOffsets;
@@ -92,13 +103,13 @@ async fn build_response(context: &Context, request: &ListOffsetsRequest) -> List
             }
         }
     }
-    // The lookups run concurrently, so that one that waits for the store does not delay the later ones.
+    // Run the lookups concurrently, so that a lookup that waits for tiered storage does not delay later lookups.
     let mut responses: Vec<_> = stream::iter(lookups)
         .buffer_unordered(at_once)
         .collect()
         .await;
     responses.sort_unstable_by_key(|(number, ..)| *number);
-    // Each topic appears once in the response, and not at all if none of its partitions was requested.
+    // Each topic appears once in the response. A topic without any requested partitions is left out.
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::new();
     let mut places: BTreeMap<&Str, usize> = BTreeMap::new();
     for (_, name, response) in responses {
@@ -135,7 +146,7 @@ impl Found {
     }
 
     /// Looks up an offset's leader epoch in the local log. The epoch of an evicted record is unknown. An empty log has
-    /// no epoch yet, so the current leader epoch is used, which the next record will have.
+    /// no epoch yet, so the result is the current leader epoch, because the next record will have that epoch.
     fn in_log(partition: &Partition, positions: Positions, offset: Offset) -> Self {
         let epoch = || partition.epoch_at(offset).unwrap_or(positions.leader_epoch);
         Self::at(offset, (offset >= positions.log_start).then(epoch))
@@ -262,8 +273,8 @@ async fn tiered(
     if partition.tiering().is_none() {
         return Ok(None);
     }
-    // Wait for the manifest only if the partition's start offset is still unknown. Otherwise do not wait, because a new
-    // partition has no manifest yet.
+    // Wait for the manifest only if the partition's start offset is still unknown. Waiting in every case would stall
+    // lookups in a new partition, which has no manifest yet.
     let manifest = match positions.start {
         Some(_) => partition.manifest(),
         None => Some(Box::pin(remote.await_manifest(partition, deadline)).await?),

@@ -1,5 +1,5 @@
-//! ListPartitionReassignments: v0. Lists the partitions whose replicas are changing (KIP-455), because an operator
-//! reassigned them or because an internal topic's replication factor is being raised.
+//! ListPartitionReassignments: v0. Lists the partitions whose replicas are changing (KIP-455). Replicas change when an
+//! operator reassigns a partition, or when the replication factor of an internal topic is raised.
 //!
 //! Behaviour: a null topic list means all topics. Partitions that do not exist or are not being reassigned are left
 //! out.

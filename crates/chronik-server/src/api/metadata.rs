@@ -1,14 +1,20 @@
 //! Metadata: v0-v13.
 //!
-//! Behaviour: the response comes from the last committed metadata image. A null topic list means all topics, and an
-//! empty list means none (in v0, all). A missing topic is created if the client and `auto.create.topics.enable` allow
-//! it; the response waits until this node knows its leader, so that the first Produce succeeds. If any topic is given
-//! by id, only ids count and all names are ignored. A topic that is requested twice is returned once. If a leader's
-//! node has just disconnected, the response waits for the new leader to be elected. The disconnected node then stays in
-//! the broker list for a moment (`replication/recently_fenced`), except in responses for all topics. Those must depend
-//! only on the image, so that every node gives the same view of the whole cluster (I4). Topics that the client may not
-//! describe are left out of the list of all topics. Version notes: v1 controller and racks; v5 offline replicas; v8
-//! authorised operations; v10 and v12 topic ids (KIP-516); v13 top-level error (KIP-1102).
+//! Behaviour: the response comes from the last committed metadata image. A null topic list means all topics. An empty
+//! list means no topics, except in v0, where it means all topics. The list of all topics leaves out those that the
+//! client may not describe. If any topic is given by id, all names in the request are ignored. A topic that is
+//! requested twice is returned once.
+//!
+//! A missing topic is created if the client and `auto.create.topics.enable` allow it. The response then waits until
+//! this node knows the new topic's leader, so that the first Produce succeeds.
+//!
+//! If a leader's node has just disconnected, the response waits for the new leader to be elected. The disconnected node
+//! stays in the broker list for a moment (`replication/recently_fenced`), except in a response for all topics. A
+//! response for all topics must depend only on the image, so that every node gives the same view of the whole cluster
+//! (invariant I4).
+//!
+//! Version notes: v1 adds the controller and racks; v5 adds offline replicas; v8 adds authorised operations; v10 and
+//! v12 add topic ids (KIP-516); v13 adds a top-level error (KIP-1102).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -90,9 +96,10 @@ impl Handler for Metadata {
         }
         let lists_itself =
             lists_itself(stage, features::supports_cluster_levels(&image), wants_all);
-        // While the cluster starts, no broker is active, so none can be named as the controller. Without a controller
-        // id, librdkafka's admin client would wait for its next periodic metadata refresh. This node therefore names
-        // itself; the admin requests that it then receives wait until it is ready.
+        // When the cluster is starting, no broker is active, so no broker can be named as the controller. Without a
+        // controller id, librdkafka's admin client would wait for its next periodic metadata refresh. This node
+        // therefore names itself as the controller. Admin requests that arrive as a result wait until this node is
+        // ready.
         let stand_in = (lists_itself && stage < Stage::Ready).then_some(node.config.node_id);
         let controller_id = context
             .controller_hint(&image)
@@ -275,13 +282,13 @@ fn brokers(
         .collect()
 }
 
-/// Whether this node lists itself as a broker although it is fenced. This matters because clients drop a broker that is
-/// not listed.
+/// Whether this node includes itself in the broker list even though it is fenced. This matters because clients
+/// disconnect from a broker that is not in the list.
 fn lists_itself(stage: Stage, supports_features: bool, wants_all: bool) -> bool {
     match stage {
-        // A stopping node stays listed, because in a shutdown of the whole cluster the other nodes may be gone already.
-        // librdkafka would otherwise drop its last working connection and bootstrap in a loop, which can deadlock its
-        // consumers.
+        // A stopping node stays in the list, because the other nodes may already be gone if the whole cluster is
+        // shutting down. If this node were not listed, librdkafka would drop its last working connection and bootstrap
+        // in a loop. That loop can deadlock librdkafka's consumers.
         Stage::Stopping => !wants_all,
         // A starting node will be unfenced soon, unless it does not support a feature level of the cluster.
         stage => stage < Stage::Ready && supports_features,

@@ -1,8 +1,9 @@
 //! Enforces `controller_mutation_rate` on the requests that create or delete partitions (KIP-599).
 //!
-//! The receiving node charges each topic's partitions to the quota before it submits the request, and refunds the
-//! topics that the controller refuses. From CreateTopics v6, DeleteTopics v5 and CreatePartitions v3, a topic gets
-//! THROTTLING_QUOTA_EXCEEDED if the quota is already used up. Older versions are throttled but never refused.
+//! The receiving node charges each topic's partitions to the quota before it submits the request. If the controller
+//! refuses a topic, the node refunds that topic's charge. From CreateTopics v6, DeleteTopics v5 and CreatePartitions
+//! v3, a topic gets THROTTLING_QUOTA_EXCEEDED if the quota is already used up. Older versions are throttled but never
+//! refused.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +33,8 @@ impl Context {
             .submit(request, timeout_ms)
             .await
             .inspect_err(|error| {
-                // A timeout is not refunded, because the request is still carried out. Otherwise every request with a
-                // timeout of 0 would be free.
+                // Do not refund the charge after a timeout, because the request is still carried out. A refund would
+                // let every request with a timeout of 0 bypass the quota.
                 if error.code != ErrorCode::RequestTimedOut {
                     let charged = charges.by_topic.values().flatten();
                     charged.for_each(|partitions| quota.refund_mutations(*partitions));
@@ -114,7 +115,7 @@ fn count(partitions: i32) -> usize {
 
 struct Charges<'a> {
     quota: &'a RequestQuota,
-    /// The partitions charged; `None` for a topic that the quota refused.
+    /// The number of partitions that were charged for each topic, or `None` if the quota refused the topic.
     by_topic: BTreeMap<TopicRef, Option<u32>>,
 }
 

@@ -47,8 +47,8 @@ impl Handler for OperateCluster {
 fn operation(request: &OperateClusterRequest) -> Option<Operation> {
     let node = NodeId::new(request.node_id);
     let topics = request.topics.iter();
-    // Truncate the name to bound memory use, because it is copied for each of the topic's partitions. No valid topic
-    // name is long enough to be affected.
+    // Truncate the topic name to bound memory use, because the name is copied for each of the topic's partitions. No
+    // valid topic name is long enough to be truncated.
     let name = |topic: &OperatedTopic| topic.name.chars().take(250).collect::<String>();
     Some(match request.operation {
         1 => Operation::AddVoter(node),

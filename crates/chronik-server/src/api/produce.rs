@@ -1,11 +1,13 @@
-//! Produce: v3-v13 (advertised from 0, see `api_versions`).
+//! Produce: v3-v13. Versions from v0 are advertised; see `api_versions`.
 //!
-//! Batches are validated and appended in request order; the response follows when the acks are met. An error in one
-//! partition never fails the others. Upholds invariant I1: success is returned only after the promised durability. A
-//! client may learn of a new topic or leader before this node does, so partitions that are unknown or not led here are
-//! retried once after a metadata read barrier. Version notes: v5 log start offset; v7 zstd; v8 record errors and
-//! messages (KIP-467); v10 leader hints (KIP-951); v11 TRANSACTION_ABORTABLE and v12 implicitly added partitions
-//! (KIP-890, see `verification`); v13 topic ids (KIP-516).
+//! Batches are validated and appended in request order. The response is sent once the `acks` requirement is met. An
+//! error in one partition never fails the other partitions. Upholds invariant I1: success is returned only after the
+//! records are as durable as promised. A client may learn of a new topic or leader before this node does. So if this
+//! node does not know a partition or does not lead it, the partition is retried once after a metadata read barrier.
+//!
+//! Version notes: v5 returns the log start offset; v7 allows zstd; v8 adds record errors and error messages (KIP-467);
+//! v10 adds leader hints (KIP-951); v11 can return TRANSACTION_ABORTABLE, and v12 adds partitions to a transaction
+//! implicitly (KIP-890, see `verification`); v13 uses topic ids (KIP-516).
 
 mod verification;
 
@@ -38,8 +40,8 @@ use verification::{Batch, Verified};
 /// The index of a topic in the request, and of a partition in that topic.
 type RequestIndex = (usize, usize);
 
-/// The number of periodic checks after which a node that is cut off from the controller may fail a write with `acks=1`
-/// that is still waiting. By then the node's disk probably hangs.
+/// A pending write is checked periodically. If a write with `acks=1` is still pending after this many checks, the
+/// node's disk probably hangs. The node may then fail the write, provided that the node is cut off from the controller.
 const SYNC_CHECKS: u32 = 6;
 const CUT_OFF: &str =
     "This broker has no contact with the controller, and cannot commit to this partition.";
@@ -135,8 +137,8 @@ struct Waiting {
     committed: Committed,
 }
 
-/// Waits until every partition has the requested acks, or until the request's timeout. The new
-/// leaders of partitions that moved meanwhile are added to `hints`.
+/// Waits until every partition has the requested acks, or until the request times out. If a partition's leader changes
+/// during the wait, the new leader is added to `hints`.
 async fn wait(
     context: &Context,
     response: &mut ProduceResponse,
@@ -230,10 +232,11 @@ struct Writer<'a> {
     context: &'a Context,
     allowance: Allowance,
     acks: Option<Acks>,
-    /// `Ok(None)` for a request outside transactions.
+    /// The request's transactional id, or the error from authorizing it. It is `Ok(None)` for a non-transactional
+    /// request.
     transactional_id: Result<Option<&'a str>, ErrorCode>,
     verified: Verified,
-    /// The hinted leaders, whose endpoints the response needs.
+    /// The nodes that the response names in leader hints. The response must also list their endpoints.
     hints: BTreeSet<NodeId>,
     waiting: Vec<Waiting>,
     /// The partitions whose errors may be due to outdated metadata.
@@ -250,8 +253,8 @@ enum LeaderConfidence {
     /// The node is cut off from the controller, and has refused a batch for that reason. Retrying after a metadata read
     /// barrier would not help.
     Rejecting,
-    /// The node is cut off from the controller, and the request cannot proceed: the journal has no space, or the
-    /// transaction coordinator has not verified the batches. All its batches are refused.
+    /// The node is cut off from the controller, and the request cannot proceed: either the journal has no space, or the
+    /// transaction coordinator has not verified the batches. All batches of the request are refused.
     Stuck,
 }
 
@@ -286,7 +289,8 @@ impl Writer<'_> {
         responses: &mut [TopicProduceResponse],
     ) {
         let image = self.context.node.image();
-        // Clear the hints, because so far they all come from the refused partitions.
+        // Clear the leader hints. At this point every hint comes from a refused partition, and those partitions are
+        // about to be retried.
         self.hints.clear();
         let refused: Vec<_> = std::mem::take(&mut self.refused)
             .into_iter()
@@ -328,8 +332,8 @@ impl Writer<'_> {
                 .context
                 .unless_cut_off(Box::pin(verification::verify(self.context, id, batches)))
                 .await;
-            // Ignore a refusal if this node is cut off from the controller, because it may have come from a transaction
-            // coordinator that has since been replaced. The request then counts as stuck.
+            // If this node is cut off from the controller, ignore a failed verification. The failure may have come from
+            // a transaction coordinator that has since been replaced. The request is marked as `Stuck` instead.
             let verified = verified.filter(|verified| {
                 verified.values().all(Result::is_ok) || !self.context.is_cut_off()
             });
@@ -356,9 +360,9 @@ impl Writer<'_> {
     }
 
     /// Whether the producer can recover from OUT_OF_ORDER_SEQUENCE_NUMBER. Since Kafka 2.5, the non-transactional Java
-    /// producer recovers by bumping its epoch and resending its batches (KIP-360). The version that a client reports is
-    /// unreliable, because vendors number their releases differently. This checks for Produce v9 instead, which came
-    /// with Kafka 2.8.
+    /// producer recovers by bumping its epoch and resending its batches (KIP-360). The software version that a client
+    /// reports is unreliable, because vendors number their releases differently. This method therefore checks for
+    /// Produce v9 or later, which came with Kafka 2.8.
     fn can_restart_sequences(&self) -> bool {
         let software = self.context.connection.software.get();
         self.transactional_id == Ok(None)
@@ -366,8 +370,8 @@ impl Writer<'_> {
             && software.is_some_and(|(name, _)| name == "apache-kafka-java")
     }
 
-    /// Whether the client has the client id that a write to an internal topic requires, in addition to the WRITE
-    /// permission.
+    /// Whether the client uses the admin client id. A write to an internal topic requires this client id in addition to
+    /// the WRITE permission.
     fn is_admin(&self) -> bool {
         self.context.client_id.as_deref() == Some("__admin_client")
     }
@@ -386,8 +390,8 @@ impl Writer<'_> {
                 .map(|batch| batch.restartable(self.can_restart_sequences()))
         });
         let response = match found {
-            // Return early, so that this refusal is not recorded against the batch's producer id. Otherwise an
-            // unauthorized client could disturb another producer by using its id.
+            // Return early, so that this refusal is not recorded for the batch's producer id. If it were recorded, an
+            // unauthorized client could disturb another producer by sending batches with that producer's id.
             Err(
                 code @ (ErrorCode::TopicAuthorizationFailed
                 | ErrorCode::TransactionalIdAuthorizationFailed),

@@ -1,9 +1,9 @@
 //! RecordAppliedFiles: v0, a Chronik extension. Records the items that were declared in `chronik.apply` files, so that
 //! a node does not apply them again when it next starts.
 //!
-//! Behaviour: a request without items records nothing, and only returns the salt for the digests of passwords. The salt
-//! is empty if no node has `chronik.apply`. Recording needs Alter on the cluster, because a starting node skips
-//! recorded items, and such an item could be a DENY ACL.
+//! Behaviour: a request without items records nothing, and only returns the salt for password digests. The salt is
+//! empty if no node has `chronik.apply`. Recording an item needs Alter on the cluster, because a starting node skips
+//! recorded items. Without that check, a client could make a node skip a DENY ACL.
 
 use std::ops::RangeInclusive;
 

@@ -46,7 +46,7 @@ impl Handler for RecoverQuorum {
         let node = &context.node;
         let recovery = Arc::clone(&node.recovery);
         let is_dry_run = request.validate_only;
-        // A client that disconnects must not stop a recovery halfway.
+        // Run the recovery in a detached task, so that it does not stop halfway if the client disconnects.
         let result = task::detached(async move { recovery.run(is_dry_run).await }).await;
         if !is_dry_run {
             let outcome = result.as_ref().map(drop).map_err(error_code);

@@ -1,10 +1,11 @@
 //! SalvageLogs: v0, a Chronik extension. Lists the corrupt offset ranges of this node's replicas, and drops the ranges
 //! that the request names.
 //!
-//! Behaviour: the request needs Alter on the cluster, and a range's bytes are returned only with Read on its topic. The
-//! node reads the logs with known damage; with `VerifyAll` it reads all logs of the named topics. Upholds invariant I1:
-//! a range is dropped only if every other complete replica and the store have confirmed that they cannot supply it. If
-//! the store has part of the range intact, only the offsets before that part are dropped.
+//! Behaviour: the request needs Alter on the cluster. The bytes of a range are returned only if the client has Read on
+//! the topic. The node reads the logs that are known to be damaged. With `VerifyAll`, it reads all logs of the named
+//! topics. Upholds invariant I1: a range is dropped only if the store and every other complete replica have confirmed
+//! that they cannot supply the range. If the store has an intact copy of part of the range, only the offsets before
+//! that part are dropped.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -126,8 +127,9 @@ async fn salvage(
         else {
             continue;
         };
-        // `finding.is_lost` comes from the last repair attempt, which may be some seconds old. So the range counts as
-        // lost only if the store, checked just now, cannot supply its first offset either.
+        // `finding.is_lost` comes from the last repair attempt, which may be some seconds old. The store has just been
+        // checked again, so the range counts as lost only if the store still cannot supply the first offset of the
+        // range.
         let is_lost = finding.is_lost && stored.is_ok() && intact != Some(start);
         let mut described = DamagedRange {
             is_lost,
@@ -174,8 +176,8 @@ async fn salvage(
     Ok(())
 }
 
-/// Records in the metadata that a partition is about to lose records, if its topic stores schema ids or producer
-/// epochs. This prevents the lost ids from being assigned again.
+/// Records in the metadata that a partition is about to lose records. This is needed only if the topic stores schema
+/// ids or producer epochs, and it prevents the lost ids from being assigned again.
 async fn record_loss(context: &Context, partition: &Partition) -> Result<(), String> {
     if !record_losses::holds_ids(&partition.topic) {
         return Ok(());

@@ -151,8 +151,8 @@ impl<'a> Exchange<'a> {
                 result.leader = leader;
                 code
             })?;
-            // If this node has no state for the partition, the records were acquired from another leader, or the state
-            // has been reset since.
+            // This node may have no share state for the partition. In that case the member acquired the records from
+            // another leader, or the state was reset after the member acquired them.
             let not_acquired = || {
                 Refusal::new(
                     ErrorCode::InvalidRecordState,
@@ -191,8 +191,9 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    /// Saves the state of the share partitions that the request has changed. If saving fails, the partition's new
-    /// acquisitions are cancelled, and its acknowledgements get an error, although they may still take effect.
+    /// Saves the state of the share partitions that the request has changed. If saving a partition fails, its new
+    /// acquisitions are cancelled and its acknowledgements get an error. The acknowledgements may take effect despite
+    /// that error.
     async fn save(&mut self) {
         let node = &self.context.node;
         let unsaved = std::mem::take(&mut self.unsaved);

@@ -17,8 +17,8 @@ use super::Context;
 use super::access::TopicKey;
 use crate::replica::replication::TopicIdPartition;
 
-/// The maximum random delay before a node that cannot reach any other node closes a client's connection. Without the
-/// delay, a client would lose all its connections at once when every node is cut off.
+/// A node that cannot reach any other node closes client connections after a random delay of up to this long. Without
+/// the delay, a client would lose all its connections at once when every node is cut off.
 const CLOSE_DELAY_MAX_MS: u64 = 300;
 
 impl Context {
@@ -71,7 +71,7 @@ impl Context {
         })
     }
 
-    /// Records that a write has failed in a way that only a move to another node can fix.
+    /// Records that a write has failed, and that the client can recover only by moving to another node.
     pub(super) fn note_stuck_write(&self) {
         self.steer(|steering, now, _| steering.on_stalled_write(now, Acks::All));
     }
@@ -91,8 +91,9 @@ impl Context {
         }
     }
 
-    /// Awaits a coordinator's response. If that takes long while this node is cut off, returns NOT_COORDINATOR, so that
-    /// the client finds another coordinator. The future is boxed to keep the handler's state small.
+    /// Awaits a coordinator's response. If the response is slow and this node is cut off from the controller, returns
+    /// NOT_COORDINATOR, so that the client looks for another coordinator. The future is boxed to keep the handler's
+    /// state small.
     pub(super) fn await_coordinator<T>(
         &self,
         work: impl Future<Output = Result<T, ErrorCode>>,
@@ -130,7 +131,8 @@ impl Context {
         self.steer(|steering, now, _| steering.on_heartbeat(now))
     }
 
-    /// Returns once this node is cut off and a request for the controller has waited so long that it must fail.
+    /// Waits until a pending request to the controller must be failed. That happens when this node is cut off from the
+    /// controller and the request has waited too long.
     pub(super) async fn until_stranded(&self) {
         let began = self.node.env.clock.now();
         while !self.steer(|steering, now, _| steering.is_stranded(now, began)) {

@@ -1,7 +1,7 @@
 //! The APIs of the transaction coordinator, one per file, and their shared helpers.
 //!
-//! Out of scope: InitProducerId and FindCoordinator, which non-transactional clients use too, and the transactional
-//! APIs that partition leaders and the group coordinator serve.
+//! Out of scope: InitProducerId and FindCoordinator, because non-transactional clients use them too. The transactional
+//! APIs of partition leaders and of the group coordinator are also implemented elsewhere.
 
 pub(super) mod add_offsets_to_txn;
 pub(super) mod add_partitions_to_txn;
@@ -60,7 +60,7 @@ pub(super) async fn update_producer(
         match context.await_coordinator(updated).await? {
             Some(producer) => return Ok(producer),
             None => {
-                // Report a failure to allocate an id as COORDINATOR_LOAD_IN_PROGRESS, which the client retries. It
+                // If no id can be allocated, return COORDINATOR_LOAD_IN_PROGRESS, which the client retries. The client
                 // would not understand the controller's error codes.
                 let id = async {
                     node.producer_ids
@@ -77,9 +77,9 @@ pub(super) async fn update_producer(
 /// Adapts an error code to the request's version. `fenced_since` is the first version that has PRODUCER_FENCED.
 pub(super) fn wire_code(context: &Context, code: ErrorCode, fenced_since: i16) -> i16 {
     match code {
-        // A node that is cut off from the controller may no longer be the coordinator, so these errors may come from
-        // outdated state. Return NOT_COORDINATOR instead, which unlike these errors makes the client look up the
-        // coordinator again.
+        // If this node is cut off from the controller, another node may have become the coordinator. The errors below
+        // may then come from outdated state, and they would not make the client look up the coordinator again. Return
+        // NOT_COORDINATOR instead, which triggers a new lookup.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::ProducerFenced
         | ErrorCode::InvalidProducerEpoch

@@ -1,9 +1,9 @@
 //! Runs a SASL mechanism against this node's credentials, and provides the checks for the HTTP login.
 //!
 //! Clients treat SASL_AUTHENTICATION_FAILED as fatal, so a login waits for a read barrier before it reads the stored
-//! credentials. A node that cannot confirm that its credentials are current accepts a correct password, but reports a
-//! wrong one as [`Failure::Unavailable`]. Out of scope: framing, deadlines and the delay of failures
-//! (`listener::kafka::login`).
+//! credentials. If a node cannot confirm that its credentials are current, it still accepts a matching password. It
+//! reports a password that does not match as [`Failure::Unavailable`]. Out of scope: framing, deadlines and the delay
+//! of failures (`listener::kafka::login`).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -24,12 +24,12 @@ use chronik_types::{ChronikVersion, Groups, Principal};
 use super::Broker;
 use crate::telemetry::health::Stage;
 
-/// A longer PLAIN message is refused before it waits for a key derivation.
+/// The maximum size of a PLAIN message. A longer message is refused at once, without waiting for a key derivation.
 const PLAIN_BYTES_MAX: usize = 4096;
 /// How long a login waits for a starting node before it uses the credentials that the node has.
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The longest that a failed login waits to confirm that this node's credentials were current, and the pause between
-/// attempts to confirm it.
+/// After a failed login, the node tries to confirm that its credentials were current. It tries for up to
+/// `CONFIRMATION_MAX`, and pauses for `CONFIRMATION_RETRY` between attempts.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 const CONFIRMATION_RETRY: Duration = Duration::from_millis(100);
 /// A claimed user name is truncated to this many characters for the audit log.
@@ -44,8 +44,8 @@ pub(crate) struct Exchange {
 
 enum State {
     Start(Mechanism),
-    /// SCRAM waits for the client's proof. The identity is `None` for an unknown user or token, which has been sent a
-    /// decoy challenge.
+    /// SCRAM waits for the client's proof. The identity is `None` if the user or token is unknown. In that case the
+    /// client was sent a decoy challenge.
     Challenged(Box<Challenge>, Option<Identity>, Snapshot),
     /// The login has failed, and the failure is returned at the client's next message. OAUTHBEARER uses this state to
     /// wait for the client to acknowledge the error.
@@ -176,7 +176,7 @@ impl Exchange {
 
 impl Broker {
     /// Checks a password against the JAAS users of these listeners, and then against the stored credentials that the
-    /// listeners accept. With `ends_at_change`, a later change of the password revokes the login.
+    /// listeners accept. If `ends_at_change` is true, the login is revoked when the password is later changed.
     pub(crate) async fn check_password(
         self: &Arc<Self>,
         listeners: &[&str],
@@ -240,8 +240,8 @@ impl Broker {
             .ok_or(Failure::UnsupportedMechanism)?
             .verify(token)
             .await?;
-        // Refuse the token until the cluster supports group ACLs, because its user would otherwise bypass the DENY ACLs
-        // of its groups.
+        // Refuse a token with group claims until the cluster supports group ACLs. If the token were accepted, the user
+        // would bypass the DENY ACLs of those groups.
         if claims.groups != Groups::None && !self.image().has_level(ChronikVersion::GroupAcls) {
             return Err(Failure::Unavailable(Unavailable::GroupsNotEnabled));
         }
@@ -261,9 +261,9 @@ impl Broker {
             self.check_single_sign_on_level()?;
             return account::principal(config, &claims.all).map_err(Failure::InvalidToken);
         }
-        // The token is treated as an application's, but a person could also have obtained it through another client of
-        // the identity provider. So unless its subject is in `application_users`, refuse a subject that has the name of
-        // a local or privileged user.
+        // The token is assumed to belong to an application, but a person could also have obtained it through another
+        // client of the identity provider. So refuse the token if its subject has the name of a local or privileged
+        // user. Subjects in `application_users` are exempt from this check.
         if !config.application_users.contains(&claims.subject) {
             // Wait for the metadata first, because a starting node does not know all local users yet.
             if !self.wait_for_acls(&user).await {
@@ -351,8 +351,8 @@ impl Broker {
         });
     }
 
-    /// Whether this node is configured with an initial admin user that has not been created yet, and the cluster's
-    /// feature level allows storing it.
+    /// Whether the initial admin user is still to be created. This is true if this node is configured with such a user,
+    /// the user does not exist yet, and the cluster's feature level allows storing the user.
     pub(crate) fn is_admin_pending(&self, image: &MetadataImage) -> bool {
         let user = self.config.sasl.admin_user.as_ref();
         self.security.sasl.admin_password.is_some()
@@ -378,8 +378,8 @@ impl Broker {
                     && !token.is_expired(self.env.clock.wall())
             });
             let decoy = keys::token_decoy(stored, name, mechanism);
-            // The owner's groups are unknown, because only the identity provider has them, and they may have changed
-            // since the token was created.
+            // The groups of the token's owner are unknown. Only the identity provider knows them, and they may have
+            // changed since the token was created.
             let groups = if self.config.sasl.has_groups {
                 Groups::Unknown
             } else {
@@ -426,8 +426,8 @@ impl Broker {
         }
     }
 
-    /// Chooses the failure for a login that did not match the snapshot: invalid credentials if the snapshot proves to
-    /// be current, and otherwise stale metadata.
+    /// Chooses the failure for a login that did not match the credentials in `used`. If those credentials prove to be
+    /// current, the failure is "invalid credentials". Otherwise it is "stale metadata".
     async fn confirm_failure(self: &Arc<Self>, used: &Snapshot) -> Failure {
         let is_confirmed = async {
             loop {

@@ -1,4 +1,4 @@
-//! Applies this node's authorizer settings and the ACLs of its image to a client.
+//! Authorizes a client's operations, using this node's authorizer settings and the ACLs in its metadata image.
 //!
 //! Every decision reads the current metadata image, so a changed ACL applies to open connections. After a start, only
 //! super users are allowed until the image contains this process's own broker registration, because an older image may
@@ -29,8 +29,8 @@ impl Broker {
             || principal.is_startup_files()
     }
 
-    /// Waits briefly until this node has the ACLs to authorize the principal's requests, and returns whether it has
-    /// them.
+    /// Waits briefly until this node has the ACLs to authorize the principal's requests. Returns false if the wait
+    /// times out.
     pub(crate) async fn wait_for_acls(&self, principal: &Principal) -> bool {
         if self.is_unrestricted(principal) || self.has_current_acls(&self.image()) {
             return true;
@@ -40,8 +40,8 @@ impl Broker {
         matches!(tokio::time::timeout(ACL_WAIT_MAX, loaded).await, Ok(Ok(_)))
     }
 
-    /// Whether the caller may perform an operation. A denial is not logged, so use this to filter results or to try one
-    /// of several sufficient permissions.
+    /// Whether the caller may perform an operation. A denial is not logged. Use this method to filter results, or to
+    /// test a permission when another permission would also be enough.
     pub(crate) fn may(
         &self,
         caller: Caller<'_>,
@@ -125,8 +125,8 @@ impl Broker {
                 && acl.permission == Permission::Allow
                 && matches!(acl.operation, AclOperation::Create | AclOperation::All)
         });
-        // Test wildcard and prefix ACLs with a made-up name that ends in a space. No real topic name contains a space,
-        // so that name represents all names that no narrower ACL covers.
+        // Test wildcard and prefix ACLs with a made-up topic name that ends in a space. No real topic name contains a
+        // space, so no narrower ACL covers the made-up name. It therefore stands for all names without a narrower ACL.
         may_create(" ")
             || grants.any(|acl| match acl.pattern_type {
                 PatternType::Literal => may_create(&acl.name),
@@ -134,7 +134,7 @@ impl Broker {
             })
     }
 
-    /// Warns if ACLs or super users exist while this node has no authorizer to apply them.
+    /// Warns if ACLs or super users exist but this node has no authorizer to apply them.
     pub(crate) fn warn_of_unenforced_acls(&self) {
         let acls = self.image().acls().len();
         let has_super_users = !self.config.text(SUPER_USERS.name).is_empty();

@@ -143,7 +143,7 @@ impl Broker {
         all
     }
 
-    /// The disk space for rebuilding replicas. It is reported only while a lack of space blocks every rebuild.
+    /// The disk space for rebuilding replicas. This budget is reported only when a lack of space blocks every rebuild.
     fn rebuild_budget(&self) -> Option<BudgetUsage> {
         let (needed, available) = (*self.replicas.replication().rebuild_shortage.read())?;
         Some(BudgetUsage {

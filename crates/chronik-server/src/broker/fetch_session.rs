@@ -25,7 +25,7 @@ use crate::resources::memory_budget::Budget;
 
 /// A session that is idle for this long may be evicted in favour of a new one.
 const EVICT_AFTER: Duration = Duration::from_secs(120);
-/// A session idle for this long is removed: twice the default of `max.poll.interval.ms`.
+/// A session that is idle for this long is removed. The value is twice the default of `max.poll.interval.ms`.
 const EXPIRE_AFTER: Duration = Duration::from_secs(600);
 
 /// A fetch set, locked by the fetch that is using it.
@@ -56,7 +56,7 @@ pub(crate) struct FetchSessions {
     slots: usize,
     budget: Budget,
     rng: Rng,
-    /// Sessions must be dropped outside this lock, because dropping one locks its partitions.
+    /// Drop a session only after releasing this lock, because dropping a session locks its partitions.
     table: Mutex<BTreeMap<i32, Session>>,
 }
 
@@ -126,8 +126,8 @@ impl FetchSessions {
         let session = (is_charged && request.session_epoch == 0)
             .then(|| self.open(now, uses_ids, shared))
             .flatten();
-        // Keeping the set of a fetch without a session is only an optimisation, so it is kept only while at most a
-        // third of the memory budget is in use. Sessions and responses need the rest.
+        // For a fetch without a session, keeping the fetch set is only an optimisation. So keep the set only if at most
+        // a third of the memory budget is in use. Sessions and responses need the rest of the budget.
         let is_spare = self.budget.used() <= self.budget.total() / 3;
         if is_charged && is_spare && session.is_none() && !set.is_empty() {
             *last.0.lock() = Some(Arc::clone(shared));
@@ -160,8 +160,8 @@ impl FetchSessions {
         if session.uses_ids != uses_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
-        // If the set is still locked, the previous request of this session has not been responded to yet. The next
-        // epoch is not valid until then.
+        // If the set is still locked, the node has not responded to the session's previous request yet. The next epoch
+        // is valid only after that response.
         let set = Arc::clone(&session.set)
             .try_lock_owned()
             .map_err(|_| ErrorCode::InvalidFetchSessionEpoch)?;

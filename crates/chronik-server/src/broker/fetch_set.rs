@@ -25,8 +25,8 @@ use chronik_types::{
 use crate::replica::partition::{Backlog, CurrentLeader, FetchWaiter, Watch};
 use crate::resources::memory_budget::{Budget, Reservation};
 
-/// The memory charged for each partition: its `Entry`, its key in `by_key`, and the watch that it registers with the
-/// partition.
+/// The memory charged for each partition. It covers the partition's `Entry`, the key in `by_key`, and the watch that
+/// the entry registers with the partition.
 const PARTITION_BYTES: usize = 384;
 /// The memory charged for a set besides its partitions: the first nodes of its B-trees.
 const SET_BYTES: usize = 1024;
@@ -85,10 +85,10 @@ pub(crate) enum Status {
     Served(Backlog),
     /// An error, with a leader hint if the client sent its request to the wrong node.
     Failed(ErrorCode, Option<CurrentLeader>),
-    /// The client has read records that this log does not have (KIP-595). Holds this log's latest leader epoch that is
-    /// not above the client's last fetched epoch, and that epoch's end offset.
+    /// The client has read records that this log does not have (KIP-595). The first field is the latest leader epoch of
+    /// this log that is not above the client's last fetched epoch. The second field is the end offset of that epoch.
     Diverged(LeaderEpoch, Offset),
-    /// The client is redirected to this replica in its rack (KIP-392).
+    /// The client is redirected to this replica, which is in the client's rack (KIP-392).
     Redirected(NodeId),
 }
 
@@ -212,7 +212,7 @@ impl FetchSet {
 
     fn add(&mut self, topics: &[FetchTopic], mut on_entry: impl FnMut(usize, &mut Entry)) {
         self.retry_unserved();
-        // To avoid a map lookup, first try the entry after the previous partition's entry. That usually matches,
+        // To avoid a map lookup, first try the entry that follows the last matched entry. This guess is usually right,
         // because clients keep their partitions in the same order and at most rotate them.
         let mut guess = 0;
         for topic in topics {
@@ -318,8 +318,8 @@ impl FetchSet {
         self.due.extend(&self.unserved);
     }
 
-    /// Takes the partitions that need to be rechecked. The caller must recheck all of them before it next awaits,
-    /// because the set no longer tracks them.
+    /// Takes the partitions that need to be rechecked. The set stops tracking them as due, so the caller must recheck
+    /// all of them before its next `await`.
     pub(crate) fn take_due(&mut self) -> BTreeSet<usize> {
         let mut due = std::mem::take(&mut self.due);
         due.extend(

@@ -86,9 +86,10 @@ impl Broker {
         Ok(encode_response(&bounds.collect::<Vec<_>>()))
     }
 
-    /// Returns the bounds of this node's replica, or `None` if it is offline or outside the ISR, where it may lack most
-    /// of the log. A follower may not know the start of a tiered partition, which is recorded in the manifest. It then
-    /// reports 0, as if no record had been deleted.
+    /// Returns the bounds of this node's replica. Returns `None` if the replica is offline. Also returns `None` if the
+    /// replica is outside the ISR, because it may then lack most of the log. The start offset of a tiered partition is
+    /// recorded in the manifest, and a follower may not know it. Such a follower reports 0, as if no record had been
+    /// deleted.
     fn local_bounds(&self, image: &MetadataImage, (topic, id): Key) -> Option<Bounds> {
         let state = image.topic_by_id(topic)?.partition(id)?;
         let replica = self.replicas.get(topic, id).ok()?;

@@ -23,13 +23,13 @@ const FORMAT: MessageFormat = MessageFormat {
     what: "a message about log ends",
     version: 0,
 };
-/// How long to wait for the other nodes. If a node does not respond in time, the controller elects no leader for the
-/// partitions that have a replica on it.
+/// How long to wait for the other nodes. If a node does not respond in time, the controller elects no leader for any
+/// partition with a replica on that node.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {
-    /// Returns the log ends of the running replicas of these offline partitions, or of all offline partitions. Returns
-    /// `None` while a node with an older release is running.
+    /// Returns the log ends of the running replicas of offline partitions. `topics` selects the partitions, and `None`
+    /// selects all offline partitions. Returns `None` if any running node has an older release.
     pub(crate) async fn log_ends(
         self: &Arc<Self>,
         topics: Option<&[(String, Vec<PartitionId>)]>,

@@ -24,8 +24,8 @@ const FORMAT: MessageFormat = MessageFormat {
     version: 0,
 };
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// The number of recent leader epochs that a log tail lists. Older epochs are not needed: a replica that is further
-/// behind than this has lost more than just its most recent writes.
+/// The number of recent leader epochs that a log tail lists. Older epochs are not needed, because a replica that is
+/// behind by more epochs has lost more than just its most recent writes.
 const EPOCHS_MAX: usize = 8;
 
 /// Returns the log tails from the nodes that respond in time.
@@ -92,8 +92,8 @@ fn tail_of(node: &Broker, key: TopicIdPartition) -> LogTail {
     let offsets = log.offsets();
     tail.log_start = offsets.log_start;
     tail.is_intact = log.findings().is_empty();
-    // Report no epochs for a replica that is being rebuilt. If it were elected, it would lead with its old log and not
-    // with this partly rebuilt one.
+    // Report no epochs for a replica that is being rebuilt. If that replica were elected, it would lead with its old
+    // log, so the epochs of the partly rebuilt log are irrelevant.
     if !log.cleanup_offsets().has_old_log {
         let mut end = offsets.durable_end;
         for (epoch, start) in log.epochs().into_iter().rev().take(EPOCHS_MAX) {

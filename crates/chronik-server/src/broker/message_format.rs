@@ -4,7 +4,7 @@ use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{PartitionId, TopicId};
 
-/// The version of a family of messages, and its name in errors.
+/// The version of a family of messages, and the name that error messages use for the family.
 pub(crate) struct MessageFormat {
     pub(crate) what: &'static str,
     pub(crate) version: u8,
@@ -18,7 +18,7 @@ impl MessageFormat {
         w.bytes.into()
     }
 
-    /// Decodes a message. Refuses another version, and trailing bytes.
+    /// Decodes a message. Fails if the message has a different version or has trailing bytes.
     pub(crate) fn decode<'a, T>(
         &self,
         bytes: &'a [u8],

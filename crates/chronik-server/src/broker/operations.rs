@@ -1,4 +1,5 @@
-//! Submits a cluster operation to the controller, together with the disk usage that its plan needs.
+//! Submits a cluster operation to the controller. The request includes the nodes' disk usage, which the controller
+//! needs to plan the operation.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,8 +46,8 @@ impl Broker {
         }
     }
 
-    /// Waits until a node is fenced, and then closes the connection to it. When a network partition ends, opening a new
-    /// connection is faster than waiting for TCP to retransmit on the old one.
+    /// Waits until a node is fenced, and then closes the connection to that node. After a network partition ends,
+    /// opening a new connection is faster than waiting for TCP to retransmit on the old connection.
     pub(crate) async fn hang_up_once_fenced(&self, node: NodeId, channel: Channel) {
         let mut images = self.image.clone();
         drop(images.wait_for(|image| is_fenced(image, node)).await);

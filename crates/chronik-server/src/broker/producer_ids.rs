@@ -1,7 +1,8 @@
 //! Hands out producer ids from blocks that the controller granted.
 //!
 //! A block is allocated in the metadata log before its first id is handed out, so no id is handed out twice. A restart
-//! only loses the rest of the block. I7 relies on unique producer ids.
+//! loses only the unused ids of the current block. Invariant I7 (each sequence number is stored exactly once) relies on
+//! unique producer ids.
 
 use chronik_controller::AllocateProducerIds;
 use chronik_types::{ErrorCode, ProducerId};
@@ -34,9 +35,9 @@ impl ProducerIds {
             let granted = granted.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
             let granted = granted.map_err(|error| error.code)?;
             let end = ProducerId::new(granted.start.get() + i64::from(granted.len));
-            // Skip the ids that already appear in the local logs. If the metadata was restored from an older copy, the
-            // controller can grant a block again, and a log would treat the batches of a producer with a reused id as
-            // duplicates.
+            // Skip the ids that already appear in the local logs. The controller can grant a block a second time if the
+            // metadata was restored from an older copy. If an id were reused, a log would treat the new producer's
+            // batches as duplicates.
             let logs = node.replicas.logs().all();
             let used = logs
                 .iter()

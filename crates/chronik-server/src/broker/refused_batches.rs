@@ -19,11 +19,12 @@ use chronik_log::AppendError;
 use chronik_protocol::BatchHeader;
 use chronik_types::{ErrorCode, Instant, PartitionId, ProducerEpoch, ProducerId, Sequence};
 
-/// How long a refusal is remembered. This is the default of `request.timeout.ms`, after which none of the batches that
-/// were sent behind the refused one can still be in flight.
+/// How long a refusal is remembered. The value is the default of `request.timeout.ms`. After that time, no batch that
+/// was pipelined behind the refused batch can still be in flight.
 pub(crate) const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
-/// The most refusals that are kept, about 3 MiB. Beyond this limit, the oldest refusal is evicted.
+/// The maximum number of refusals that are kept. That many refusals take about 3 MiB. Beyond this limit, the oldest
+/// refusal is evicted.
 const ENTRIES_MAX: usize = 16_384;
 
 /// The latest retriable refusals, by producer and partition.
@@ -42,7 +43,8 @@ struct State {
 struct Writer {
     id: ProducerId,
     epoch: ProducerEpoch,
-    /// A hash of the topic as the request names it, because the topic may not be known yet.
+    /// A hash of the topic name or id in the request. The request's own identifier is used because this node may not
+    /// know the topic yet.
     topic: u64,
     partition: PartitionId,
 }
@@ -123,16 +125,17 @@ impl RefusedBatches {
     pub(crate) fn record(&self, batch: &SequencedBatch, code: ErrorCode, now: Instant) {
         let mut state = self.0.lock();
         if code != ErrorCode::None && state.refusal_before(batch, now).is_some() {
-            // This batch is behind an earlier refused batch, so keep that refusal and do not extend its expiry. If the
-            // producer has abandoned the earlier batch, the refusal then expires and unblocks it.
+            // This batch follows an earlier batch that was refused. Keep the earlier refusal, and do not extend its
+            // expiry. If the producer has abandoned the earlier batch, the refusal eventually expires, and the producer
+            // can write again.
             return;
         }
         if let Some(previous) = state.by_writer.remove(&batch.writer) {
             state.by_time.remove(&(previous.at, batch.writer));
         }
-        // Remember the refusal only if the producer will resend the batch. That includes a batch that failed
-        // `check_first`: once another producer has appended, that check no longer applies, and the log would accept the
-        // batches sent behind this one.
+        // Remember the refusal only if the producer will resend the batch. This includes a batch that failed
+        // `check_first`. That check stops applying once another producer has appended to the log. Without a remembered
+        // refusal, the log would then accept the batches that follow the refused batch.
         let is_sent_again = code.is_retriable()
             || (batch.can_restart && code == ErrorCode::OutOfOrderSequenceNumber);
         if !is_sent_again {

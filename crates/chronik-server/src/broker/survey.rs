@@ -79,8 +79,8 @@ impl Survey {
         backups
     }
 
-    /// Whether a node is active and has sent its report. A node that runs a version too old to send reports only has to
-    /// be active.
+    /// Whether a node is active and has sent its report. If the node's version is too old to send reports, being active
+    /// is enough.
     fn is_up(&self, node: NodeId) -> bool {
         self.image.broker(node).is_some_and(|broker| {
             broker.is_active() && (self.reports.contains_key(&node) || !reports(broker))

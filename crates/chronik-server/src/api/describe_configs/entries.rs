@@ -19,7 +19,7 @@ use chronik_types::{CollectBTree, TopicName};
 
 use crate::telemetry::log_levels::LogLevels;
 
-/// The sources of the configuration values, and the details that the request wants.
+/// The sources of the configuration values, and the options that the request has set.
 pub(super) struct Entries<'a> {
     pub(super) in_force: InForce<'a>,
     pub(super) log_levels: &'a dyn LogLevels,
@@ -104,8 +104,8 @@ impl Entries<'_> {
         names.flat_map(found).collect()
     }
 
-    /// Lists the broker-level values that provide the default of a topic configuration. As in Kafka, the list is empty
-    /// if `name` itself has no value, even if one of its fallback names has one.
+    /// Lists the values of the broker configuration `name`, which provides the default of a topic configuration. As in
+    /// Kafka, the list is empty if `name` itself has no value, even if a fallback name has a value.
     fn chain_of_topic<'n>(&self, name: &'n str, replicas: usize) -> Vec<(&'n str, Effective<'_>)> {
         match self.in_force.settings.value(name) {
             Some(_) => self.chain(name, replicas),
@@ -304,8 +304,8 @@ impl Entries<'_> {
     }
 }
 
-/// Formats a value as Kafka would. This changes only listener lists: every listener gets a name, which Kafka requires
-/// but Chronik's settings may omit.
+/// Formats a value as Kafka would. Only listener lists are changed: every listener gets a name. Kafka requires these
+/// names, but Chronik's settings may omit them.
 fn as_kafka_writes(name: &str, value: &str) -> Str {
     let endpoints = match name {
         "listeners" | "advertised.listeners" => parse_endpoints(value).ok(),

@@ -1,4 +1,5 @@
-//! Reads the records of a response, from the partitions with a backlog and within the memory budget.
+//! Reads the records for a Fetch response from the partitions that have a backlog. The reads stay within the memory
+//! budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +16,10 @@ use crate::resources::memory_budget::Reservation;
 
 /// The maximum size of a partition's entry in a response, without its records.
 const PARTITION_HEADER_BYTES: usize = 128;
-/// The lower bound for a fetch's read limit while other fetches wait for memory.
+/// When other fetches are waiting for memory, a fetch's read limit is reduced, but never below this size.
 const SHARE_BYTES_MIN: usize = 64 << 10;
-/// The largest read of recent records that may use spare memory when the response budget is exhausted. This keeps
-/// consumers at the end of the log from queueing behind consumers that are catching up.
+/// When the response budget is exhausted, a read of recent records may use spare memory if it is no larger than this.
+/// Consumers at the end of the log therefore do not queue behind consumers that are catching up.
 const LIVE_BYTES_MAX: usize = 2 << 20;
 /// The task yields to other connections after this many bytes, because verifying the records takes time.
 const YIELD_BYTES: usize = 512 << 10;
@@ -37,16 +38,17 @@ pub(super) struct Outcome {
     /// The first partition that got no records because the response was full.
     passed_over: Option<usize>,
     last_served: Option<usize>,
-    /// Whether the response already has evicted records, read from the store. If so, the fetch does not wait for more
-    /// of them.
+    /// Whether the response already has evicted records that were read from tiered storage. If so, the fetch does not
+    /// wait for more evicted records.
     has_evicted: bool,
     /// The deadline for waiting for evicted records; set while they are loading from the store.
     awaited_until: Option<Instant>,
 }
 
 impl Outcome {
-    /// The time until which the fetch waits for evicted records to load, even if it already has local records of other
-    /// partitions. Without this wait, a consumer that fetches rarely would only ever get local records.
+    /// Returns the deadline up to which the fetch waits for evicted records to load. The fetch waits even if it already
+    /// has local records of other partitions. Without this wait, a consumer that fetches rarely would get only local
+    /// records.
     pub(super) fn awaits_store(&self) -> Option<Instant> {
         self.awaited_until.filter(|_| !self.has_evicted)
     }
@@ -56,9 +58,9 @@ impl Outcome {
         self.passed_over.or_else(|| Some(self.last_served? + 1))
     }
 
-    /// Takes the memory reservation, shrunk to what the response needs until it is sent. Zero-copy records are sent
-    /// from their file and need almost no memory, so a consumer that does not read its responses blocks no other
-    /// consumer.
+    /// Takes the memory reservation, after shrinking it to the memory that the response needs until it is sent.
+    /// Zero-copy records are sent directly from a file and need almost no memory. A consumer that does not read such
+    /// responses therefore does not block other consumers.
     pub(super) fn take_memory(&mut self, partitions: usize) -> Option<Reservation> {
         let mut held = self.held.take()?;
         held.shrink_to(
@@ -79,8 +81,8 @@ impl Outcome {
     }
 }
 
-/// Reads at most `bytes_max` bytes, apart from the first batch. The fetch holds no memory while it waits for the
-/// cold-read throttle.
+/// Reads at most `bytes_max` bytes, except that the first batch may exceed this limit. The fetch holds no memory during
+/// its wait for the cold-read throttle.
 pub(super) async fn read(visitor: &mut Visitor<'_>, bytes_max: usize) -> Outcome {
     let readable = visitor.set.readable();
     if readable.is_empty() {
@@ -123,8 +125,8 @@ fn demand(visitor: &Visitor<'_>, readable: &[usize], bytes_max: usize) -> (usize
     (wanted, source)
 }
 
-/// Drops the records of topics that the client may no longer read. This runs after the read, so that no record appended
-/// after a revocation is returned.
+/// Drops the records of topics for which the client has lost the Read permission. This check runs after the read, so
+/// the client never gets a record that was appended after its permission was revoked.
 fn drop_revoked(visitor: &mut Visitor<'_>, outcome: &mut Outcome) {
     let context = visitor.context;
     if visitor
@@ -173,9 +175,9 @@ impl Reader<'_, '_> {
         }
         let mut limit = wanted;
         if held.is_none() {
-            // Memory is short, so read less: the more fetches are waiting, the smaller the limit. Even thousands of
-            // waiting fetches then fit into about one memory budget together, so a fetch does not have to wait until
-            // all earlier clients have read their responses.
+            // Memory is short, so reduce the read limit. The more fetches are waiting, the smaller the limit becomes.
+            // With these limits, even thousands of waiting fetches together need only about as much memory as the
+            // budget has. A fetch therefore does not have to wait until all earlier clients have read their responses.
             let waiters = budget.pressure().waiters() + 1;
             limit = (budget.total() / 8 / waiters)
                 .max(SHARE_BYTES_MIN)
@@ -184,7 +186,7 @@ impl Reader<'_, '_> {
             held = reserve(limit + headers).await;
         }
         let mut outcome = turn.run(self.read_within(limit)).await;
-        // The first batch is returned whatever its size, so it can exceed the reservation.
+        // The first batch is returned even if it exceeds the limit, so the records can be larger than the reservation.
         let copied = outcome.copied_bytes.min(budget.total());
         if copied > held.as_ref().map_or(0, Reservation::bytes) {
             drop(held);
@@ -223,9 +225,9 @@ impl Reader<'_, '_> {
                     .as_ref()
                     .and_then(Watch::partition)
                     .is_some_and(is_old);
-            // Skip the partition if it needs a cold read after this fetch's turn for cold reads has ended. Also skip it
-            // if the response is nearly full (an earlier batch did not fit) and its backlog exceeds the remaining
-            // space.
+            // Skip the partition in two cases. In the first case, the partition needs a cold read, but this fetch has
+            // used up its time slice for cold reads. In the second case, the response is nearly full (an earlier batch
+            // did not fit), and the partition's backlog exceeds the remaining space.
             if is_late || (is_full && is_cut) {
                 outcome.passed_over.get_or_insert(index);
                 continue;
@@ -245,8 +247,8 @@ impl Reader<'_, '_> {
 
     async fn read_partition(&mut self, index: usize, left: usize, outcome: &mut Outcome) {
         let visitor = &mut *self.visitor;
-        // Get the partition's current positions, because the fetch may have waited since it last checked them, and they
-        // may be outdated (I2).
+        // Get the partition's positions again. The fetch may have waited since its last check, so the earlier positions
+        // may be outdated (invariant I2).
         let Some((partition, positions)) = visitor.visit(index) else {
             return;
         };

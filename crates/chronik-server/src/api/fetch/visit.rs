@@ -1,5 +1,5 @@
-//! Rechecks the partitions of a fetch that may have changed, and updates their errors, offsets and backlog without
-//! reading records.
+//! Rechecks those partitions of a fetch whose state may have changed. The check updates each partition's error, offsets
+//! and backlog, and reads no records.
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ pub(super) struct Visitor<'a> {
     rack: Option<Str>,
     /// The ACLs as they were before the partitions were checked; `None` if no ACLs apply.
     pub(super) acls: Option<Arc<Acls>>,
-    /// Whether the fetch has been parked. An error that appears after parking was caused by a metadata change that this
-    /// node has already applied, so it needs no read barrier to confirm it.
+    /// Whether the fetch has been parked. If an error appears after parking, its cause is a metadata change that this
+    /// node has already applied. Such an error does not have to be confirmed with a read barrier.
     pub(super) has_waited: bool,
     visits: u64,
 }
@@ -55,8 +55,8 @@ impl<'a> Visitor<'a> {
         isolation: IsolationLevel,
         rack: &Str,
     ) -> Self {
-        // A rack that no broker has is ignored, because the session would otherwise store an arbitrary string from the
-        // client.
+        // Ignore the consumer's rack if no broker is in that rack. This keeps the session from storing an arbitrary
+        // string from the client.
         let is_known = || {
             context
                 .node
@@ -79,8 +79,9 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Updates the status of each partition in the fetch set. Measuring a partition's backlog exactly requires finding
-    /// the fetch offset in the log, so that is done only if it decides whether `min_bytes` is reached.
+    /// Updates the status of each partition in the fetch set. To measure a partition's backlog exactly, the fetch
+    /// offset must be located in the log. That lookup is done only if the exact backlog is needed to decide whether
+    /// `min_bytes` is reached.
     pub(super) async fn refresh(&mut self, min_bytes: usize) {
         let mut unlocated = self.visit_due();
         if !self.set.unserved().is_empty() {
@@ -102,8 +103,8 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Used on a node that is cut off from the controller. Once the consumer has read all their records, fails the
-    /// replicated partitions with NOT_LEADER_OR_FOLLOWER, so that the consumer moves to another broker.
+    /// Moves the consumer to another broker when this node is cut off from the controller. Once the consumer has read
+    /// all records of the replicated partitions, this method fails those partitions with NOT_LEADER_OR_FOLLOWER.
     pub(super) fn reject_replicated_partitions(&mut self) {
         let replicated = self.set.indexes().filter_map(|index| {
             let key = self.set.entry(index).watch.as_ref()?.partition()?.key();
@@ -123,8 +124,8 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Rechecks the partitions that may have changed. Returns those that have a backlog but whose fetch offset has not
-    /// been located in the log yet.
+    /// Rechecks the partitions that may have changed. Returns each partition that has a backlog, unless its fetch
+    /// offset has already been located in the log.
     fn visit_due(&mut self) -> Vec<(usize, Arc<Partition>)> {
         let context = self.context;
         self.acls = context.acls();
@@ -270,9 +271,10 @@ impl<'a> Visitor<'a> {
         Ok((partition, positions, status))
     }
 
-    /// Chooses the preferred read replica. A leader outside the consumer's rack chooses an in-sync replica in that
-    /// rack. A follower that lacks the records or is out of sync chooses the leader. The follower redirects instead of
-    /// returning an error, because after an error franz-go stays on the follower until the leader changes.
+    /// Chooses the preferred read replica. If this node is the leader and is outside the consumer's rack, it chooses an
+    /// in-sync replica in that rack. If this node is a follower that lacks the records or is out of sync, it chooses
+    /// the leader. A follower redirects the consumer instead of returning an error, because after an error the franz-go
+    /// client stays on the follower until the leader changes.
     fn preferred_read_replica(&self, partition: &Partition, is_below_log: bool) -> Option<NodeId> {
         let rack = self.rack.as_deref()?;
         let context = self.context;
@@ -317,7 +319,7 @@ fn find(
 }
 
 /// Whether the record before the fetch offset was imported from another cluster. If so, the client's last fetched epoch
-/// may be a leader epoch of that cluster, so a mismatch does not mean that the logs have diverged.
+/// may be a leader epoch of the source cluster. An epoch mismatch then does not mean that the logs have diverged.
 fn follows_imported(
     context: &Context,
     partition: &Partition,
@@ -330,8 +332,9 @@ fn follows_imported(
     end.is_some_and(|end| (positions.log_start.get()..=end).contains(&wanted.from.get()))
 }
 
-/// Checks whether the client has read records that this log does not have (KIP-595). A fetch offset below the log
-/// start, or an epoch unknown to the log, does not prove a divergence and gets OFFSET_OUT_OF_RANGE instead.
+/// Checks whether the client has read records that this log does not have (KIP-595). Divergence cannot be proved if the
+/// fetch offset is below the log start offset, or if the log does not know the client's epoch. In those cases the error
+/// is OFFSET_OUT_OF_RANGE.
 fn diverging(
     partition: &Partition,
     wanted: Wanted,
@@ -340,8 +343,8 @@ fn diverging(
     let Some(last_fetched) = wanted.last_fetched_epoch else {
         return Ok(None);
     };
-    // Evicted records cannot diverge, because every leader has the same ones. Their epochs are also not in the local
-    // log.
+    // Skip the check for evicted records. They cannot diverge, because every leader has the same evicted records. The
+    // local log also does not have their epochs.
     if positions.is_evicted(wanted.from) {
         return Ok(None);
     }

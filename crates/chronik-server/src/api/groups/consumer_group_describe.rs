@@ -1,8 +1,8 @@
-//! ConsumerGroupDescribe: v0-v1. The epochs, members and assignments of consumer groups (KIP-848).
+//! ConsumerGroupDescribe: v0-v1. Returns the epochs, members and assignments of consumer groups (KIP-848).
 //!
-//! Behaviour: a classic group gets GROUP_ID_NOT_FOUND, after which admin clients send DescribeGroups. A group with an
-//! assigned topic that the client may not describe gets TOPIC_AUTHORIZATION_FAILED. Version notes: v1 the protocol of
-//! each member (KIP-1099).
+//! Behaviour: a classic group gets GROUP_ID_NOT_FOUND, and admin clients then fall back to DescribeGroups. A group gets
+//! TOPIC_AUTHORIZATION_FAILED if the client may not describe one of the group's assigned topics. Version notes: v1 adds
+//! the protocol of each member (KIP-1099).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -45,8 +45,8 @@ pub(super) async fn describe(
     with_operations: bool,
 ) -> Vec<DescribedGroup> {
     let GroupsByShard { by_shard, rejected } = group_by_shard(context, ids);
-    // Use `is_served` instead of `check_protocol`, which may wait for the controller. Admin clients send this request
-    // for classic groups too, and describing those must not be delayed.
+    // Use `is_served` here, because `check_protocol` may wait for the controller. Admin clients send this request for
+    // classic groups too, and describing a classic group must not be delayed.
     let is_served = is_served(context, protocol);
     let mut groups: Vec<_> = rejected
         .into_iter()

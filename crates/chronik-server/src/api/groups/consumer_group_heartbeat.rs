@@ -1,8 +1,8 @@
 //! ConsumerGroupHeartbeat: v0-v1. A member of a consumer group joins, reconciles or leaves (KIP-848).
 //!
-//! Behaviour: every subscribed topic name needs DESCRIBE; a regular expression matches only the topics that the member
-//! may describe. The response waits until the state that it reports is committed (I9). Version notes: v1 regular
-//! expressions, and the client chooses its member id.
+//! Behaviour: every subscribed topic name needs DESCRIBE. A regular expression matches only the topics that the member
+//! may describe. The response is sent only after the group state in it is committed (invariant I9). Version notes: v1
+//! adds regular expressions, and lets the client choose its member id.
 
 use std::ops::RangeInclusive;
 

@@ -1,6 +1,6 @@
-//! DeleteGroups: v0-v3. Deletes groups without members, with their offsets.
+//! DeleteGroups: v0-v3. Deletes groups that have no members, and also deletes their offsets.
 //!
-//! Version notes: v3 error messages.
+//! Version notes: v3 adds error messages.
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,11 @@
-//! DescribeGroups: v0-v6. State and members of groups.
+//! DescribeGroups: v0-v6. Returns the state and members of groups.
 //!
-//! Version notes: v3 authorised operations (KIP-430); v4 static members; v6 an error for a missing group, which older
-//! versions report as `Dead`. A Chronik tagged field requests group events. A request for one group gets all its
-//! events. A request for several groups gets only the starts of their latest rebalances, to keep the response small.
+//! Version notes: v3 adds authorised operations (KIP-430); v4 adds static members. v6 returns an error for a missing
+//! group, and older versions report such a group as `Dead`.
+//!
+//! A client can request group events with a Chronik tagged field. A request for one group gets all events of that
+//! group. To keep the response small, a request for several groups gets only the events that started the latest
+//! rebalances.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -80,8 +83,8 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Describes the groups that were not found as classic groups but use another protocol. Only Chronik's own clients get
-/// these descriptions. Topics that the client may not describe are left out.
+/// Fills in the groups that were not found because they use a protocol other than the classic one. Only Chronik's own
+/// clients get these descriptions. Topics that the client may not describe are left out.
 async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut [DescribedGroup]) {
     let missing = groups
         .iter_mut()
@@ -112,7 +115,7 @@ async fn add_other_protocols(context: &Context, shard: PartitionId, groups: &mut
     }
 }
 
-/// Adds the recent events to each of these groups of a shard.
+/// Adds the recent events to each group in `groups`. All of these groups belong to `shard`.
 async fn add_events(
     context: &Context,
     shard: PartitionId,

@@ -1,6 +1,6 @@
-//! Heartbeat: v0-v4. Renews a member's session, and notifies it of a rebalance.
+//! Heartbeat: v0-v4. Renews a member's session, and notifies the member of a rebalance.
 //!
-//! Version notes: v3 static members.
+//! Version notes: v3 adds static members.
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,8 @@
 //! JoinGroup: v0-v9. Joins a group or starts a rebalance. The response waits until the join phase ends.
 //!
-//! Version notes: v1 rebalance timeout; v4 a new member must first obtain a member id (KIP-394); v5 static members
-//! (KIP-345); v7 protocol type and a nullable protocol; v8 reason; v9 skip assignment (KIP-814).
+//! Version notes: v1 adds the rebalance timeout; from v4 a new member must first obtain a member id (KIP-394); v5 adds
+//! static members (KIP-345); v7 adds the protocol type and makes the protocol nullable; v8 adds the reason for joining;
+//! v9 can tell the group leader to skip the assignment (KIP-814).
 
 use std::ops::RangeInclusive;
 

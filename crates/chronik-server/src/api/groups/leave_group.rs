@@ -1,6 +1,7 @@
-//! LeaveGroup: v0-v5. Removes members from a group, at their own or an administrator's request.
+//! LeaveGroup: v0-v5. Removes members from a group. Either the member itself or an administrator sends the request.
 //!
-//! Version notes: v3 several members per request and static members, each with its own error; v5 reasons.
+//! Version notes: v3 supports static members, and several members per request with a separate error for each; v5 adds
+//! the reason for leaving.
 
 use std::ops::RangeInclusive;
 

@@ -1,6 +1,6 @@
-//! ListGroups: v0-v5. The groups that this node coordinates and that the client may describe.
+//! ListGroups: v0-v5. Lists the groups that this node coordinates and that the client may describe.
 //!
-//! Version notes: v4 states; v5 types.
+//! Version notes: v4 adds group states; v5 adds group types.
 
 use std::ops::RangeInclusive;
 
@@ -29,11 +29,11 @@ impl Handler for ListGroups {
             let requested = Request::ListGroups(filter.clone());
             match context.node.groups.submit_to_shard(shard, requested).await {
                 Ok(reply) => response.groups.extend(expect_reply!(reply, ListGroups)),
-                // Another node leads the shard by now, or its log is unusable. This node cannot list its groups, and
-                // Kafka leaves them out too.
+                // Another node has become the shard's leader, or the shard's log is unusable. This node cannot list the
+                // shard's groups, so it leaves them out, as Kafka does.
                 Err(ErrorCode::NotCoordinator) => {}
-                // Fail the whole request so that the client retries, because it would mistake a partial list for a
-                // complete one.
+                // Fail the whole request, so that the client retries. The client would mistake a partial list for a
+                // complete list.
                 Err(code) => {
                     return ListGroupsResponse {
                         error_code: code.code(),

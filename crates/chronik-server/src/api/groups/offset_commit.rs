@@ -1,8 +1,8 @@
 //! OffsetCommit: v2-v10. Stores a group's committed offsets.
 //!
 //! Behaviour: an unknown topic fails without affecting the other topics. The response is sent once the offsets are as
-//! durable as an acks=all write (I9). Version notes: v2-v4 retention time; v6 leader epochs; v7 static members; v9
-//! member epochs; v10 topic ids.
+//! durable as an acks=all write (invariant I9). Version notes: v2 to v4 have a retention time; v6 adds leader epochs;
+//! v7 adds static members; v9 adds member epochs; v10 uses topic ids.
 
 use std::ops::RangeInclusive;
 
@@ -58,8 +58,8 @@ impl Handler for OffsetCommit {
     }
 }
 
-/// Splits a commit into the partitions that exist and are allowed, and the errors of the others.
-/// `allowed` is the result of the checks that apply to the whole request.
+/// Checks each partition of a commit. Returns the partitions that exist and are authorized, and an error for each
+/// remaining partition. `allowed` is the result of the checks that apply to the whole request.
 pub(super) fn resolve(
     context: &Context,
     allowed: Result<(), ErrorCode>,

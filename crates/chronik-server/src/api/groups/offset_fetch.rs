@@ -1,9 +1,10 @@
 //! OffsetFetch: v1-v10. Returns the committed offsets of groups.
 //!
-//! Behaviour: an offset that was never committed is -1, without an error. The response waits for commits in progress,
-//! so it contains only committed offsets. With `require_stable`, an offset that an open transaction may replace gets
-//! UNSTABLE_OFFSET_COMMIT. Version notes: v2 all topics and a top-level error; v5 leader epochs; v7 require stable; v8
-//! many groups (KIP-709); v9 member epochs; v10 topic ids.
+//! Behaviour: a partition without a committed offset gets the offset -1 and no error. The response waits for commits in
+//! progress, so it contains only committed offsets. With `require_stable`, a partition gets UNSTABLE_OFFSET_COMMIT if
+//! an open transaction may replace its offset. Version notes: v2 can fetch all topics, and adds a top-level error; v5
+//! adds leader epochs; v7 adds `require_stable`; v8 takes many groups (KIP-709); v9 adds member epochs; v10 uses topic
+//! ids.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -189,7 +190,8 @@ fn failed(requested: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchR
     }
 }
 
-/// Builds the response for a group-level error. v1 has no field for it, so there every partition gets the error.
+/// Builds the response for a group-level error. v1 has no field for such an error, so in v1 every partition gets the
+/// error.
 fn refused(
     context: &Context,
     requested: OffsetFetchRequestGroup,

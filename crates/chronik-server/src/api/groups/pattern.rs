@@ -1,8 +1,8 @@
-//! Matches the regular expression of a consumer against the topics, at a bounded cost (I14).
+//! Matches a consumer's regular expression against the topic names, at a bounded cost (invariant I14).
 //!
-//! Matching takes time linear in the length of the topic names. Its cost is further bounded by a size limit for the
-//! expression, by a deadline, and by matching one expression at a time per node. It runs outside the coordinator's
-//! task.
+//! Matching takes time linear in the length of the topic names. Three more limits bound the cost: the expression has a
+//! maximum size, matching has a deadline, and a node matches only one expression at a time. Matching runs outside the
+//! coordinator's task.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -22,8 +22,9 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 /// expression.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Matches an expression against the topics. If matching fails for a new expression (`is_new`), returns the error. For
-/// an expression that the group already uses, logs a warning, and the group keeps its current topics.
+/// Matches an expression against the topics. If matching fails and the expression is new (`is_new`), returns the error.
+/// If matching fails and the group already uses the expression, only logs a warning, and the group keeps its current
+/// topics.
 pub(super) async fn match_topics(
     context: &Context,
     group: &str,
@@ -71,7 +72,7 @@ async fn run(context: &Context, pattern: Str) -> Result<Vec<Str>, Refusal> {
         let mut topics = Vec::new();
         for topic in context.visible_topics(&image) {
             if clock.now() > deadline {
-                // Retriable, because the cause may be a busy machine.
+                // Return a retriable error, because matching may have been slow only because the machine is busy.
                 let message = format!(
                     "Matching the topics took more than {TIME_MAX:?}. If this persists, simplify the regular \
                      expression."
@@ -115,7 +116,8 @@ fn compile(pattern: &str) -> Result<Regex, String> {
             Some(class) => format!("[{}&&[:ascii:]]", class.as_str()),
             None => found[0].to_owned(),
         });
-    // Compile the bare pattern first, because an invalid one such as `a)(b` would become valid inside the parentheses.
+    // Compile the pattern without the enclosing parentheses first. An invalid pattern such as `a)(b` would become valid
+    // inside them.
     build(&pattern)?;
     build(&format!("^(?:{pattern})$"))
 }

@@ -1,9 +1,10 @@
 //! DescribeShareGroupOffsets: v0-v1, AlterShareGroupOffsets: v0, and DeleteShareGroupOffsets: v0.
 //!
-//! Behaviour: a group gets an offset for a partition when a member first fetches from it, or when the partition is
-//! added to a topic that the group already consumes. Offsets can be changed only while the group has no members;
-//! altering them creates the group if it is missing. Version notes: v1 adds the lag, which does not count the records
-//! after the start offset whose delivery is already complete (KIP-1226).
+//! Behaviour: a group gets an offset for a partition when a member first fetches from the partition. The group also
+//! gets an offset when a partition is added to a topic that the group already consumes. Offsets can be changed only if
+//! the group has no members. Altering the offsets of a missing group creates the group. Version notes: v1 adds the lag
+//! (KIP-1226). Records whose delivery is complete do not count towards the lag, even if they are after the start
+//! offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -63,8 +64,8 @@ impl Handler for DescribeShareGroupOffsets {
     ) -> Handled<DescribeShareGroupOffsetsResponse> {
         let mut groups = Vec::new();
         let mut seen = BTreeSet::new();
-        // Describe each group only once, because a group that is named a million times would otherwise be copied a
-        // million times.
+        // Describe each group only once. A request could name one group a million times, and the response must not
+        // contain a million copies of the group's offsets.
         for wanted in request
             .groups
             .iter()

@@ -1,9 +1,9 @@
 //! StreamsGroupDescribe: v0-v1, and StreamsGroupTopologyDescriptionUpdate: v0.
 //!
-//! Behaviour: a group with a topic that the client may not describe gets TOPIC_AUTHORIZATION_FAILED. Version notes: v1
-//! adds the assignor's name and the topology description (KIP-1331). Kafka stores topology descriptions only if a
-//! plugin is configured for them. Chronik behaves like Kafka without that plugin, and never requests a description from
-//! clients.
+//! Behaviour: a group gets TOPIC_AUTHORIZATION_FAILED if the client may not describe one of the group's topics. Version
+//! notes: v1 adds the assignor's name and the topology description (KIP-1331). Kafka stores topology descriptions only
+//! if a plugin is configured for them. Chronik behaves like Kafka without that plugin, and never requests a description
+//! from clients.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

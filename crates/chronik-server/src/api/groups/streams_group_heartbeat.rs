@@ -1,8 +1,9 @@
 //! StreamsGroupHeartbeat: v0-v1. A member of a Streams group joins, reconciles or leaves (KIP-1071).
 //!
 //! Behaviour: every topic of the topology needs DESCRIBE. Missing internal topics are created with the member's
-//! permissions and within its quota; if that fails, the response's status says why. Version notes: v1 the acceptable
-//! recovery lag as a long, and the status of missing client tags.
+//! permissions and within the member's quota. If the creation fails, the status in the response gives the reason.
+//! Version notes: v1 sends the acceptable recovery lag as a 64-bit integer, and adds a status that reports missing
+//! client tags.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -129,7 +130,7 @@ async fn create(context: &Context, missing: Vec<InternalTopic>) -> Result<(), St
     let mut errors = results
         .into_iter()
         .filter_map(|(name, result)| Some((name, result.err()?)));
-    // TOPIC_ALREADY_EXISTS is no failure, because another member may have created the topic first.
+    // TOPIC_ALREADY_EXISTS is not a failure, because another member may have created the topic first.
     match errors.find(|(_, error)| error.code != ErrorCode::TopicAlreadyExists) {
         Some((name, error)) => Err(format!("Creation of {name} failed: {error}")),
         None => Ok(()),

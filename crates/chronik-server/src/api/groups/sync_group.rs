@@ -1,6 +1,7 @@
-//! SyncGroup: v0-v5. The group's leader sends the assignment, and each member receives its own.
+//! SyncGroup: v0-v5. The group's leader sends the assignments of all members, and each member receives its own
+//! assignment.
 //!
-//! Version notes: v3 static members; v5 protocol type and name, which must be the group's.
+//! Version notes: v3 adds static members; v5 adds the protocol type and name, which must match the group's protocol.
 
 use std::ops::RangeInclusive;
 

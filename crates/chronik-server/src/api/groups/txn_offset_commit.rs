@@ -1,11 +1,12 @@
 //! TxnOffsetCommit: v0-v6. Commits a group's offsets as part of a transaction.
 //!
-//! Behaviour: the offsets are a transactional batch in `__consumer_offsets`, which is verified with the transaction
-//! coordinator like any other transactional batch (I8). The response waits until the offsets are replicated (I9).
-//! Version notes: v2 leader epochs; v3 the consumer's generation and member (KIP-447); v4 TRANSACTION_ABORTABLE; v5
-//! adds the partition to the transaction (KIP-890); v6 topic ids, and the error codes of member epochs.
+//! Behaviour: the offsets are written to `__consumer_offsets` as a transactional batch. That batch is verified with the
+//! transaction coordinator like any other transactional batch (invariant I8). The response waits until the offsets are
+//! replicated (invariant I9). Version notes: v2 adds leader epochs; v3 adds the consumer's generation and member id
+//! (KIP-447); v4 can return TRANSACTION_ABORTABLE; v5 adds the partition to the transaction implicitly (KIP-890); v6
+//! uses topic ids, and can return the error codes for member epochs.
 //!
-//! The offsets stay pending until `broker/transactions/markers.rs` passes the transaction's marker to the group's shard
+//! The offsets stay pending until `broker/transactions/markers.rs` passes the transaction marker to the group's shard
 //! (decision 0027).
 
 use std::ops::RangeInclusive;

@@ -1,9 +1,9 @@
 //! Verifies the partitions of a transactional Produce request with the transaction coordinator (KIP-890).
 //!
-//! Below v12 the coordinator verifies that the client has added the partitions to the transaction; from v12 on the
-//! coordinator adds them itself. One call to the coordinator covers the whole request, and includes only the partitions
-//! on which the transaction is not open yet. The handler waits for that call before it appends anything, so that no
-//! later batch on the connection can overtake this request.
+//! Before v12, the coordinator verifies that the client has added the partitions to the transaction. From v12, the
+//! coordinator adds the partitions itself. One call to the coordinator covers the whole request. The call leaves out
+//! partitions in which the transaction is already open. The handler waits for the call before it appends anything, so
+//! that no later batch on the connection can overtake this request.
 
 use std::collections::BTreeMap;
 
@@ -140,7 +140,7 @@ fn two_producers() -> Rejected {
     refusal(ErrorCode::InvalidProducerIdMapping, Some(text.to_owned()))
 }
 
-/// Translates the coordinator's error into one that a client of this Produce version handles.
+/// Translates the coordinator's error into an error that clients of this Produce version can handle.
 fn to_produce_error(code: ErrorCode, version: i16) -> Failure {
     let not_added = "the partition was not added to the transaction";
     match code {

@@ -7,7 +7,8 @@ use chronik_types::ErrorCode;
 
 use super::super::Context;
 
-/// The requests carry no timeout; this is the request timeout of Kafka's clients.
+/// How long to wait for the controller. The requests have no timeout field, so this is the default request timeout of
+/// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(super) fn check_authorizer(context: &Context) -> Result<(), ApiError> {

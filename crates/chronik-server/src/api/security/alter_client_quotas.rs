@@ -18,7 +18,8 @@ use chronik_types::ErrorCode;
 use crate::api::access::Access;
 use crate::api::{Context, Handled, Handler, message};
 
-/// The request has no timeout; this is the one that Kafka's clients use.
+/// How long to wait for the controller. The request has no timeout field, so this is the default request timeout of
+/// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
 
 pub(in crate::api) struct AlterClientQuotas;

@@ -1,9 +1,9 @@
 //! AlterUserScramCredentials: v0. Sets and deletes SCRAM credentials.
 //!
-//! Behaviour: this node derives the stored keys, so the salted password never leaves it. As in Kafka, a request may
-//! name each user only once. Unlike in Kafka, a change also deletes the user's other credential if that credential
-//! would keep a revoked password valid: see [`leftovers`]. A restore sends the stored keys themselves, in Chronik's own
-//! tagged fields.
+//! Behaviour: this node derives the stored keys, so the salted password never leaves the node. As in Kafka, a request
+//! may name each user only once. Unlike in Kafka, a change may also delete the user's credential for the other SCRAM
+//! mechanism. This happens if that credential would keep a revoked password valid: see [`leftovers`]. A restore sends
+//! the stored keys directly, in Chronik's own tagged fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -26,8 +26,9 @@ use super::super::{Access, Context, Handled, Handler, message};
 /// How long to wait for the controller. The request has no timeout field, so this is the default request timeout of
 /// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
-/// The maximum length of a salt. A limit is needed because any client that starts a login with the user's name is sent
-/// the salt, and the decoy salts for unknown users imitate its length.
+/// The maximum length of a salt. A limit is needed because salts are sent before authentication: any client gets a
+/// user's salt by starting a login with that user's name. The decoy salts for unknown users also imitate the length of
+/// real salts.
 const SALT_BYTES_MAX: usize = 1024;
 
 pub(in crate::api) struct AlterUserScramCredentials;
@@ -101,10 +102,10 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
         }
     });
     let alterations: Vec<_> = deletions.chain(upsertions).collect();
-    // A user's credential for the other SCRAM mechanism may have to be deleted too, in a separate change. When the
-    // request deletes a credential, do that first: if the requested deletion then fails, the client retries it, and no
-    // credential is left behind. When the request sets a password, do it last, so that a refused password deletes
-    // nothing.
+    // A user's credential for the other SCRAM mechanism may have to be deleted too, in a separate change. If the
+    // request deletes a credential, delete the other credential first. Should the requested deletion then fail, the
+    // client retries it, so no credential is left behind. If the request sets a password, delete the other credential
+    // last, so that nothing is deleted when the new password is refused.
     let before = leftovers(context, &alterations, false);
     let mut after = leftovers(context, &alterations, true);
     if !before.is_empty() {
@@ -122,9 +123,10 @@ async fn alter(context: &Context, request: &Request) -> ItemResult<Vec<(String, 
     Ok(results)
 }
 
-/// Finds the credentials that would keep a revoked password valid, and returns their deletions. Such a credential
-/// belongs to a changed user, but to the SCRAM mechanism that the request does not change. If `of_upsertions` is true,
-/// only the request's upsertions are considered, and otherwise only its deletions.
+/// Finds the credentials that would keep a revoked password valid, and returns the changes that delete them. When the
+/// request changes a user's credential for one SCRAM mechanism, the candidate is that user's credential for the other
+/// mechanism. `of_upsertions` selects the changes to consider: the request's upsertions if true, and its deletions if
+/// false.
 fn leftovers(
     context: &Context,
     alterations: &[ScramAlteration],
@@ -151,9 +153,10 @@ fn leftovers(
         stored.scram(user, other)?;
         let is_leftover = match stored.scram(user, changed) {
             Some(_) => is_plain_alone || (has_scram(changed) && !has_scram(other)),
-            // The user gets a first credential for this mechanism. If only PLAIN is enabled, logins would ignore a new
-            // SHA-256 credential and keep checking the old SHA-512 one, so the old one is deleted. It is kept if the
-            // caller is that same user, because deleting it would close the caller's connection.
+            // The user has no credential for this mechanism yet. If only PLAIN is enabled, logins would ignore a new
+            // SHA-256 credential and keep checking the old SHA-512 credential, so the old credential is deleted. The
+            // exception is a caller who changes their own password, because the deletion would close the caller's
+            // connection.
             None => {
                 of_upsertions
                     && is_plain_alone

@@ -1,7 +1,7 @@
-//! CreateAcls: v1-v3. Adds ACLs; an existing one succeeds without a change.
+//! CreateAcls: v1-v3. Adds ACLs. Adding an ACL that already exists succeeds and changes nothing.
 //!
-//! Behaviour: an unknown code fails the whole request, as in Kafka; other errors fail one ACL. The
-//! response follows when this node enforces the new ACLs.
+//! Behaviour: an unknown enum code fails the whole request, as in Kafka. Any other error fails only the affected ACL.
+//! The response is sent once this node enforces the new ACLs.
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,8 @@
 //! CreateDelegationToken: v1-v3, RenewDelegationToken and ExpireDelegationToken: v1-v2, and
 //! DescribeDelegationToken: v1-v3 (KIP-48).
 //!
-//! Behaviour: as in Kafka, these requests need a login that did not itself use a token.
-//! Version notes: v3 names an owner other than the requester (KIP-373).
+//! Behaviour: as in Kafka, the client must be logged in, and must not have logged in with a delegation token.
+//! Version notes: v3 can name an owner other than the requester (KIP-373).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use super::super::{Access, Context, Handled, Handler};
 /// How long to wait for the controller. The requests have no timeout field, so this is the default request timeout of
 /// Kafka's clients.
 const TIMEOUT_MS: i32 = 30_000;
-/// The maximum number of renewers of a token. It bounds the size of the request to the controller, which separately
-/// limits the total length of their names.
+/// The maximum number of renewers of a token. This limit bounds the size of the request to the controller. The
+/// controller separately limits the total length of the renewers' names.
 const RENEWERS_MAX: usize = 1000;
 
 pub(in crate::api) struct CreateDelegationToken;
@@ -276,8 +276,8 @@ fn described(
 }
 
 fn check_login(context: &Context) -> Result<(), ErrorCode> {
-    // Besides anonymous and token logins, single sign-on users are refused, because a delegation token could stay valid
-    // after the user's account is removed.
+    // Refuse anonymous clients and clients that logged in with a delegation token. Also refuse single sign-on users,
+    // because a delegation token could stay valid after the user's account is removed.
     if context.principal == Principal::anonymous()
         || context.principal.is_oidc()
         || *context.connection.has_token_login.lock()

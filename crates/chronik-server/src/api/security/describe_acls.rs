@@ -1,7 +1,7 @@
-//! DescribeAcls: v1-v3. The ACLs that match a filter, grouped by resource pattern.
+//! DescribeAcls: v1-v3. Returns the ACLs that match a filter, grouped by resource pattern.
 //!
-//! Behaviour: read after a metadata read barrier, so that a change made through another node is
-//! included. The response is charged to the memory budget.
+//! Behaviour: the ACLs are read after a metadata read barrier, so that the response includes changes made through other
+//! nodes. The response is charged to the memory budget.
 
 use std::ops::RangeInclusive;
 

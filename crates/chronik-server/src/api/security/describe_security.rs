@@ -112,7 +112,8 @@ fn describe(entry: EntryPoint) -> DescribedEntryPoint {
     }
 }
 
-/// Returns the certificate that expires first in each key store and trust store of each TLS listener.
+/// Returns one certificate from each key store and trust store of the TLS listeners: the certificate that expires
+/// first.
 fn certificates(node: &Broker) -> Vec<DescribedCertificate> {
     let mut described = Vec::new();
     for listener in node.config.tls_listeners() {

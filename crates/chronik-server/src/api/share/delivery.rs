@@ -1,8 +1,9 @@
-//! DescribeShareDelivery: v0, a Chronik extension. Reports this node's deliveries to share groups, and whether records
-//! that should go to a group's dead-letter topic are being lost.
+//! DescribeShareDelivery: v0, a Chronik extension. Reports this node's deliveries to share groups. It also reports
+//! whether a group is losing records that should go to its dead-letter topic.
 //!
-//! Behaviour: a request without a group lists the groups that have a dead-letter fault. As in ListGroups, a client with
-//! Describe on the cluster sees all of them, and any other client only the groups that it may describe.
+//! Behaviour: a request without a group lists the groups that fail to write to their dead-letter topic. As in
+//! ListGroups, a client with Describe on the cluster sees all of these groups. Any other client sees only the groups
+//! that it may describe.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

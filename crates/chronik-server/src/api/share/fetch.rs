@@ -1,10 +1,10 @@
 //! ShareFetch: v1-v2. Acknowledges records, and acquires more records for a member of a share group.
 //!
-//! Behaviour: responds as soon as it has acquired any record, regardless of `min_bytes`. Before the response is sent,
-//! the acknowledgements and the new acquisition are stored together, in one snapshot of the share partition's state.
-//! While the coordinator is unavailable the response is empty, because clients treat a coordinator error in a fetch as
-//! fatal. A client over its quota acquires nothing. Version notes: v2 an exact record limit (KIP-1206), and the renewal
-//! of locks (KIP-1222).
+//! Behaviour: the node responds as soon as it has acquired any record, regardless of `min_bytes`. Before the response
+//! is sent, the acknowledgements and the new acquisition are stored together, in one snapshot of the share partition's
+//! state. If the coordinator is unavailable, the response is empty and has no error, because clients treat a
+//! coordinator error in a fetch as fatal. A client over its quota acquires nothing. Version notes: v2 adds an exact
+//! record limit (KIP-1206), and can renew locks (KIP-1222).
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ use crate::telemetry::clients::Direction;
 
 /// The pause before another attempt to load a partition's state.
 const LOAD_RETRY: Duration = Duration::from_millis(100);
-/// The longest that a fetch stays parked while other requests are waiting for memory. A parked fetch holds its
-/// request's memory reservation, and responding early frees it.
+/// If other requests are waiting for memory, a fetch stays parked for at most this long. A parked fetch holds the
+/// memory reservation of its request, so responding early frees memory.
 const PARKED_UNDER_PRESSURE_MAX: Duration = Duration::from_millis(500);
 /// The acquire mode in which `max_records` is an exact limit, even if that means acquiring only part of a batch.
 const RECORD_LIMIT: i8 = 1;
@@ -176,8 +176,8 @@ fn validate(request: &ShareFetchRequest) -> Result<(), &'static str> {
 }
 
 impl Exchange<'_> {
-    /// Used on a node that is cut off from the controller. If the consumer got no records, fails its replicated
-    /// partitions with NOT_LEADER_OR_FOLLOWER, so that it moves to another broker.
+    /// Moves the consumer to another broker when this node is cut off from the controller. If the fetch got no records,
+    /// this method fails the session's replicated partitions with NOT_LEADER_OR_FOLLOWER.
     fn reject_replicated_partitions(
         &mut self,
         session: &[(PartitionKey, bool)],
@@ -221,16 +221,16 @@ impl Exchange<'_> {
             node.wait_for_read_barrier().await;
         }
         if !self.unsaved.is_empty() {
-            // This request's acknowledgements may have woken other members' fetches. Let those acquire records first,
-            // because they have waited longer.
+            // This request's acknowledgements may have woken the parked fetches of other members. Let those fetches
+            // acquire records first, because they have waited longer.
             tokio::task::yield_now().await;
         }
         let yields_from = clock.now() + PARKED_UNDER_PRESSURE_MAX;
         while self.has_session() {
             let (partitions, mut is_complete) = self.load(session).await;
-            // Skip for now any partition whose state was replaced after this request acknowledged records in it. A
-            // request saves one snapshot per partition, so the acknowledgements in the old state must be saved before
-            // records are acquired from the new state.
+            // A partition's state may have been replaced after this request acknowledged records in the old state. Skip
+            // such a partition in this pass. A request saves only one snapshot per partition, so the acknowledgements
+            // in the old state must be saved before records are acquired from the new state.
             let (replaced, partitions): (Vec<_>, Vec<_>) =
                 partitions.into_iter().partition(|new| {
                     let unsaved = self.unsaved.get(&new.key());
@@ -270,8 +270,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Returns the share state of each session partition that this node leads and the client may read, loading it if
-    /// necessary. The returned flag is false if some of those states are not loaded yet.
+    /// Returns the share states of the session's partitions, and loads them if necessary. A partition is included only
+    /// if this node leads it and the client may read it. The returned flag is false if some states are not loaded yet.
     async fn load(&mut self, session: &[(PartitionKey, bool)]) -> (Vec<Arc<SharePartition>>, bool) {
         let mut loaded = Vec::new();
         let mut missing = Vec::new();

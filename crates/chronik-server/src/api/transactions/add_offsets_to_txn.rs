@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn: v0-v4. Adds a group's partition of `__consumer_offsets` to a transaction.
 //!
-//! Version notes: v2 PRODUCER_FENCED.
+//! Version notes: v2 can return PRODUCER_FENCED.
 
 use std::ops::RangeInclusive;
 

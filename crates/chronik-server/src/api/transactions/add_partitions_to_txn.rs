@@ -1,10 +1,11 @@
 //! AddPartitionsToTxn: v0-v5. Adds partitions to a transaction before its producer writes to them.
 //!
-//! Behaviour: either all partitions are added or none. If one is unknown or denied, the others get
-//! OPERATION_NOT_ATTEMPTED. The response is sent once the change is committed to the transaction log. Version notes: v2
-//! PRODUCER_FENCED. From v4 the request is meant for brokers: it can cover several transactions, can verify partitions
-//! without adding them, and needs ClusterAction instead of the producer's permissions. Chronik's own nodes do not send
-//! it; they use the peer protocol.
+//! Behaviour: either all partitions are added or none. If one partition is unknown or denied, the other partitions get
+//! OPERATION_NOT_ATTEMPTED. The response is sent once the change is committed to the transaction log.
+//!
+//! Version notes: v2 can return PRODUCER_FENCED. From v4 the request is meant for brokers: it can cover several
+//! transactions, can verify partitions without adding them, and needs ClusterAction instead of the producer's
+//! permissions. Chronik's own nodes use the peer protocol instead of this request.
 
 use std::ops::RangeInclusive;
 

@@ -1,8 +1,8 @@
 //! EndTxn: v0-v5. Commits or aborts a transaction.
 //!
-//! Behaviour: the response is sent once the prepare record, which decides the transaction, is committed; the markers
-//! are written afterwards. Version notes: v2 PRODUCER_FENCED; v5 ends every transaction with a new epoch, and returns
-//! it (KIP-890).
+//! Behaviour: the prepare record decides the outcome of the transaction, and the response is sent once that record is
+//! committed. The markers are written afterwards. Version notes: v2 can return PRODUCER_FENCED; v5 bumps the producer
+//! epoch at the end of every transaction, and returns the new epoch (KIP-890).
 
 use std::ops::RangeInclusive;
 

@@ -1,7 +1,7 @@
 //! ImportTransactions: v0, a Chronik extension. Imports transactional ids from another cluster, each with the outcome
 //! of its last transaction.
 //!
-//! Behaviour: each id has its own result, which is NOT_COORDINATOR if this node is not its coordinator. An id that a
+//! Behaviour: each id has its own result. An id that this node does not coordinate gets NOT_COORDINATOR. An id that a
 //! producer has already used in this cluster is left unchanged.
 
 use std::ops::RangeInclusive;

@@ -1,7 +1,7 @@
-//! ListTransactions: v0-v2. The transactional ids that this node coordinates and that the client may
-//! describe.
+//! ListTransactions: v0-v2. Lists the transactional ids that this node coordinates and that the client may describe.
 //!
-//! Version notes: v1 a minimum duration (KIP-994); v2 a regular expression for the whole id (KIP-1152).
+//! Version notes: v1 can filter by a minimum duration (KIP-994); v2 can filter by a regular expression, which must
+//! match the whole id (KIP-1152).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -99,7 +99,8 @@ fn compile(pattern: &str) -> Option<Regex> {
             .build()
     };
     let pattern = translate(pattern, Dialect::Re2);
-    // Compile the bare pattern first, because an invalid one such as `a)(b` would become valid inside the parentheses.
+    // Compile the pattern without the enclosing parentheses first. An invalid pattern such as `a)(b` would become valid
+    // inside them.
     build(&pattern).ok()?;
     build(&format!("^(?:{pattern})$")).ok()
 }
