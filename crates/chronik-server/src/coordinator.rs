@@ -1,17 +1,19 @@
 //! The coordinator runtime: loads and unloads shards, and routes requests to them.
 //!
-//! A shard is the state of one partition of a coordinator's topic, and the partition's leader is its coordinator. On
-//! the leader, a task loads the log and then owns the state until another node becomes the leader (see the `shard`
-//! module). Followers keep their own state up to date (see the `warm` module). Upholds invariant I9: other nodes return
-//! NOT_COORDINATOR, and a loading shard returns COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range
-//! is loaded again after the range is repaired or salvaged.
+//! A shard is the state of one partition of a coordinator's topic. The leader of that partition is the shard's
+//! coordinator. On the leader, a task loads the log and then owns the state until another node becomes the leader (see
+//! the `shard` module). Followers keep a standby copy of the state up to date (see the `warm` module). Upholds
+//! invariant I9: nodes other than the leader return NOT_COORDINATOR, and a loading shard returns
+//! COORDINATOR_LOAD_IN_PROGRESS. A shard that has skipped a corrupt range is loaded again after the range is repaired
+//! or salvaged.
 //!
-//! The runtime is generic over the state machine (`served_shard`); `groups` adapts the group coordinator. A state
-//! machine may write transactional batches and markers, and replays them in the order of the log.
+//! The runtime is generic over the state machine (see the `served_shard` module). The `groups` module connects the
+//! group coordinator to the runtime. A state machine may write transactional batches and markers. It replays both in
+//! the order of the log.
 //!
 //! This module routes each request to its shard's task. The task passes the request to the state machine in
 //! `chronik-coordinator`, which returns the records to write. The task appends these records as one batch and replays
-//! them, so that the state always matches the log. It responds once the high watermark has passed the records.
+//! them, so that the state always matches the log. The task responds once the high watermark has passed the records.
 //!
 //! A new kind of coordinator needs:
 //! - its state machine (`CoordinatorShard`), and its topic and log messages (`ServedShard`);
@@ -55,14 +57,14 @@ use served_shard::ServedShard;
 use shard::{Command, Predecessor, ShardTask};
 use warm::Warm;
 
-/// The most requests that are queued for one shard's task. Further requests wait in their connections.
+/// The maximum number of queued requests for one shard's task. Further requests wait in their client connections.
 const QUEUE_MAX: usize = 1024;
 
 /// How long a request waits for a shard to load before it fails with COORDINATOR_LOAD_IN_PROGRESS. Most loads finish
 /// within this time, so clients rarely have to retry.
 const LOAD_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The shards of one coordinator that this node serves.
+/// The shards that this node serves for one kind of coordinator.
 struct CoordinatorRuntime<S: ServedShard> {
     node: NodeId,
     env: Env,
@@ -71,7 +73,8 @@ struct CoordinatorRuntime<S: ServedShard> {
     shards: RwLock<BTreeMap<PartitionId, Arc<Shard<S>>>>,
     /// The state of the partitions that this node follows.
     warm: Mutex<BTreeMap<PartitionId, Warm<S>>>,
-    /// The latest metadata, for state machines that read it. A new shard receives it before any other command.
+    /// The latest metadata, for state machines that need metadata. A new shard receives this metadata before any other
+    /// command.
     metadata: Mutex<Option<Arc<dyn ClusterMetadata>>>,
     /// When the first shard was loaded.
     serving_since: Arc<OnceLock<chronik_types::Instant>>,
@@ -235,8 +238,8 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
             .topic_by_id(topic)
             .and_then(|topic| topic.partition(partition));
         let replica = self.replicas.get(topic, partition);
-        // `led_since` is `None` if the metadata made this node the leader before the current process registered, so no
-        // shard is started for such a leadership.
+        // `led_since` is also `None` if the metadata made this node the leader before the current process registered.
+        // No shard is started in that case.
         let since = replica
             .as_ref()
             .ok()
@@ -275,7 +278,8 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         shards.insert(partition, Arc::new(shard));
     }
 
-    /// Replaces the shard of a partition if its load has skipped a corrupt range, or is still running and may skip one.
+    /// Restarts the shard of a partition if the shard skipped a corrupt range while it was loading. A shard that is
+    /// still loading is restarted too, because it may yet skip such a range.
     fn reload(&self, image: &MetadataImage, partition: &Partition) {
         let (topic, id) = partition.key();
         let mut shards = self.shards.write();
@@ -329,7 +333,7 @@ impl<S: ServedShard> CoordinatorRuntime<S> {
         }
     }
 
-    /// Passes new metadata to all shards. Called before [`Self::apply`] of the same image.
+    /// Passes new metadata to all shards. For each metadata image, this is called before [`Self::apply`].
     fn set_metadata(&self, metadata: Arc<dyn ClusterMetadata>) {
         *self.metadata.lock() = Some(Arc::clone(&metadata));
         self.notify(|| Command::Metadata(Arc::clone(&metadata)));

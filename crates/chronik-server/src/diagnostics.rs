@@ -48,8 +48,8 @@ pub(crate) struct Diagnostics {
     evaluator: Mutex<GroupEvaluator>,
     forecast: Mutex<Forecast>,
     state: Mutex<State>,
-    /// Allows only one thread at a time to read the partition logs. A hung write holds its log's lock, so without this
-    /// limit every further read would block another thread.
+    /// Allows only one thread at a time to read the partition logs. A hung write keeps the lock of a partition log, so
+    /// without this limit every further read would block one more thread.
     reading_logs: Arc<tokio::sync::Mutex<()>>,
     /// Held while `diagnostics.json` is written.
     saving: tokio::sync::Mutex<()>,

@@ -62,8 +62,8 @@ impl ClusterHealth {
         }
     }
 
-    /// Returns the brokers that have had a repeated fault within `span`. Leaderships that were moved back to these
-    /// brokers would probably have to move away again.
+    /// Returns the brokers that have had a repeated fault within `span`. If these brokers got their leaderships back,
+    /// they would probably lose them again.
     pub(crate) fn relapsing(&self, span: Duration) -> Vec<NodeId> {
         if !self
             .node
@@ -79,8 +79,7 @@ impl ClusterHealth {
             .relapsing(self.node.env.clock.now(), span)
     }
 
-    /// Returns `Some` while this node is cut off, which means that it receives no metadata, and is redirecting its
-    /// clients to other nodes.
+    /// Returns `Some` while this node is cut off from the metadata and redirects its clients to other nodes.
     pub(crate) fn steering(&self) -> Option<CutOff> {
         let since = self.node.health.cut_off_since()?;
         if !self
@@ -108,8 +107,8 @@ impl ClusterHealth {
         Some(CutOff { since, others })
     }
 
-    /// Whether commits are stalled on a partition that this node leads: it had uncommitted records in the last two
-    /// samples, and its high watermark has not moved.
+    /// Whether commits are stalled on a partition that this node leads. They are stalled if the partition had
+    /// uncommitted records in the last two samples and its high watermark has not moved.
     pub(crate) fn is_commit_stalled(
         &self,
         key: TopicIdPartition,
@@ -122,7 +121,7 @@ impl ClusterHealth {
         })
     }
 
-    /// Responds to a peer's probe, in the version of its request.
+    /// Responds to a peer's probe. The response has the same format version as the probe.
     pub(crate) fn respond(&self, peer: NodeId, body: &[u8]) -> Result<Bytes, DecodeError> {
         let (report, version) = Report::decode(body)?;
         let mut monitor = self.monitor.lock();
@@ -145,8 +144,7 @@ impl ClusterHealth {
     async fn watch(self: &Arc<Self>, raft: &RaftNode, session: Duration) {
         let node = &self.node;
         let clock = &self.node.env.clock;
-        // Read the metadata image directly from Raft. The image that the node publishes is delayed when this node's
-        // disk is slow.
+        // Read the metadata image directly from Raft, because a slow disk delays the image that the node publishes.
         let mut images = raft.image();
         // Wait until there is a second broker, or a fault to clear from the metadata. Until then, a single node has
         // nothing to monitor.

@@ -114,7 +114,7 @@ impl Node {
         self.broker.health.reached(Stage::Ready).await;
         let listening: Vec<String> = self.kafka.iter().map(ToString::to_string).collect();
         // The default durability comes from the cluster's metadata. The `chronik.durability` setting applies only when
-        // a new cluster is formed, so a different value only causes a warning.
+        // a new cluster is formed. If the setting differs from the metadata, the node only logs a warning.
         let durability = self.broker.image().default_durability();
         let asked = self.broker.config.durability;
         if self.broker.config.given("chronik.durability").is_some() && asked != durability {
@@ -183,7 +183,7 @@ impl Node {
         // the partition's next leader.
         Box::pin(self.services.remote.flush_before_stop()).await;
         lifecycle::leave(&self.broker, &self.raft).await;
-        // The timeout ensures that a hung disk only loses the last diagnostic events, and does not block the shutdown.
+        // With the timeout, a hung disk cannot block the shutdown. Only the last diagnostic events are then lost.
         let _ =
             tokio::time::timeout(Duration::from_secs(1), self.services.diagnostics.save()).await;
         self.tasks.shutdown().await;

@@ -4,8 +4,8 @@
 //! connect ─► TLS, if set ─► handshake (caller, target, cluster id, nonce) ─► mutual proof of the cluster secret
 //!   ─► requests (key, correlation, body) and responses (correlation, status, body) of one channel, with checksums
 //! ```
-//! Each peer has one connection per channel, so that a slow request does not delay the requests of other channels.
-//! No request is read before the peer has proven that it belongs to this cluster, which protects I3 and I4.
+//! Each peer has one connection per channel, so that a slow request does not delay the requests of other channels. No
+//! request is read before the peer has proven that it belongs to this cluster, which protects invariants I3 and I4.
 //! `chronik-raft` and the controller interpret the messages.
 
 mod channel;
@@ -58,7 +58,7 @@ pub(crate) enum PeerApiKey {
     ReplicaFetch,
     /// A node with an empty directory asks to join the cluster.
     Join,
-    /// Before a quorum recovery, requests where a survivor's metadata log ends and whether the survivor has a leader.
+    /// Sent before a quorum recovery. Asks a surviving node where its metadata log ends and whether it has a leader.
     Survey,
     /// Reserves a survivor for one quorum recovery, so that it refuses other recoveries for a while.
     ReserveRecovery,
@@ -94,8 +94,8 @@ pub(crate) enum PeerApiKey {
     DeadLetters,
     /// A schema registry request, forwarded to the leader of `_schemas`.
     Registry,
-    /// Tests the link between two nodes. The nodes also exchange health reports, which say what each node has been
-    /// waiting for.
+    /// Tests the link between two nodes. The nodes also exchange health reports, which describe the waits that each
+    /// node has measured.
     Probe,
 }
 

@@ -1,14 +1,14 @@
 //! Hides the reason that a client gave for joining or leaving a group, if the reason names a topic that the viewing
 //! user may not describe.
 //!
-//! A reason is free text, and the Java consumer puts topic names into it. Every word is therefore authorized as if it
-//! were a topic name, whether or not such a topic exists or has been deleted. Checking only the names of existing
-//! topics would reveal which topics exist.
+//! A reason is free text, and the Java consumer puts topic names into it. Every word of the reason is therefore checked
+//! against the ACLs as if it were a topic name, even if no such topic exists or the topic has been deleted. Checking
+//! only the names of existing topics would reveal which topics exist.
 
 /// The prefix of the client's reason in the text of a group event.
 const MARK: &str = "client reason: ";
 
-/// The length in bytes above which the reason in an event's text may have been truncated.
+/// If an event's text is longer than this many bytes, the reason in the text may have been truncated.
 const TRUNCATED_BYTES_MIN: usize = 256;
 
 /// The prefixes of the Java consumer's reasons. They contain no topic names, so any user may see them.

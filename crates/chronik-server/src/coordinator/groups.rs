@@ -30,8 +30,8 @@ use super::shard::failed;
 use crate::replica::manager::ReplicaManager;
 use crate::resources::request_budget::RequestReservation;
 
-/// The longest group id that is handled in full. A longer id is truncated in the node's log, and `chronik-findings`
-/// does not evaluate its group.
+/// The length limit of a group id in diagnostics. A longer id is truncated in the node's log, and `chronik-findings`
+/// does not evaluate a group with such an id.
 const NAME_CHARS_MAX: usize = 512;
 
 /// The group coordinator's adapter to the runtime.
@@ -90,8 +90,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sends a request to the shard that stores `group`. An error code applies to the whole request: this node is not,
-    /// or not yet, the coordinator.
+    /// Sends a request to the shard that stores `group`. An error code applies to the whole request, and means that
+    /// this node is not the coordinator, is still loading the shard, or cannot commit in time.
     pub(crate) async fn submit(
         &self,
         image: &MetadataImage,
@@ -150,8 +150,9 @@ impl GroupCoordinator {
             .await
     }
 
-    /// Appends a marker to a partition of `__consumer_offsets`, which commits or aborts the producer's pending offsets.
-    /// Returns once the marker is replicated, with the error code that an ordinary partition would return.
+    /// Appends a transaction marker to a partition of `__consumer_offsets`. The marker commits or aborts the producer's
+    /// pending offsets. Returns once the marker is replicated. The error code is the same as for a marker in an
+    /// ordinary partition.
     pub(crate) async fn write_marker(
         &self,
         image: &MetadataImage,
@@ -188,7 +189,8 @@ impl GroupCoordinator {
         &self.runtime.settings.memory_budget
     }
 
-    /// For each limit of a shard: its name, the usage of the fullest loaded shard, and the limit.
+    /// Returns one entry for each per-shard limit. An entry has the name of the limit, the highest usage among the
+    /// loaded shards, and the value of the limit.
     pub(crate) async fn shard_limit_usage(&self) -> Vec<(&'static str, usize, usize)> {
         let mut fullest = Vec::new();
         for shard in self.shards() {
@@ -217,7 +219,7 @@ impl GroupCoordinator {
         self.runtime.read_state(partition, read_state).await
     }
 
-    /// Loads the partition's log again if the load has skipped a corrupt range.
+    /// Loads the partition's log again if the previous load skipped a corrupt range.
     pub(crate) fn reload(
         &self,
         image: &MetadataImage,

@@ -1,10 +1,10 @@
 //! Replays a shard's log into its state. A follower replays continuously, so that little is left to load when it
 //! becomes the leader.
 //!
-//! Only committed records are replayed. A new leader waits until the log end offset that it had at its election is
-//! committed, and loads up to that offset. An unreadable record or a corrupt range is counted and skipped, so that the
-//! rest of the shard stays available. The transaction markers of a skipped range are replayed from the log's indexes.
-//! If another replica may have an intact version of the range, the range is not skipped: this node resigns, and that
+//! Only committed records are replayed. A new leader notes its log end offset at the election, waits until that offset
+//! is committed, and then loads up to that offset. An unreadable record or a corrupt range is counted and skipped, so
+//! that the rest of the shard stays available. The transaction markers of a skipped range are replayed from the log's
+//! indexes. A range is not skipped if another replica may have an intact copy. This node then resigns, and the other
 //! replica becomes the leader once it is in sync.
 //!
 //! A range is corrupt if its bytes are invalid, or if the device repeatedly fails to read it. Other errors, such as too
@@ -29,18 +29,18 @@ const STEP_BYTES: usize = 1 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// The backoff after a failed read.
 const RETRY: Duration = Duration::from_secs(1);
-/// The initial wait for the repair of a corrupt range. The wait doubles up to [`RETRY`]. It starts short because the
-/// repair fails at once if there is no other replica, and the load can then continue.
+/// The initial wait for the repair of a corrupt range. The wait doubles up to [`RETRY`]. The first wait is short
+/// because the repair fails at once if there is no other replica. The load can then skip the range without delay.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_millis(5);
-/// The retries after a device error, before the range counts as corrupt.
+/// How many times a read is retried after a device error before the range counts as corrupt.
 const RETRIES: u32 = 5;
 /// How many unreadable records and corrupt ranges are logged. Further ones are only counted.
 const REPORTED_MAX: u64 = 10;
 /// The interval between a follower's replays. No request waits for these replays, so the follower pauses to cover many
 /// commits with one read.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a follower waits for new records before it checks again whether memory is scarce, in which case it drops
-/// its state.
+/// How long a follower waits for new records before it checks again whether memory is scarce. If memory is scarce, the
+/// follower drops its replayed state.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// A shard's state, and the progress of the replay.
@@ -54,8 +54,8 @@ pub(super) struct Loaded<S> {
     pub(super) damaged: u64,
     /// All corrupt ranges of the log, collected when the first range is skipped.
     survey: Option<Vec<CorruptRange>>,
-    /// Set if the log may have lost records of leader epochs before this one. The state is notified of the loss when
-    /// the replay reaches this epoch.
+    /// If set, the log may have lost records from leader epochs before the given epoch. The state machine is notified
+    /// of the loss when the replay reaches the given epoch.
     lost_before: Option<LeaderEpoch>,
     /// The offset at which a read failed although the log found no corruption there.
     reread_at: Option<Offset>,
@@ -65,16 +65,18 @@ pub(super) struct Loaded<S> {
     next: Offset,
     /// The leader epoch of the record before `next`.
     epoch: Option<LeaderEpoch>,
-    /// The value of [`Partition::rebuilds`] when the replay began. If it changes, the replay must start over. Comparing
-    /// leader epochs would not detect a rebuild, because a rebuilt log has the same epochs but lacks tombstones.
+    /// The value of [`Partition::rebuilds`] when the replay began. If that value changes, the log has been rebuilt and
+    /// the replay must start over. Comparing leader epochs would not detect a rebuild, because a rebuilt log has the
+    /// same epochs but lacks tombstones.
     rebuilds: u64,
 }
 
 /// Why a replay cannot continue now.
 enum Stopped {
-    /// The next range is corrupt on this node, and another replica may have it intact.
+    /// The next range is corrupt on this node, and another replica may have an intact copy.
     Damaged,
-    /// A replica outside the ISR and the ELR may still repair the corrupt range.
+    /// The corrupt range may still be repaired from a replica that is neither in the ISR nor among the eligible leader
+    /// replicas (ELR).
     Repairing,
     Unread(ReadError),
 }
@@ -111,8 +113,8 @@ pub(super) async fn load<S: ServedShard>(
         let at = loaded.next;
         match result {
             Ok(()) => continue,
-            // Resign so that an intact replica takes over, which ends this loop. If the other replicas are removed
-            // instead, a later iteration skips the range.
+            // Resign so that a replica with an intact log becomes the leader. The change of leader ends this loop. If
+            // the other replicas are removed instead, a later iteration skips the corrupt range.
             Err(Stopped::Damaged) => {
                 S::log_event(partition.partition, ShardEvent::Unusable { offset: at });
                 partition.resign();
@@ -156,7 +158,7 @@ pub(super) async fn load<S: ServedShard>(
 }
 
 /// Replays the log continuously on a follower, until `stop` fires. Returns `None` if the log is corrupt or deleted, or
-/// if the node needs the memory. In that case, the node loads the whole log if it is elected.
+/// if the node is short of memory. After `None`, the node must load the whole log if it becomes the leader.
 pub(super) async fn keep_warm<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -188,9 +190,9 @@ pub(super) async fn keep_warm<S: ServedShard>(
             let has_more = loaded.next < upto;
             if has_more { Duration::ZERO } else { PAUSE }
         } else {
-            // The log no longer matches the state, so start over, but only after a pause. No checksum covers a batch's
-            // leader epoch, so a corrupt epoch keeps failing `matches_log` until it is repaired. Without the pause, the
-            // replay would spin.
+            // The log does not match the state any more, so the replay starts over after a pause. The pause prevents a
+            // busy loop: no checksum covers a batch's leader epoch, so a corrupt epoch makes `matches_log` fail every
+            // time until the batch is repaired.
             loaded = Loaded::new(settings.clone(), partition);
             RETRY
         };
@@ -202,8 +204,9 @@ pub(super) async fn keep_warm<S: ServedShard>(
     }
 }
 
-/// Replays the committed records without repairing or skipping anything, and stops early at `deadline`. A corrupt batch
-/// is reported as skipped and ends the read. Returns `None` if this node is not the leader, or cannot read the log now.
+/// Replays the committed records without repairing the log, and stops early at `deadline`. The replay also stops at the
+/// first corrupt batch, and tells the state machine that the remaining records were skipped. Returns `None` if this
+/// node is not the leader, or currently cannot read the log.
 pub(super) async fn inspect<S: ServedShard>(
     clock: &Clock,
     partition: &Arc<Partition>,
@@ -284,8 +287,8 @@ impl<S: ServedShard> Loaded<S> {
             && (self.next <= offsets.log_start || last() == self.epoch)
     }
 
-    /// Replays the next committed records below `upto` on a blocking thread. `leads` is whether this node is the
-    /// leader, whose log cannot be truncated during the replay.
+    /// Replays the next committed records below `upto` on a blocking thread. `leads` is true if this node is the
+    /// leader. A leader's log cannot be truncated during the replay.
     async fn step(
         self,
         partition: &Arc<Partition>,
@@ -323,7 +326,8 @@ impl<S: ServedShard> Loaded<S> {
         };
         self.failures = 0;
         if !leads && !self.matches_log(partition) {
-            // The log was truncated meanwhile, so the records may have diverged.
+            // The log was truncated during the read, so the records that were read may differ from the leader's
+            // records.
             return Err(ReadError::Closed.into());
         }
         if read.batches.is_empty() {
@@ -338,8 +342,8 @@ impl<S: ServedShard> Loaded<S> {
                 let bytes = read.batches.slice(start..start + header.size());
                 header.checksum_matches(&bytes).then_some((header, bytes))
             });
-            // Stop at a corrupt batch. A follower then discards its state. If it is elected later, it loads the whole
-            // log and reports the lost records.
+            // Stop at a corrupt batch. A follower then discards its state. If that follower later becomes the leader,
+            // it loads the whole log and reports the lost records.
             let Some((header, bytes)) = whole else {
                 return Err(Stopped::Damaged);
             };
@@ -361,9 +365,9 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// Reads batches starting at `next`. On the leader, it returns only intact batches. An ordinary read begins at an
-    /// index entry, and fails at any corrupt batch between that entry and `next`. The leader therefore repeats a
-    /// suspect read with `read_around_damage`.
+    /// Reads batches starting at `next`. On the leader, only intact batches are returned. An ordinary read begins at an
+    /// index entry before `next`, so it also fails if a batch between that entry and `next` is corrupt. If a read fails
+    /// in this way or its batches look corrupt, the leader reads again with `read_around_damage`.
     fn read(&self, partition: &Partition, upto: Offset, leads: bool) -> Result<LogRead, ReadError> {
         let offsets = self.next..upto;
         let read = partition.read_for_replay(offsets.clone(), STEP_BYTES);
@@ -421,9 +425,9 @@ impl<S: ServedShard> Loaded<S> {
         Ok(())
     }
 
-    /// Confirms that the records at `at` cannot be recovered, and returns their corrupt range. Returns an error if
-    /// another replica or the store may still have the records. Returns `None` if reads fail but the log finds no
-    /// corruption.
+    /// Confirms that the records at offset `at` cannot be recovered, and returns their corrupt range. Returns an error
+    /// if another replica or the object store may still have the records. Returns `None` if reads fail but the log
+    /// finds no corruption.
     fn confirm_lost(
         &mut self,
         partition: &Partition,
@@ -434,7 +438,8 @@ impl<S: ServedShard> Loaded<S> {
         if !is_lost && partition.leads_with_other_complete_replica() {
             return Err(Stopped::Damaged);
         }
-        // If the log finds no corruption, a repair may have finished since the read, so the read is retried once.
+        // If the log finds no corruption, a repair may have finished after the read failed. The read is therefore
+        // retried once.
         let reread_at = std::mem::replace(&mut self.reread_at, finding.is_none().then_some(at));
         if !is_lost && (finding.is_some() || reread_at != Some(at)) {
             return Err(Stopped::Repairing);
@@ -451,8 +456,8 @@ impl<S: ServedShard> Loaded<S> {
         let producer = ProducerId::new(header.producer_id);
         let is_transactional = header.is_transactional();
         if header.is_control() {
-            // A control batch that compaction has emptied can be ignored, because compaction empties it only after all
-            // records of its transaction are gone.
+            // An empty control batch can be ignored. Compaction removes the marker from a control batch only after all
+            // records of the transaction are gone.
             if let Some(control) = ControlRecord::of_batch(bytes) {
                 self.shard.replay_marker(producer, control.result);
             }

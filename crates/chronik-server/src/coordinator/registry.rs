@@ -35,7 +35,8 @@ pub(crate) const PARTITION: PartitionId = PartitionId::new(0);
 const READS_MAX: usize = 4;
 /// The most schema ids of produced records that are checked concurrently.
 const ID_CHECKS_MAX: usize = 2;
-/// The most bytes of records in one batch, so that the batch with its header fits the topic's `max.message.bytes`.
+/// The maximum total size of the records in one batch. It leaves room for the batch header within the topic's
+/// `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
 /// An upper bound on a record's size in a batch, excluding its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 32;
@@ -54,8 +55,8 @@ pub(crate) struct RegistryCoordinator {
     runtime: CoordinatorRuntime<RegistryShard>,
     /// The topic that the registry owns. Locked while the shard is started or stopped.
     topic: Mutex<Option<TopicId>>,
-    /// How many times the registry's topic may have lost records. It is updated before a shard starts, so that it
-    /// counts every loss in the log that the shard loads.
+    /// How many times the registry's topic may have lost records. The count is updated before a shard starts, so that
+    /// it includes every loss that affects the records that the shard loads.
     losses: Mutex<u32>,
     /// The memory limit of the state.
     bytes_max: usize,
@@ -94,8 +95,8 @@ impl RegistryCoordinator {
         &self.runtime.settings
     }
 
-    /// Returns the size of the state, and whether it refuses changes. Returns `None` unless this node is the leader and
-    /// has loaded the state.
+    /// Returns the size of the registry's state, and whether the registry refuses changes. Returns `None` unless this
+    /// node is the leader and has loaded the state.
     pub(crate) async fn status(&self) -> Option<(RegistrySize, bool)> {
         let status = |shard: &RegistryShard| {
             let state = shard.state();
@@ -122,8 +123,8 @@ impl RegistryCoordinator {
         Ok((changed, verdict.await))
     }
 
-    /// Returns the reason why the registry should not take over this topic, if any, based on the records read until
-    /// `deadline`.
+    /// Reads the topic's records until `deadline` at the latest. Returns the reason why the registry should not take
+    /// over the topic, if those records give one.
     pub(crate) async fn inspect(
         &self,
         topic: TopicId,
@@ -176,13 +177,13 @@ impl RegistryCoordinator {
         }
     }
 
-    /// Loads the log again if the load has skipped a corrupt range of this partition.
+    /// Loads this partition's log again if the previous load skipped a corrupt range.
     pub(crate) fn reload(&self, image: &MetadataImage, partition: &Partition) {
         self.runtime.reload(image, partition);
     }
 
-    /// Serves a request whose permission the caller has checked. If the caller cancels, a queued request is dropped,
-    /// but a request that has started keeps its permit until it finishes.
+    /// Serves a request. The caller must already have checked the user's permission. If the caller cancels, a queued
+    /// request is dropped, but a request that has started keeps its permit until it finishes.
     pub(crate) async fn serve(
         self: &Arc<Self>,
         image: Arc<MetadataImage>,
@@ -237,8 +238,9 @@ impl RegistryCoordinator {
             return Ok(RegistryResponse::error(500, 50001, text));
         }
         if !skips.is_empty() {
-            // Append only the records that skip possibly lost ids, then return `NotLeader` to make the caller retry.
-            // The retried request gets an id above the skipped ids.
+            // Lost records may have assigned schema ids, and `skips` advances the next id past those ids. Append only
+            // `skips`, and then return `NotLeader` to make the caller retry. The retried request gets an id above the
+            // skipped ids.
             let failure = self
                 .append(end, skips)
                 .await
@@ -264,8 +266,8 @@ impl RegistryCoordinator {
         }
     }
 
-    /// Loads the log again if it has records that the state lacks. A produce request or a transaction marker can still
-    /// arrive just after the registry has taken over the topic.
+    /// Loads the log again if the log has records that the state lacks. Such records can exist because a produce
+    /// request or a transaction marker can still arrive just after the registry has taken over the topic.
     fn reload_if_behind(&self, image: &MetadataImage, end: Offset) -> bool {
         let topic = self.topic.lock();
         let Some(id) = *topic else { return true };

@@ -1,4 +1,5 @@
-//! What the runtime needs from a state machine to serve it: its topic, and its messages for the node's log.
+//! The trait that a state machine implements so that the runtime can serve it. The trait supplies the state machine's
+//! topic and its log messages.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,11 +12,11 @@ pub(super) trait ServedShard: CoordinatorShard {
     /// The topic that stores the state machine's records. Each state machine has its own topic.
     const TOPIC: &'static str;
 
-    /// Called while the log is read: the next record, or the log's end, is at this offset.
+    /// Called while the log is read. The argument is the offset of the next record, or the log end offset.
     fn advance_to(&mut self, _offset: Offset) {}
 
-    /// Called after the log is read, if it starts after offset 0. This means that retention or a trim has deleted
-    /// records, because compaction never moves the log start offset.
+    /// Called after the log is read, if the log start offset is above 0. Such an offset means that retention or a trim
+    /// has deleted records, because compaction never moves the log start offset.
     fn prefix_removed(&mut self, _log_start: Offset) {}
 
     /// Called while the log is read: records from this offset on are corrupt or unreadable.

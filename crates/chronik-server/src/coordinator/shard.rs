@@ -7,9 +7,10 @@
 //!              └───────────────────────────────────────────────────┘ high watermark has passed
 //! ```
 //!
-//! An append succeeds or fails at once, so each decision is applied or discarded before the next, and the state never
-//! differs from the log. Responses that depend on appended records wait for their commit (I9). The task ends when its
-//! queue is closed or another node leads; pending requests then get NOT_COORDINATOR.
+//! An append succeeds or fails at once, so each decision is applied or discarded before the next decision is made. The
+//! state therefore never differs from the log. A response that depends on appended records waits until those records
+//! are committed (invariant I9). The task ends when its queue is closed or another node becomes the leader. Pending
+//! requests then get NOT_COORDINATOR.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -40,17 +41,17 @@ use crate::resources::request_budget::RequestReservation;
 /// How long a response waits for its records to be committed, as in Kafka's coordinator.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most commands between two checks of the timers.
+/// The maximum number of commands that are handled between two checks of the timers.
 const COMMANDS_IN_A_ROW: usize = 256;
-/// The most timers that run before commands are served again.
+/// The maximum number of timers that run before commands are served again.
 const DUE_IN_A_ROW: usize = 64;
 
 type Respond<R> = oneshot::Sender<Result<R, ErrorCode>>;
 
 /// A message to the task.
 pub(super) enum Command<S: ServedShard> {
-    /// A client's request. Its memory reservation is held until the shard has handled it. The guard is set if the
-    /// request opens a transaction.
+    /// A client's request. The request's memory reservation is held until the shard has handled the request. The
+    /// verification guard is set if the request opens a transaction.
     Request(
         Box<S::Request>,
         Respond<S::Reply>,
@@ -60,8 +61,8 @@ pub(super) enum Command<S: ServedShard> {
     /// Newer metadata, for a state machine that reads it.
     Metadata(Arc<dyn ClusterMetadata>),
     TopicsDeleted(Vec<(Str, TopicId)>),
-    /// The metadata image in which this node became the leader. The shard uses it to find deleted topics, which is safe
-    /// because no record in the log is based on newer metadata.
+    /// The metadata image in which this node became the leader. The shard treats every topic that is missing from this
+    /// image as deleted. That is safe because no record in the log is based on newer metadata.
     Elected(Box<MetadataImage>),
     /// Runs a function on the state.
     Inspect(Box<dyn FnOnce(&S) + Send>),
@@ -69,10 +70,10 @@ pub(super) enum Command<S: ServedShard> {
 
 /// The previous owner of the shard's state on this node.
 pub(super) enum Predecessor<S> {
-    /// The follower, which may have replayed most of the log.
+    /// The task that replayed the log while this node was a follower. It may have replayed most of the log.
     Follower(Option<Warm<S>>),
-    /// An earlier task that served the shard in the same leadership. That task may still append until this channel
-    /// closes, so the new task waits for it to close.
+    /// An earlier task that served the shard since this node became the leader. The earlier task may still append until
+    /// this channel closes, so the new task waits until the channel is closed.
     Task(watch::Receiver<Option<LoadStats>>),
 }
 
@@ -83,7 +84,7 @@ pub(super) struct ShardTask<S: ServedShard> {
     pub(super) since: LeaderEpoch,
     pub(super) settings: S::Settings,
     pub(super) predecessor: Predecessor<S>,
-    /// The log may have lost records of the leader epochs before this one.
+    /// If set, the log may have lost records from leader epochs before the given epoch.
     pub(super) lost_before: Option<LeaderEpoch>,
     pub(super) serving_since: Arc<OnceLock<Instant>>,
 }
@@ -151,11 +152,11 @@ impl<S: ServedShard> ShardTask<S> {
     }
 }
 
-/// An uncommitted append, and the responses that wait for it and for all earlier appends.
+/// An uncommitted append, with the responses that are sent once this append and all earlier appends are committed.
 struct Uncommitted<R> {
     committed: Committed,
-    /// When the waiting responses time out, or `None` once they have. A timeout does not cancel the append, so later
-    /// responses still wait for its commit.
+    /// The time at which the waiting responses time out, or `None` if they have already timed out. A timeout does not
+    /// cancel the append, so later responses still wait until the append is committed.
     until: Option<Instant>,
     answers: Vec<(Respond<R>, R)>,
 }
@@ -163,7 +164,7 @@ struct Uncommitted<R> {
 struct Serving<S: ServedShard> {
     shard: S,
     partition: Arc<Partition>,
-    /// The leader epoch since which only this node has written to the log.
+    /// Since this leader epoch, only this node has written to the log.
     since: LeaderEpoch,
     serving_since: Instant,
     env: Env,
@@ -201,9 +202,9 @@ impl<S: ServedShard> Serving<S> {
                 Event::Command(None) => return,
                 Event::Command(Some(command)) => {
                     self.handle_command(command);
-                    // Run the timers after a number of commands, so that they also run on a shard that is never idle.
-                    // Otherwise commands go before timers, so that a session does not expire while its heartbeat waits
-                    // in the queue.
+                    // Commands normally take priority over timers, so that a session does not expire while its
+                    // heartbeat waits in the queue. The timers still run after every `COMMANDS_IN_A_ROW` commands,
+                    // because they would otherwise never run on a shard that is always busy.
                     self.in_a_row += 1;
                     if self.in_a_row >= COMMANDS_IN_A_ROW {
                         self.run_timers();
@@ -348,7 +349,8 @@ impl<S: ServedShard> Serving<S> {
         })
     }
 
-    /// Calls `write`, which must append exactly `records` records, if no other node has led since the state was loaded.
+    /// Calls `write`, unless another node has been the leader since the state was loaded. `records` is the exact number
+    /// of records that `write` must append.
     fn append_with(
         &self,
         records: usize,
@@ -404,7 +406,8 @@ impl<S: ServedShard> Serving<S> {
         }
     }
 
-    /// Sends the responses that wait for the oldest append, once it is committed or never will be.
+    /// Sends the responses that wait for the oldest append. Called once that append is committed, or once it is clear
+    /// that the append will never be committed.
     fn release(&mut self, outcome: Result<(), ErrorCode>) {
         let Some(oldest) = self.uncommitted.pop_front() else {
             return;

@@ -180,7 +180,7 @@ async fn a_shard_is_kept_across_leader_epochs_until_another_node_has_led() {
         while held.log_offsets().log_end == Offset::ZERO {
             tokio::task::yield_now().await;
         }
-        // The follower, which lacks the record, leaves the ISR, so the commit no longer waits for it.
+        // The follower lacks the record. Once the follower leaves the ISR, the record is committed without it.
         node.decide(changed(led(epoch, &[NODE]))).await;
         assert_eq!(requested.await.unwrap(), response, "epoch {epoch}");
         assert_eq!(node.add(1).await, Ok(Ok(3)));

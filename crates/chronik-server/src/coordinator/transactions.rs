@@ -5,7 +5,7 @@
 //!
 //! The response to EndTxn is sent once the prepare record is committed. `tasks/transaction_markers.rs` then sends the
 //! markers to each partition's leader. After that, the shard appends the record that completes the transaction, and
-//! serves the requests that were waiting for it (decision 0025).
+//! serves the requests that were waiting for the transaction to complete (decision 0025).
 
 mod eviction;
 mod marker_source;
@@ -37,7 +37,7 @@ use crate::replica::manager::ReplicaManager;
 pub(crate) struct TransactionCoordinator {
     runtime: CoordinatorRuntime<TransactionShard>,
     pub(crate) metrics: TransactionMetrics,
-    /// The earliest time of the next eviction; locked while one runs.
+    /// The earliest time of the next eviction round. The mutex is locked while a round runs.
     next_eviction: tokio::sync::Mutex<Instant>,
 }
 
@@ -79,8 +79,8 @@ impl TransactionCoordinator {
         self.runtime.partition_for(image, transactional_id)
     }
 
-    /// Handles InitProducerId or EndTxn, and returns the id and epoch that the producer continues with. Returns `None`
-    /// if nothing was done because the request needs an unused producer id.
+    /// Handles InitProducerId or EndTxn, and returns the producer id and epoch that the producer must use next. Returns
+    /// `None`, without changing anything, if the request needs a new producer id.
     pub(crate) async fn update_producer(
         &self,
         image: &MetadataImage,
@@ -183,8 +183,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The matching transactional ids that this node coordinates. Fails while a shard is loading, because the client
-    /// would mistake a partial list for a complete one.
+    /// The transactional ids that this node coordinates and that match `filter`. Fails while a shard is loading,
+    /// because the client would mistake a partial list for a complete one.
     pub(crate) async fn list(
         &self,
         filter: &ListFilter,
@@ -201,7 +201,7 @@ impl TransactionCoordinator {
         Ok(all)
     }
 
-    /// Loads the partition's log again if the load has skipped a corrupt range.
+    /// Loads the partition's log again if the previous load skipped a corrupt range.
     pub(crate) fn reload(
         &self,
         image: &MetadataImage,
@@ -235,7 +235,8 @@ impl TransactionCoordinator {
         match self.runtime.submit(shard, request, None).await? {
             Reply::Failed(code) => Err(code),
             Reply::MemoryFull => {
-                // Clients retry, so a refusal is logged only when the count reaches a power of two.
+                // Clients retry refused requests, which could flood the log. A refusal is therefore logged only when
+                // the number of refusals reaches a power of two.
                 let refused = self.metrics.refused_for_memory.inc() + 1;
                 if refused.is_power_of_two() {
                     tracing::warn!(

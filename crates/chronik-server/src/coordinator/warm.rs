@@ -1,5 +1,5 @@
-//! The standby state of a shard that another node serves. It is kept up to date from the local replica, so that this
-//! node can take over at once.
+//! The standby state of a shard that another node serves. The state is kept up to date from the local replica, so that
+//! this node can take over at once.
 
 use std::sync::Arc;
 

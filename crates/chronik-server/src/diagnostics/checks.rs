@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use super::Diagnostics;
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The most topics that are checked for a hot partition in one round. The largest are chosen.
+/// The maximum number of topics that are checked for a hot partition in one round. The largest topics are chosen.
 const HOT_TOPICS_MAX: usize = 20;
 
 /// The record counts of a topic's replicas on this node.
@@ -220,8 +220,8 @@ impl Diagnostics {
         findings.collect()
     }
 
-    /// The advertised addresses of each listener. An additional listener that has the same loopback port on every node
-    /// is left out, because it is meant for local tools.
+    /// The advertised addresses of each listener. An additional listener is left out if every node advertises the same
+    /// loopback port for it, because such a listener is meant for local tools.
     fn advertised(&self, image: &MetadataImage) -> Vec<Advertised<'_>> {
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())

@@ -1,4 +1,5 @@
-//! Completes the samples of this node's groups with data from the partitions' leaders, and evaluates them.
+//! Evaluates this node's groups. Before the evaluation, the samples of each group are completed with data from the
+//! partition leaders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use chronik_types::{NodeId, Offset, PartitionId, TRANSACTION_STATE};
 use super::Diagnostics;
 use crate::tables::NodeAccess;
 
-/// Limits how many committed offsets are evaluated: the limit is the memory budget divided by this many bytes.
+/// The memory budget divided by this value is the maximum number of committed offsets that are evaluated.
 const BUDGET_BYTES_PER_OFFSET: usize = 2048;
 /// Samples are collected until they have this many offsets, and are then evaluated together.
 const BATCH_OFFSETS: usize = 4000;

@@ -21,8 +21,8 @@ use super::Diagnostics;
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The longest `Retry-After` that is obeyed.
 const PAUSE_MAX: Duration = Duration::from_secs(900);
-/// For this many check rounds after a failed request, other nodes without such a failure are preferred as the watcher,
-/// which sends the alerts.
+/// After a node has failed to send a request, other nodes are preferred as the watcher for this many check rounds,
+/// unless their requests have failed too. The watcher is the node that sends the alerts.
 const FAILURE_ROUNDS: i64 = 20;
 const HEARTBEAT_ROUNDS: u32 = 2;
 
@@ -188,7 +188,8 @@ impl Diagnostics {
         loop {
             tokio::time::sleep(self.interval() * HEARTBEAT_ROUNDS).await;
             if self.state.lock().is_watcher {
-                // The result is ignored, because `deliver` logs a failure and records it for a finding.
+                // The result is ignored, because `deliver` already logs a failure and records the failure so that it is
+                // reported as a finding.
                 let _ = self.deliver(receiver, None).await;
             }
         }

@@ -19,8 +19,8 @@ use crate::broker::Broker;
 
 const FILE: &str = "diagnostics.json";
 const FILE_BYTES_MAX: u64 = 32 << 20;
-/// The limit on the rate at which the file is written. Saves are delayed to stay below it, so a crash loses the events
-/// of the last seconds.
+/// The maximum rate at which the file is written. Saves are delayed to stay below this rate, so a crash loses the
+/// events of the last few seconds.
 const BYTES_PER_SECOND: usize = 32 << 10;
 
 /// The log lines that `chronik cluster events` shows. The binary's logger adds them.

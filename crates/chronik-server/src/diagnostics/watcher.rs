@@ -1,5 +1,5 @@
-//! Merges the other nodes' ledgers into this node's. The node with the lowest rank among the nodes that respond is the
-//! watcher, and updates the ledger.
+//! Merges the ledgers of the other nodes into the ledger of this node. Among the nodes that respond, the node with the
+//! lowest rank is the watcher. The watcher updates the ledger.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,8 +105,9 @@ impl Diagnostics {
         let has_offline = findings
             .iter()
             .any(|finding| finding.is(code::PARTITIONS_OFFLINE));
-        // A finding ends only if it was checked again. The findings of a node that does not respond therefore stay
-        // open, except those about its groups, which move to another coordinator.
+        // A finding is closed only if its subject was checked again. If a node does not respond, its findings therefore
+        // stay open. Findings about groups are the exception, because the groups move to another coordinator, which
+        // checks them.
         let was_checked = |finding: &Finding| {
             let Some(overview) = overview
                 .as_ref()

@@ -1,4 +1,5 @@
-//! Samples how long the partitions that this node leads wait for each follower. Idle partitions are not visited.
+//! Samples how long commits wait for each follower, on the partitions that this node leads. Idle partitions are
+//! skipped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,17 +10,18 @@ use chronik_types::{Instant, NodeId, Offset};
 use crate::broker::Broker;
 use crate::replica::replication::{TopicIdPartition, Transfer};
 
-/// During a bulk transfer, a follower counts as delaying a partition only if its lag is this many times that of another
+/// During a bulk transfer, a follower counts as delaying a partition only if it lags this many times as long as another
 /// follower.
 const FACTOR: u32 = 8;
 
-/// The commit wait below which a leader counts as keeping up with its load.
+/// If a leader's commits wait for less than this, the leader counts as keeping up with its load.
 const PROMPT: Duration = Duration::from_millis(125);
 
 /// The state from the most recent samples.
 #[derive(Default)]
 pub(super) struct Commits {
-    /// For each partition with uncommitted records: its high watermark, and since when it has been unchanged.
+    /// For each partition with uncommitted records, the high watermark and the time since which the high watermark has
+    /// not moved.
     pub(super) uncommitted: BTreeMap<TopicIdPartition, (Offset, Instant)>,
     sent: u64,
     /// The moving average of the bytes that are sent to followers per sample. `wait` is the moving average of the
@@ -30,12 +32,14 @@ pub(super) struct Commits {
 
 impl Commits {
     /// Returns the longest commit wait for each follower. Two kinds of followers are measured even if commits do not
-    /// wait for them. The first is a follower that has stepped aside. The second is a follower that must catch up to
-    /// replace such a follower in the ISR. It is measured because if both followers are slow, the cause is this leader.
+    /// wait for them:
+    /// - A follower that has stepped aside.
+    /// - A replacement follower, which must catch up before the follower that has stepped aside can leave the ISR. If
+    ///   both of these followers are slow, the cause is this leader.
     ///
-    /// Waits during a bulk transfer are ignored, because the load explains them. They do count if another leader
-    /// reaches the same throughput without waiting. `best_throughput` is the highest such throughput of the other
-    /// leaders.
+    /// Waits during a bulk transfer are normally ignored, because the load explains them. They do count if another
+    /// leader reaches the same throughput without commit waits. `best_throughput` is the highest throughput that any
+    /// other leader reaches without commit waits.
     pub(super) fn sample(
         &mut self,
         node: &Broker,

@@ -13,8 +13,8 @@ use prometheus_client::metrics::MetricType;
 use super::ClusterHealth;
 use crate::replica::partition::Partition;
 
-/// A link is reported once its probes have failed for this long, and a partition once it has committed nothing for this
-/// long.
+/// A link is reported once its probes have failed for this long. A partition is reported once it has committed nothing
+/// for this long.
 const REPORTED_AFTER: Duration = Duration::from_secs(3);
 
 impl ClusterHealth {
@@ -73,8 +73,8 @@ impl ClusterHealth {
                 );
                 ("full", detail, true)
             } else if overloaded.contains(id) {
-                // Skip the link, because the overloaded peer reports it itself and can name the clients that cause the
-                // load.
+                // Skip the link. The overloaded peer reports the link itself, and only that peer can name the clients
+                // that cause the load.
                 return None;
             } else if peer.link.is_intermittent(now) {
                 (
@@ -120,8 +120,8 @@ impl ClusterHealth {
             .collect()
     }
 
-    /// Describes a node's disk fault, or the past fault for which it is still stepped aside. The text completes a
-    /// sentence that begins with the node's name.
+    /// Describes a node's current disk fault. If the fault has ended but the node is still stepped aside because of it,
+    /// describes that past fault. The text completes a sentence that begins with the node's name.
     pub(crate) fn disk_fault_text(&self, image: &MetadataImage, node: NodeId) -> Option<String> {
         let published = image.broker(node).and_then(|broker| broker.disk_fault);
         let own = self
@@ -143,7 +143,8 @@ impl ClusterHealth {
         ))
     }
 
-    /// The partitions that this node leads and whose writes do not commit, each with the followers that it waits for.
+    /// Returns the partitions that this node leads and on which writes do not commit. Each partition is paired with the
+    /// followers that its commits are waiting for.
     pub(crate) fn stalled_partitions(&self) -> Vec<(Arc<Partition>, Vec<NodeId>)> {
         let now = self.node.env.clock.now();
         let commits = self.commits.lock();

@@ -1,8 +1,8 @@
-//! Keeps this node's health samples and its peers' reports. It passes them to the supervisor, which decides which nodes
-//! should step aside.
+//! Keeps this node's health samples and the reports of its peers. Both are passed to the supervisor, which decides
+//! which nodes should step aside.
 //!
-//! The part of a wait that is caused by network distance, a catch-up or a pause of this process does not count against
-//! a peer.
+//! A peer is not blamed for waiting time that is caused by network distance, by a replica catching up, or by a pause of
+//! this process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,13 +24,13 @@ use crate::broker::Broker;
 use crate::metadata::quorum::{LEADER_CONTACT_TIMEOUT, end_of};
 use crate::replica::replication::Transfer;
 
-/// How much longer than a broker session the probes must fail before the link counts as failed. This way, a node that
-/// is completely unreachable is fenced first.
+/// A link counts as failed once its probes have failed for the broker session timeout plus this margin. The margin
+/// ensures that a completely unreachable node is fenced first.
 const FAILURE_BEYOND_SESSION: Duration = Duration::from_millis(2500);
-/// How much longer than a broker session the waits must last before they count as a stall.
+/// Waits count as a stall once they have lasted for the broker session timeout plus this margin.
 const STALL_BEYOND_SESSION: Duration = Duration::from_millis(3500);
-/// Work that cannot open a new connection retries within this time. If no work has been blocked for longer than this,
-/// no work needs a new connection.
+/// A task that fails to open a new connection retries within this time. If the last such failure is older than this, no
+/// task currently needs a new connection.
 const BLOCKED_SPAN: Duration = Duration::from_secs(6);
 /// A peer's report is ignored once it is older than this.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
@@ -38,23 +38,24 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 /// `ROUND_TRIP_MAX` is attributed to network distance.
 const ROUND_TRIPS: u32 = 4;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// The cap on the delay that is recorded for a slow probe, so that a slow probe does not count as a stall. The delay is
-/// still recorded because, when replication between two nodes stalls, it shows which of them has the slow links.
+/// The maximum delay that is recorded for a slow probe. The cap keeps a slow probe from counting as a stall. The delay
+/// is still useful: when replication between two nodes stalls, the probe delays show which of the two nodes has slow
+/// links.
 const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
-/// The waits that are tolerated during a catch-up. `CATCH_UP_ALLOWANCE` applies to the node that is catching up, and
-/// `SERVING_ALLOWANCE` to the other nodes, which send it the data.
+/// The waits that are tolerated while a node is catching up. `CATCH_UP_ALLOWANCE` applies to the node that is catching
+/// up. `SERVING_ALLOWANCE` applies to the nodes that send it the data.
 const CATCH_UP_ALLOWANCE: Duration = Duration::from_secs(5);
 const SERVING_ALLOWANCE: Duration = Duration::from_secs(1);
 /// A node counts as cut off if it is behind the committed metadata and has applied no record for this long.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
-/// The shorter limit that is used instead of [`BEHIND_MAX`] if this node is due to step aside or has a failing link.
-/// The metadata that such a node lacks may have moved its leaderships to other nodes.
+/// This shorter limit replaces [`BEHIND_MAX`] if this node is due to step aside or has a failing link. The leaderships
+/// of such a node may have moved to other nodes, in metadata records that it has not received.
 const SUSPECT_BEHIND_MAX: Duration = Duration::from_secs(1);
 
 /// The measurements of one sample.
 pub(super) struct Sample {
     pub(super) now: Instant,
-    /// How late the sample is, because this process did not run.
+    /// The time by which a pause of this process has delayed the sample.
     pub(super) late: Duration,
     pub(super) session: Duration,
     pub(super) quorum: QuorumState,
@@ -76,7 +77,7 @@ pub(super) struct Monitor {
     /// This node's report, as of the last sample.
     pub(super) report: Report,
     own: WaitHistory,
-    /// The bytes of all responses to clients, at the last sample.
+    /// The total bytes of all responses sent to clients, as of the last sample.
     sent_to_clients: Option<u64>,
     /// Since when this process has run without a pause.
     awake_since: Option<Instant>,
@@ -84,14 +85,14 @@ pub(super) struct Monitor {
     was_cut_off: bool,
 }
 
-/// Another broker, in one broker epoch.
+/// The health data of another broker, for one broker epoch.
 pub(super) struct Peer {
     pub(super) broker_epoch: BrokerEpoch,
     pub(super) link: WaitHistory,
     pub(super) commits: WaitHistory,
     failure: Option<Failure>,
-    /// The shortest round trip so far, which estimates the network distance. Small messages are measured as well as
-    /// probes, because with probes alone low bandwidth would be mistaken for distance.
+    /// The shortest round trip so far, which estimates the network distance. The round trips of small messages count as
+    /// well as those of probes. Probes are large, so with probes alone, low bandwidth would be mistaken for distance.
     round_trip: Option<Duration>,
     /// How much longer than `round_trip` the last probe took. `large_probe_delays` holds the same measure for the last
     /// two large probes, which are sent on new connections.
@@ -181,7 +182,8 @@ impl Peer {
         })
     }
 
-    /// Whether the failure has no effect for now: only new connections fail, and no work needs a new connection.
+    /// Whether the link failure currently has no effect. That is the case if only new connections fail and no task
+    /// needs a new connection.
     fn is_dormant(&self, now: Instant, work_blocked_at: Option<Instant>) -> bool {
         self.failure.as_ref().is_some_and(|failure| {
             failure.reason != LinkFailure::LargePackets
@@ -231,8 +233,9 @@ impl Monitor {
         let quorum = &sample.quorum;
         self.awake_since.take_if(|_| sample.late > SAMPLE_INTERVAL);
         let awake = now.since(*self.awake_since.get_or_insert(now));
-        // A node with a fault never reports that it is catching up. It is outside its ISRs, so everything that it
-        // replicates may already be committed, which looks like a catch-up.
+        // A node with a fault never reports that it is catching up. Such a node is outside the ISRs, so the records
+        // that it replicates may all be committed already. Its ordinary replication would therefore be mistaken for a
+        // catch-up.
         let is_catching_up = node
             .replicas
             .replication()
@@ -294,8 +297,8 @@ impl Monitor {
         let is_behind = self
             .behind_since
             .is_some_and(|since| now.since(since) >= behind_max);
-        // Right after a start or a pause, this node has had no time to hear from the controller, so the silence does
-        // not count yet.
+        // Right after a start or a pause, this node has had no time to hear from the controller. A lack of contact
+        // therefore does not yet mean that the node is cut off.
         let is_unheard = !has_controller && (awake >= LEADER_CONTACT_TIMEOUT || self.was_cut_off);
         self.was_cut_off = is_unheard || is_behind;
         Outcome {
@@ -359,8 +362,8 @@ impl Monitor {
                 .record(now, if is_dormant { Duration::ZERO } else { failing });
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
-            // Ignore commit waits while this node is cut off from the metadata, because its followers may have moved to
-            // another leader without its knowledge.
+            // Ignore commit waits while this node is cut off from the metadata. The followers may have moved to another
+            // leader without this node knowing.
             let waited = sample
                 .commits
                 .get(id)
@@ -385,8 +388,8 @@ impl Monitor {
     }
 }
 
-/// A node's health from its report. For a node of an older release, the disk fault is read from the metadata, where
-/// that node writes it.
+/// Returns a node's health from its report. A node of an older release writes its disk fault to the metadata instead,
+/// so for such a node the fault is read from the metadata.
 fn health_of(image: &MetadataImage, node: NodeId, report: &Report) -> NodeHealth {
     let mut health = report.health.clone();
     if !image.node_supports(node, ChronikVersion::HealthReports) {

@@ -1,8 +1,8 @@
-//! Tests the link to every other broker once a second, and exchanges reports with it.
+//! Tests the link to every other broker once a second, and exchanges health reports with that broker.
 //!
-//! A probe is larger than an Ethernet frame. At intervals, a probe opens a new connection and is padded to more than a
-//! jumbo frame. While probes fail, a second connection carries the reports. That connection is never renewed, and
-//! carries only small messages.
+//! A probe is larger than an Ethernet frame. At intervals, a probe opens a new connection and is padded to be larger
+//! than a jumbo frame. While probes fail, a second connection carries the reports. The second connection is never
+//! reopened on a schedule, and carries only small messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,8 +128,8 @@ impl Prober {
         }
     }
 
-    /// Returns how often a probe opens a new connection. The interval is shorter while commits are stalled, because a
-    /// node may soon have to step aside, and that works only if new connections can be opened.
+    /// Returns how often a probe opens a new connection. The interval is shorter while commits are stalled. A node may
+    /// then soon have to step aside, and stepping aside works only if new connections can be opened.
     fn reconnect_interval(&self) -> Duration {
         let now = self.now();
         if self.with_peer(|peer| peer.commits.has_current_stall(now)) == Some(true) {

@@ -52,8 +52,9 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
     }
 }
 
-/// Submits to the controller whether each broker should step aside. The statuses are submitted again after each
-/// metadata change, because the change may have put a broker that is stepped aside back into an ISR.
+/// Submits a status for each broker to the controller. The status says whether the broker should step aside. The
+/// statuses are submitted again after each metadata change, because the change may have returned a stepped-aside broker
+/// to an ISR.
 async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
     let mut published = None;
@@ -62,8 +63,8 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let assessment = assessments.borrow().clone();
         let image = Arc::clone(&raft.image().borrow());
         let state = Some((assessment.clone(), image.applied()));
-        // Submit nothing while this controller is handing over its role. It is unhealthy, so it may be unable to
-        // replicate a new Raft entry, and that entry would delay the handover.
+        // Submit nothing while this controller is handing over its role. The controller is unhealthy, so it may be
+        // unable to replicate a new Raft entry. An unreplicated entry would delay the handover.
         let is_handing_over = assessment.aside.contains_key(&node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
@@ -104,8 +105,8 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     }
 }
 
-/// Submits this node's own disk fault to the controller, and returns whether that is done. A controller of an older
-/// release expects each node to submit its own fault.
+/// Submits this node's own disk fault to the controller. Returns true if the controller has applied the fault, or if
+/// there is nothing to submit. A controller of an older release expects each node to submit its own fault.
 async fn publish_own_disk_fault(
     node: &Broker,
     image: &MetadataImage,
@@ -122,8 +123,8 @@ async fn publish_own_disk_fault(
     }
 }
 
-/// Returns the status to submit for each broker. Brokers that should no longer be stepped aside come first, so that at
-/// no point is more than a minority of the brokers stepped aside.
+/// Returns the status to submit for each broker. Brokers that should return to normal service come first in the list.
+/// This order ensures that the stepped-aside brokers are a minority at all times.
 fn statuses<'a>(
     image: &'a MetadataImage,
     assessment: &Assessment,
@@ -212,7 +213,8 @@ async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus
     true
 }
 
-/// Elects the preferred leaders that are in the ISR and on a broker for which `is_wanted` holds.
+/// Elects the preferred leader of each partition, if that replica is in the ISR and `is_wanted` returns true for its
+/// broker.
 pub(crate) async fn elect_preferred_leaders(node: &Broker, is_wanted: impl Fn(NodeId) -> bool) {
     const PARTITIONS_PER_REQUEST: usize = 1000;
     let mut partitions = Vec::new();

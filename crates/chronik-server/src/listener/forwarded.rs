@@ -1,5 +1,5 @@
-//! Requests that the console makes on behalf of its user, or that the table writer makes for itself. They are served on
-//! this node or forwarded through the internal listener.
+//! Requests that the console makes on behalf of its user, and requests that the table writer makes under its own
+//! principal. The requests are served on this node or forwarded through the internal listener.
 //!
 //! ```text
 //! request:  version u8, principal with groups, address string, kind u8, then for kind 0 a Kafka request,
@@ -7,10 +7,11 @@
 //!           kind 9 an optional topic name
 //! response: a Kafka response, or the JSON of a report
 //! ```
-//! Kafka messages have no size prefix. The serving node admits each one as it would on a client listener,
-//! with the user's principal and address, so its ACLs, quotas and audit log apply.
-//! Only nodes that have registered with support for level 4 of `chronik.version` are sent requests;
-//! kinds 5 and 6 need level 6, kinds 7 and 8 level 7, and kind 9 level 14.
+//! Kafka messages have no size prefix. The serving node admits each Kafka request as it would on a client listener,
+//! with the user's principal and address. The ACLs, quotas and audit log of the serving node therefore apply.
+//!
+//! Requests are sent only to nodes that have registered with support for level 4 of `chronik.version`. Kinds 5 and 6
+//! need level 6, kinds 7 and 8 need level 7, and kind 9 needs level 14.
 
 mod reports;
 
@@ -63,7 +64,8 @@ pub enum ConsoleRequest {
 }
 
 impl ConsoleRequest {
-    /// The level that the serving node must support, and the name of the feature for the error message if it does not.
+    /// Returns the level of `chronik.version` that the serving node must support. Also returns the name of the feature,
+    /// for use in the error message if the node does not support that level.
     const fn requirement(&self) -> (ChronikVersion, &'static str) {
         match self {
             Self::Kafka(_) | Self::Traffic | Self::Clients | Self::Denials | Self::Followers => {
@@ -247,7 +249,7 @@ impl Forwarded {
 /// Serves the request of another node's console.
 pub(super) async fn respond(node: &Arc<Services>, body: &Bytes) -> Result<Bytes, String> {
     let forwarded = Forwarded::decode(body).map_err(|error| error.to_string())?;
-    // Enforce this node's login requirement, because the forwarding node may be configured without one.
+    // Enforce this node's login requirement, because the forwarding node may be configured not to require a login.
     if node.config.sasl.is_http_login_required && forwarded.principal == Principal::anonymous() {
         return Err("the node requires a login".to_owned());
     }
@@ -282,8 +284,8 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
     };
     let response = reply.into_bytes().await.map_err(|e| e.to_string())?;
     drop(held);
-    // Apply a quota by delaying this response. A real connection would be muted instead, but here there is no next
-    // request to hold back.
+    // Apply a quota by delaying this response. On a real connection, the node would mute the connection instead, to
+    // delay the next request. Here there is no next request.
     if let Some(until) = connection.mute.until() {
         node.env.clock.sleep_until(until).await;
     }

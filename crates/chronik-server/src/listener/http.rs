@@ -202,8 +202,9 @@ fn hide_forbidden(page: &mut Value, viewer: &Viewer) {
     }
 }
 
-/// The values of the `Host` header that the listener accepts. Only a listener on a loopback address restricts them. Any
-/// other listener accepts every name, because clients on other machines use names that the node cannot know.
+/// The values of the `Host` header that the listener accepts. Only a listener on a loopback address restricts the
+/// values. Any other listener accepts every host name, because clients on other machines use names that the node cannot
+/// know.
 fn accepted_hosts(address: SocketAddr) -> Hosts {
     if address.ip().to_canonical().is_loopback() {
         Hosts::KnownOrPrivate
@@ -242,8 +243,8 @@ pub(crate) async fn serve(
     let guard = Arc::new((guard, accepted_hosts(address)));
     let router = router(pages.clone()).layer(middleware::from_fn_with_state(guard, check_site));
     let router = match console {
-        // Add the console after the login and `check_site` layers, so that they do not apply to it. The console has its
-        // own login and a stricter cross-site check.
+        // Add the console after the login and `check_site` layers, so that these layers do not apply to the console.
+        // The console has its own login and a stricter cross-site check.
         Some(console) => router.fallback_service(console(Gateway(pages))),
         None => router,
     };

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! A pipelined request (Produce) is admitted while earlier responses are pending. Any other request waits until the
-//! queue is empty. Upholds invariant I14: each request frame reserves the memory that its client uses, and a client
-//! that does not read its responses is disconnected when other clients need that memory. Out of scope: the request
-//! handlers.
+//! queue is empty. Upholds invariant I14: the memory for each request frame is reserved from the budget. A client that
+//! does not read its responses is disconnected when other clients need the memory that it holds. Out of scope: the
+//! request handlers.
 
 mod login;
 mod overflow;
@@ -40,10 +40,10 @@ use crate::net::reply_writer::{Pools, ReplyWriter, WriteEnd};
 use crate::resources::memory_budget::Reservation;
 use crate::services::Services;
 
-/// The limit on a listener's connections that are accepted but whose tasks have not started yet. Kafka has the same
-/// limit for each network thread. On a saturated node, further connections wait in the kernel's backlog, so that a
-/// flood of handshakes and logins cannot delay the clients that are already connected. A connection stops counting once
-/// its task starts, so silent clients cannot use up the limit.
+/// The maximum number of accepted connections per listener whose tasks have not started yet. Kafka has the same limit
+/// for each network thread. On a saturated node, further connections wait in the kernel's backlog, so that a flood of
+/// handshakes and logins cannot delay the clients that are already connected. A connection stops counting towards the
+/// limit once its task starts, so clients that send nothing cannot use up the limit.
 const UNSTARTED_MAX: usize = 20;
 
 /// Why a connection ended.
@@ -215,8 +215,8 @@ async fn hold_slot(
     }
 }
 
-/// Serves a connection until it ends. `_permit` counts it against the connection limits, and `unstarted_permit` against
-/// [`UNSTARTED_MAX`].
+/// Serves a connection until it ends. `_permit` counts the connection against the connection limits. `unstarted_permit`
+/// counts the connection against [`UNSTARTED_MAX`].
 async fn serve(
     node: Arc<Services>,
     socket: TcpStream,
@@ -311,7 +311,7 @@ async fn serve(
             | End::Login(Failure::Unavailable(_))
     ) {
         // Reset the connection instead of closing it normally. If a connection is closed normally after its first
-        // request, franz-go concludes that SASL is required and stops retrying.
+        // request, the franz-go client concludes that SASL is required and stops retrying.
         connection.writer.reset();
     } else {
         connection.writer.close().await;
@@ -331,7 +331,7 @@ struct Connection {
     has_admitted: bool,
     /// Present once a SASL login has succeeded.
     session: Option<Session>,
-    /// Set for a connection beyond the connection limit, until its first request.
+    /// Set if the connection was accepted beyond the connection limit. Cleared at the connection's first request.
     overflow: Option<Overflow>,
 }
 
@@ -416,9 +416,9 @@ impl Connection {
         }
         let node = Arc::clone(&self.node);
         let info = Arc::clone(&self.info);
-        // While the first request is being admitted, make any close of the socket a reset. This request may wait for an
-        // election. If the process were killed meanwhile, the kernel would otherwise close the connection normally, and
-        // franz-go would stop retrying.
+        // While the first request is being admitted, configure the socket to send a TCP reset when it is closed. The
+        // request may wait for an election, and the process may be killed during that wait. Without this option, the
+        // kernel would then close the connection normally, and the franz-go client would stop retrying.
         let is_first = frame.api_key != chronik_protocol::ApiKey::ApiVersions.code()
             && !std::mem::replace(&mut self.has_admitted, true);
         if is_first {

@@ -2,10 +2,10 @@
 //! that have not authenticated with the cluster secret.
 //!
 //! Entries and snapshots of the metadata log are served in order. Raft heartbeats and votes, control requests and
-//! transaction requests are served concurrently, at most [`IN_FLIGHT`] per connection, so that a request that waits for
-//! the disk delays no other. They are cancelled when the connection ends. Replica fetches have their own loop
-//! (`follower_session`). Out of scope: a memory budget, because a caller either knows the cluster secret or is on this
-//! machine.
+//! transaction requests are served concurrently, so that a request that waits for the disk does not delay other
+//! requests. A connection has at most [`IN_FLIGHT`] such requests in progress, and they are cancelled when the
+//! connection ends. Replica fetches have their own loop (`follower_session`). Out of scope: a memory budget, because a
+//! caller either knows the cluster secret or is on this machine.
 
 mod admission;
 
@@ -102,7 +102,7 @@ impl PeerContext {
         self.peers.corrupt_messages().check(node, read)
     }
 
-    /// Returns the response to a request that the caller may not make, or `None` if the request is allowed.
+    /// Returns a refusal if the caller is not allowed to make the request, or `None` if the request is allowed.
     fn refuse(&self, accepted: &Accepted, request: &Request) -> Option<Result<Bytes, String>> {
         if accepted.has_secret {
             return None;
@@ -111,7 +111,7 @@ impl PeerContext {
         let mut caller = *accepted;
         let mut verdict = Admission::of(self, &caller);
         // For a join request, check the joining node instead of the caller. The caller may be a member that runs an
-        // older version, which forwards the join request of any node.
+        // older version, and older versions forward the join request of any node.
         if verdict == Admission::Admitted && key == Some(PeerApiKey::Join) {
             caller.peer.member = Join::decode(&request.body).ok()?.member;
             verdict = Admission::of(self, &caller);
@@ -242,8 +242,8 @@ async fn serve(
     });
     let ended = tokio::select! {
         ended = repoll(exchange) => ended,
-        // Newer connections from the same node have replaced this one. The node is therefore still running, so this is
-        // not reported as a disconnect.
+        // Newer connections from the same node have replaced this connection. That node is therefore still running, so
+        // no disconnect is reported.
         _ = replaced => return Ok(()),
         () = lost_voters::until_lost(&context.raft, peer.member) => return Ok(()),
     };
@@ -253,8 +253,8 @@ async fn serve(
         return ended.map_err(HandshakeError::from);
     }
     context.peers.note_ended(peer.member.node_id);
-    // Raft's heartbeats use this channel, so notify Raft that its leader may be down. Broker heartbeats use `Control`,
-    // which is handled below.
+    // The `Heartbeat` channel carries Raft's heartbeats, so notify Raft that its leader may be down. Broker heartbeats
+    // use the `Control` channel, which is handled below.
     if channel == Channel::Heartbeat {
         let raft = context.raft.clone();
         chronik_io::task::spawn(async move { raft.leader_lost(peer.member).await });
@@ -438,8 +438,9 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
                 chronik_io::task::spawn(async move { formation.handle_form(&body).await });
             accepted.await.map_err(|error| error.to_string())?
         }
-        // Refuse callers from another cluster. The secret does not rule them out: two clusters may share a secret, and
-        // an address may have passed from a node of one cluster to a node of the other.
+        // Refuse callers from another cluster. The secret alone does not keep such callers out, because two clusters
+        // may share a secret. A caller may reach this node by mistake if this node's address earlier belonged to a node
+        // of the caller's cluster.
         Some(_) if is_other => Err("this node belongs to a different cluster".to_owned()),
         Some(PeerApiKey::Submit) => {
             let responded = controller_client::answer(&context.controller, body).await;

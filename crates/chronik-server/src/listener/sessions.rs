@@ -1,10 +1,12 @@
 //! Console sessions that work on every node.
 //!
-//! Up to three nodes, called its holders, keep a session in memory, and its token names them. A request is accepted if
-//! a majority of the holders still has the session and finds its credential valid. A logout removes the session from
-//! enough holders that the rest are not a majority. A holder that missed the logout therefore cannot revive the
-//! session. Only nodes that have registered with support for level 6 of `chronik.version` are sent requests. Out of
-//! scope: any cache or stored state.
+//! Up to three nodes keep a session in memory. These nodes are called the session's holders, and the session token
+//! lists their ids. A request is accepted if a majority of the holders still has the session and finds the session's
+//! credential valid. A logout removes the session from so many holders that the remaining holders are not a majority. A
+//! holder that missed the logout therefore cannot revive the session.
+//!
+//! Requests are sent only to nodes that have registered with support for level 6 of `chronik.version`. Out of scope:
+//! any cache or stored state.
 
 pub(crate) mod refresh;
 mod token;
@@ -32,14 +34,14 @@ use crate::peer::{Channel, PeerApiKey};
 const HOLDERS_MAX: usize = 3;
 /// How long a login or a logout waits for a holder's response.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a request that resumes a session waits for a holder's response. It is longer than [`CHANGE_TIMEOUT`]
-/// because the holder may have to wait for metadata.
+/// How long a request that resumes a session waits for a holder's response. This timeout is longer than
+/// [`CHANGE_TIMEOUT`] because the holder may have to wait for metadata.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request waits for the refresh of a single sign-on, which may be tried twice.
+/// How long a request waits for the refresh of a single sign-on session. The time allows for two refresh attempts.
 const REFRESH_WAIT_MAX: Duration = Duration::from_secs(13);
 const REFRESH_POLL: Duration = Duration::from_millis(100);
-/// After this long without contact with a controller, a holder that does not respond is assumed to be down. Without a
-/// controller, the metadata would never show that holder as fenced.
+/// Once this node has had no contact with a controller for this long, it assumes that an unresponsive holder is down.
+/// The assumption is needed because, without a controller, the metadata would never show that holder as fenced.
 const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why the holders of a session do not accept a request.
@@ -53,8 +55,8 @@ pub(super) enum Refusal {
     Overdue,
 }
 
-/// Begins a session and returns its token. The holders are this node and up to two nodes that follow it in id order. A
-/// node that does not confirm the session is not made a holder.
+/// Begins a session and returns its token. The holders are this node and up to two nodes that come next in the order of
+/// node ids. A node that does not confirm the session is not made a holder.
 pub(super) async fn begin(node: &Arc<Broker>, mut session: Session) -> Token {
     let own = node.config.node_id;
     let mut others = candidates(node);
@@ -109,7 +111,7 @@ pub(super) async fn resume(
     }
 }
 
-/// Ends a session. Returns false if too few of its holders respond for that to be certain.
+/// Ends a session. Returns false if so few holders respond that the session may still be valid.
 pub(super) async fn end(node: &Arc<Broker>, token: &Token) -> bool {
     let needed = enough_to_end(token.holders().len());
     gather(node, token.key(), token.holders(), &Request::End, needed)
@@ -164,7 +166,8 @@ async fn serve(node: &Arc<Broker>, key: Digest, request: Request) -> Response {
 }
 
 /// Validates a session on one holder. `applied` is the metadata index of the node that received the user's request. The
-/// holder waits for that index, so that a password changed through that node stops working at once.
+/// holder waits until it has applied that index too. If the user has changed the password through that node, a session
+/// that began with the old password therefore ends at once.
 async fn check(
     node: &Arc<Broker>,
     key: Digest,
@@ -183,8 +186,8 @@ async fn check(
             .await
             .is_ok()
     };
-    // Wait longer than the caller does. Giving up returns a refusal, so the caller must time out first and treat this
-    // holder as not responding.
+    // Wait longer than the caller does. When this wait times out, the response is a refusal. The caller must time out
+    // first, so that it treats this holder as unresponsive rather than as refusing.
     if timeout(2 * RESUME_TIMEOUT, is_current).await != Ok(true) {
         return None;
     }
@@ -240,8 +243,8 @@ fn may_be_running(node: &Broker, holder: NodeId) -> bool {
             .is_some_and(|other| other.is_active() && has_sessions(other))
 }
 
-/// Sends a request to a holder, and returns `None` if it does not respond in time. A request to another node is sent
-/// before the future is polled, so it arrives even if the caller no longer needs the response.
+/// Sends a request to a holder, and returns `None` if the holder does not respond in time. A request to another node is
+/// sent before the future is polled, so the request arrives even if the caller drops the future.
 fn call(
     node: &Arc<Broker>,
     to: NodeId,
@@ -267,8 +270,8 @@ fn call(
     Box::pin(async move { Response::decode(&timeout(limit, sent?).await.ok()?.ok()?).ok() })
 }
 
-/// The other holders of a new session: the active nodes that follow this node in id order, so that each node holds the
-/// sessions of only a few others.
+/// The candidates for the other holders of a new session. They are the active nodes that come after this node in the
+/// order of node ids. With this choice, each node holds the sessions of only a few other nodes.
 fn candidates(node: &Broker) -> Vec<NodeId> {
     let image = node.image();
     let own = node.config.node_id;

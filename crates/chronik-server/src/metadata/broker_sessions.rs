@@ -4,10 +4,12 @@
 //! heartbeat ─► heard        connection closed, new controller ─► suspected ─(refused)─► gone
 //!     silence for the session timeout ─► expired ◄───────────────────────────────────────┘
 //! ```
-//! A session belongs to one broker epoch. An unfenced broker that has sent no heartbeat yet gets a full
-//! session, and so do all brokers after this process was paused or cut off from the quorum. The session
-//! of the previous controller counts from its last Raft heartbeat, so that an election adds no delay.
-//! Out of scope: fencing, which is the controller's decision, and connecting to suspects.
+//! A session belongs to one broker epoch. An unfenced broker that has sent no heartbeat yet gets the full session
+//! timeout. All brokers get the full timeout again after this process was paused or cut off from the quorum. The
+//! session of the previous controller counts from that node's last Raft heartbeat, so that an election does not delay
+//! the session's expiry.
+//!
+//! Out of scope: fencing, which is the controller's decision, and connecting to brokers that are suspected to be down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +27,8 @@ pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct BrokerSessions {
     timing: SessionTiming,
     /// The longest normal gap between two updates of the table. A longer gap means that this process was paused. The
-    /// limit is at most half a session, so that a pause too short to be detected cannot expire a broker.
+    /// limit is at most half of the session timeout, so that a pause that is too short to be detected cannot expire a
+    /// broker's session.
     silence_max: Duration,
     table: Mutex<Table>,
     /// Notified when a session ends before its timeout.
@@ -42,7 +45,7 @@ struct Table {
 }
 
 impl Table {
-    /// Records activity. After a pause of this process, every broker gets a full session.
+    /// Records that this process is active. If the process was paused, every broker's session timeout restarts.
     fn note_activity(&mut self, silence_max: Duration, now: Instant) {
         let active_at = self.active_at.replace(now);
         if active_at.is_some_and(|active_at| now > active_at + silence_max) {
@@ -100,9 +103,9 @@ impl BrokerSessions {
         self.lock().note_activity(self.silence_max, now);
     }
 
-    /// Restarts all session timeouts if a majority of the voters has not responded for two thirds of a session. `ago`
-    /// is the time since a majority last responded. The controller itself is then cut off, so missing heartbeats do not
-    /// show that brokers are down.
+    /// Restarts all session timeouts if a majority of the voters has not responded for two thirds of the session
+    /// timeout. In that case the controller itself is cut off, so missing heartbeats do not show that brokers are down.
+    /// `ago` is the time since a majority last responded.
     pub(crate) fn note_quorum_contact(&self, ago: Duration) {
         if ago > self.timing.timeout * 2 / 3 {
             self.lock().restart();
@@ -132,9 +135,11 @@ impl BrokerSessions {
     }
 
     /// Starts tracking sessions when this node becomes the controller. Every unfenced broker is marked as possibly
-    /// down, so that it is checked. `before` is the previous controller and the time of its last Raft heartbeat. Its
-    /// session counts from that time, but at least two fifths of a session remain, so that it can find the new
-    /// controller.
+    /// down, so that it is checked.
+    ///
+    /// `before` has the previous controller and the time of its last Raft heartbeat. The broker session of the previous
+    /// controller counts from that time. However, that broker keeps at least two fifths of the session timeout, so that
+    /// it has time to find the new controller.
     pub(crate) fn begin(
         &self,
         image: &MetadataImage,
@@ -146,14 +151,15 @@ impl BrokerSessions {
         if let Some((node, heard)) = before
             && let Some(broker) = image.broker(node)
         {
-            // If this node was the controller earlier, it may have a more recent heartbeat.
+            // If this node was the controller earlier, it may have recorded a more recent heartbeat from that broker.
             let known = known
                 .get(&node)
                 .filter(|s| s.broker_epoch == broker.broker_epoch);
             let heard = known.map_or(heard, |known| known.heard.max(heard));
             let timeout = self.timeout_of(broker);
-            // Carry over the previous controller's session only if it has been silent for less than a session. A longer
-            // silence probably means that this node was paused, so the previous controller then gets a full session.
+            // Count the previous controller's session from its last heartbeat only if that heartbeat is more recent
+            // than the session timeout. A longer silence probably means that this node was paused, so the previous
+            // controller then gets a full session timeout.
             if now.since(heard) < timeout {
                 let session = Session {
                     broker_epoch: broker.broker_epoch,
@@ -233,7 +239,8 @@ impl BrokerSessions {
         (expired, next)
     }
 
-    /// Whether a broker has sent no heartbeat for half a session, although its process is not known to have ended.
+    /// Whether a broker has sent no heartbeat for half of the session timeout, although its process is not known to
+    /// have ended.
     pub(crate) fn is_unheard(&self, node: NodeId, now: Instant) -> bool {
         let table = self.lock();
         table.sessions.get(&node).is_some_and(|session| {
@@ -249,7 +256,7 @@ impl BrokerSessions {
             .is_some_and(|session| session.is_confirmed)
     }
 
-    /// The longest session of any registered broker.
+    /// The longest session timeout of any registered broker.
     pub(crate) fn longest_timeout(&self, image: &MetadataImage) -> Duration {
         image
             .brokers()
@@ -258,8 +265,8 @@ impl BrokerSessions {
             .unwrap_or(self.timing.timeout)
     }
 
-    /// Whether this controller has received a heartbeat from a broker's registered process within the last half
-    /// session.
+    /// Whether this controller has received a heartbeat from a broker's registered process within the last half of the
+    /// session timeout.
     pub(crate) fn is_confirmed(&self, broker: &BrokerRegistration, now: Instant) -> bool {
         self.lock()
             .sessions
@@ -336,8 +343,8 @@ mod tests {
             [(ONE, BROKER_EPOCH)],
             "broker 2 has a full session"
         );
-        // After a slow election the previous controller has two fifths of a session left, and after a pause of this
-        // node it has a full session.
+        // The first case is a slow election, which leaves the previous controller two fifths of the session timeout.
+        // The second case is a pause of this node, after which the previous controller gets the full timeout.
         sessions.begin(&image, Some((ONE, at(30))), at(38));
         let ends = at(38) + Duration::from_millis(3600);
         assert_eq!(sessions.expired(&image, at(38)), (vec![], Some(ends)));

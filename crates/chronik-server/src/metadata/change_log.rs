@@ -1,10 +1,13 @@
-//! Writes the metadata changes that clients request to the node's log: topics, partitions, replicas and configurations.
+//! Writes a line to the node's log for each metadata change that a client requests. This covers topics, partitions,
+//! replicas and configurations.
 //!
-//! The active controller logs a change once, when it is applied. For a large request, the first changes get their own
-//! lines and the rest are counted. For configurations only the names are logged, because a value may be a secret. If
-//! the controller loses its leadership while a change is in flight, the change may take effect without being logged.
-//! The changes are preceded by a line that names the client, but only if the audit log of the node that received the
-//! request names the client too.
+//! The active controller logs a change once, when the change is applied. For a large request, the first changes get
+//! their own lines and the rest are counted. For configurations only the names are logged, because a value may be a
+//! secret. If the controller loses its leadership while a change is in flight, the change may take effect without being
+//! logged.
+//!
+//! A line that names the client may precede the changes. That line is written only if the node that received the
+//! request also names the client in its audit log.
 
 use chronik_controller::{
     ConfigAlteration, ControllerRequest, ControllerResponse, ItemResult, PartitionResults,
@@ -13,7 +16,8 @@ use chronik_controller::{
 
 /// The most changes of one request that get their own log lines.
 const LINES_MAX: usize = 10;
-/// A list of names in a log line is truncated after the name that reaches this length, in bytes.
+/// A list of names in a log line is truncated once it reaches this many bytes. The name that reaches the limit is still
+/// included.
 const NAMES_BYTES: usize = 1_000;
 
 /// The changes that one request has made.
@@ -63,8 +67,8 @@ enum Change {
 }
 
 impl Changes {
-    /// Collects the changes of a request that produced records. Other request types than those matched here yield no
-    /// changes.
+    /// Collects the changes of a request that produced metadata records. Request types that are not listed in the
+    /// `match` yield no changes.
     pub(crate) fn of(request: &ControllerRequest, response: &ControllerResponse) -> Self {
         let (first, more) = match (request, response) {
             (ControllerRequest::CreateTopics(_), ControllerResponse::CreateTopics(results)) => {

@@ -4,10 +4,12 @@
 //! request:  empty
 //! response: version u8, time i64 (milliseconds since 1970)
 //! ```
-//! The clock is trusted while it is close to the voters' median, whatever the clocks of unresponsive voters may show.
-//! The last reading of a voter still counts while that voter is down. The request goes only to voters that have
-//! registered with support for level 6 of `chronik.version`. Older voters count as agreeing.
-//! Out of scope: suspending deletion while the clock is not trusted, which affects everything that reads
+//! This node's clock is trusted if it is close to the median of the voters' clocks. That must hold for any value of the
+//! clocks of unresponsive voters. The last reading of a voter still counts while that voter is down. The request goes
+//! only to voters that have registered with support for level 6 of `chronik.version`. Voters with an older version
+//! count as agreeing with this node's clock.
+//!
+//! Out of scope: suspending deletion while the clock is not trusted. The suspension applies to all code that reads
 //! [`Clock::trusted_wall`].
 
 use std::collections::BTreeMap;
@@ -25,16 +27,16 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 const VERSION: u8 = 0;
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The interval while too few voters have responded to trust the clock.
+/// The interval between clock checks while the clock cannot be trusted because too few voters have responded.
 const RETRY: Duration = Duration::from_millis(250);
-/// The time limit of a response, which is also the largest possible error of a reading.
+/// The time limit of a response. This limit is also the largest possible error of a clock reading.
 const RESPONSE_MAX: Duration = Duration::from_secs(1);
 
 /// The latest reading of one voter's clock.
 #[derive(Clone, Copy, Debug)]
 enum Reading {
-    /// The voter counts as agreeing with this node's clock, because it is this node or runs a version too old to report
-    /// its clock.
+    /// The voter counts as agreeing with this node's clock. Either the voter is this node, or it runs a version that is
+    /// too old to report its clock.
     Agrees,
     /// The offset of the voter's clock from this node's monotonic clock, in milliseconds.
     Offset(i64),
@@ -54,7 +56,8 @@ fn decode(bytes: &[u8]) -> Option<Timestamp> {
     r.i64().ok().map(Timestamp::from_millis)
 }
 
-/// Keeps the clock's reference up to date. Never returns.
+/// Periodically reads the voters' clocks, and updates the reference that this node's clock is checked against. Never
+/// returns.
 pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     let me = raft.member().node_id;
     let mut readings = BTreeMap::from([(me, Reading::Agrees)]);
@@ -90,8 +93,8 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
                 }
                 () = clock.sleep_until(asked_at + RESPONSE_MAX) => None,
             };
-            // Discard a reading that is processed much too late. This process was then paused, so the time in the
-            // response is outdated.
+            // Discard a reading that is processed much too late. Such a delay means that this process was paused, so
+            // the time in the response is outdated.
             let is_recent = clock.now().since(asked_at) <= RESPONSE_MAX * 2;
             readings.extend(reading.filter(|_| is_recent).map(|reading| (node, reading)));
         }
@@ -115,8 +118,9 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     }
 }
 
-/// Computes bounds on the median of the voters' clocks, which hold whatever the clocks of voters without a reading
-/// show. A majority of `voters` is at or below `min_ms`, and a majority is at or above `max_ms`.
+/// Computes bounds on the median of the voters' clocks. Some voters may have no reading, and the bounds hold for any
+/// value of their clocks. A majority of all voters' clocks is at or below `min_ms`, and a majority is at or above
+/// `max_ms`.
 fn reference(voters: usize, readings: &[Reading]) -> WallReference {
     let offsets = readings.iter().filter_map(|reading| match reading {
         Reading::Offset(offset) => Some(*offset),
@@ -160,7 +164,8 @@ mod tests {
 
     const HOUR_MS: i64 = 3_600_000;
 
-    /// A clock whose peers are ahead of it by the given hours. `None` stands for this node's own reading.
+    /// Returns a clock with one reading for each entry of `hours`. An entry is how many hours a peer's clock is ahead,
+    /// and `None` stands for this node's own reading.
     fn clock(voters: usize, hours: &[Option<i64>]) -> Clock {
         let clock = Clock::simulated(Timestamp::from_millis(0));
         let reading =

@@ -23,8 +23,8 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 /// The most times that a request is redirected to a new controller.
 const HOPS_MAX: usize = 3;
 
-/// The response to a heartbeat or a request to rejoin, if a newer process has registered with the sender's node id.
-/// Other heartbeats get an empty response.
+/// The response that tells a broker that a newer process has registered with its node id. It answers a heartbeat or a
+/// request to rejoin. Other heartbeats get an empty response.
 pub(crate) const REPLACED: Bytes = Bytes::from_static(&[1]);
 
 type Answer = Result<(LogIndex, ControllerResponse), ControllerError>;
@@ -42,8 +42,8 @@ impl ControllerClient {
         Self { here, raft, peers }
     }
 
-    /// Submits a change, and returns the controller's response with the index of its entry. It waits as long as there
-    /// is no controller, so callers need a timeout.
+    /// Submits a change, and returns the controller's response with the index of the change's log entry. The call waits
+    /// for as long as there is no controller, so callers need a timeout.
     pub(crate) async fn submit<R: TypedRequest>(
         &self,
         request: R,

@@ -8,14 +8,14 @@
 //!
 //! Upholds invariant I15. In each term, the task first proposes a barrier entry, and starts deciding only once that
 //! entry is applied. Each batch names the earlier decision that it is based on. If any batch is rejected, the task
-//! restarts with a new barrier. A response that produces no records may still depend on an uncommitted record, so it
-//! waits for its batch to commit, or for a read barrier. Requests that have not reached the log are decided again after
-//! the next barrier, or sent to the next leader.
+//! restarts with a new barrier. A request that produces no records may still depend on an uncommitted record. Its
+//! response therefore waits until the request's batch is committed, or until a read barrier completes. Requests that
+//! have not reached the log are decided again after the next barrier, or sent to the next leader.
 //!
-//! The task also fences brokers whose session has expired. Fencing is an ordinary decision, made on the same image that
-//! the sessions were checked against. If most voters respond to Raft but their heartbeats do not arrive, the controller
-//! hands over its role instead. In that case its own listener is the likely fault, because the controller opens the
-//! Raft connections, whereas the brokers open the heartbeat connections.
+//! The task also fences brokers whose session has expired. Fencing is an ordinary decision, and uses the same image as
+//! the check of the sessions. If most voters respond to Raft but their broker heartbeats do not arrive, the controller
+//! hands over its role instead of fencing them. In that case the likely fault is the controller's own listener: the
+//! Raft connections are outgoing, but the heartbeat connections are incoming.
 //!
 //! Out of scope: the decisions (`chronik-controller`), and waiting for this node's own image.
 
@@ -48,10 +48,11 @@ const BARRIER_RETRY: Duration = Duration::from_millis(20);
 /// How long a handover may take.
 const HANDOVER_MAX: Duration = Duration::from_secs(3);
 /// After a handover, this node does not hand over again for at least this long, and fences silent brokers instead. With
-/// long sessions the interval is extended, so that every other voter has time to try being the controller first.
+/// a long session timeout the interval is extended, so that every other voter can first take a turn as the controller.
 const HANDOVER_INTERVAL_MIN: Duration = Duration::from_secs(20);
 
-/// How often the sessions are checked while it is unknown whether other brokers have died too.
+/// After a broker has died, the controller may wait to learn whether other brokers have died too. The sessions are
+/// checked at this interval during that wait.
 const DEPARTURE_CHECK: Duration = Duration::from_millis(10);
 
 /// A request and its response channel.
@@ -158,13 +159,14 @@ struct TermEnded;
 impl Runtime {
     async fn run(mut self) {
         while let Some(term) = self.leadership_won().await {
-            // Whatever ended the work, `lead` starts over with a new barrier the next time this node is the leader.
+            // `lead` can end for several reasons. In every case it starts over with a new barrier the next time that
+            // this node is the leader.
             let TermEnded = self.lead(term).await;
         }
     }
 
-    /// Waits until this node is the Raft leader, and returns the term; `None` at shutdown. Requests wait meanwhile,
-    /// until their callers give up or another leader is known.
+    /// Waits until this node is the Raft leader, and returns the term. Returns `None` at shutdown. Meanwhile, requests
+    /// stay queued until their callers give up or another leader is known.
     async fn leadership_won(&mut self) -> Option<u64> {
         loop {
             let leadership = *self.leadership.borrow_and_update();
@@ -189,8 +191,8 @@ impl Runtime {
         // Nodes use these marks to detect a forked log (see `history.rs` in `chronik-controller`).
         let mut has_history_mark = self.raft.image().borrow().history().is_some();
         let Ok(barrier) = self.propose_barrier(term, has_history_mark).await else {
-            // Pause before the retry. The barrier may have failed because this node has lost the leadership without
-            // knowing it yet, or is handing it over.
+            // Pause before the retry. The barrier may have failed because this node is handing over the leadership, or
+            // has lost the leadership without knowing it yet.
             tokio::time::sleep(BARRIER_RETRY).await;
             return TermEnded;
         };
@@ -247,7 +249,8 @@ impl Runtime {
             }
             waits_since = None;
             self.controller.set_departed(departed);
-            // If a fencing is not applied in this term, dropping its receiver cancels it.
+            // `fenced` holds a response receiver for each queued fencing. If this term ends before a fencing is
+            // applied, the receiver is dropped, which cancels the fencing.
             let fenced = self.fence(expired);
             let queued = self.queued.make_contiguous();
             queued.sort_by_key(|s| s.request.order());
@@ -259,9 +262,9 @@ impl Runtime {
         }
     }
 
-    /// Decides only the queued requests that cannot shrink an ISR. The others, such as fencings and registrations, stay
-    /// queued. Used while the controller waits to learn whether a silent broker is alive, from its heartbeat or the end
-    /// of its session.
+    /// Decides only the queued requests that cannot shrink an ISR. Other requests, such as fencings and registrations,
+    /// stay queued. This is used while the controller does not know whether a silent broker is alive. The controller
+    /// finds out when the broker sends a heartbeat or its session ends.
     async fn decide_without_isr_changes(
         &mut self,
         term: u64,
@@ -296,9 +299,9 @@ impl Runtime {
         self.raft.propose(term, entry).await
     }
 
-    /// Returns the unfenced brokers whose session has expired or that have restarted. The flag is true if the
-    /// controller should wait before it changes ISRs, because other brokers may have died at the same time. The flag is
-    /// false in an ordinary failover, which is therefore not delayed.
+    /// Returns the unfenced brokers that have restarted or whose session has expired. Also returns whether the
+    /// controller should wait before it changes ISRs, because other brokers may have died at the same time. In an
+    /// ordinary failover the controller does not wait.
     fn departed(
         &self,
         image: &MetadataImage,
@@ -328,7 +331,8 @@ impl Runtime {
         (departed, may_be_more)
     }
 
-    /// The voter to hand over to, if a majority of the voters respond to Raft but their heartbeats do not arrive.
+    /// Returns the voter to which this controller should hand over its role. A handover is needed if a majority of the
+    /// voters responds to Raft, but the broker heartbeats of those voters do not arrive.
     fn successor_if_unreachable(&self) -> Option<Member> {
         let now = self.clock.now();
         let mut voters = self.raft.metrics().members;
@@ -577,7 +581,7 @@ impl Fencing {
     }
 }
 
-/// Whether a proposal failed only because the leadership has moved, as in every shutdown of a controller.
+/// Whether a proposal failed only because the leadership has moved. This happens whenever a controller shuts down.
 const fn is_handed_over(error: &ProposeError) -> bool {
     match error {
         ProposeError::NotLeader { .. } | ProposeError::Refused | ProposeError::Stopped => true,
@@ -692,7 +696,8 @@ mod tests {
         drop(fenced.await.unwrap());
 
         ask(&queue, status(broker_epoch, WantedStatus::Unfenced)).await;
-        // This request changes nothing. It only waits until the task has made any decision of its own.
+        // This request changes nothing. Its response shows that the controller's task has finished any decision that
+        // the task started by itself.
         ask(&queue, form).await;
         assert!(image.borrow().is_active(NODE));
         raft.shutdown().await;

@@ -1,10 +1,11 @@
-//! Limits how long a process retries while another process with a different data directory holds its node id.
+//! Limits how long a process retries while its node id is held by another process with a different data directory.
 //!
-//! The process retries for a while because the other process may have just died, which frees the id when its session
-//! expires. Retrying forever would be dangerous if the other process is alive. This process would take the id at the
-//! other's next restart, and the data in the other's directory would count as lost. So this process exits after a
-//! timeout, as a Kafka broker does. Out of scope: a time limit for a process that is refused for another reason, or
-//! that finds no cluster.
+//! This process retries for a while, because the other process may have just died. The id then becomes free when the
+//! other process's session expires. Retrying forever would be dangerous if the other process is alive: this process
+//! would take the id when the other process next restarts, and the data of the other process would count as lost. This
+//! process therefore exits after a timeout, as a Kafka broker does.
+//!
+//! Out of scope: a time limit for a process that is refused for another reason, or that finds no cluster.
 
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl Duplicate {
     }
 }
 
-/// Stops this process: the controller no longer knows its broker epoch.
+/// Stops this process, because the controller does not recognize its broker epoch any more.
 pub(crate) async fn end_as_replaced(exit: &Exit) -> ! {
     let reason = "stale broker epoch: another process has registered with this node.id, or the broker was \
                   unregistered; a removed node can join again with an empty data directory";

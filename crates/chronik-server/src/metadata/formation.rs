@@ -6,17 +6,18 @@
 //!                   id, durably ─► Form to all that respond ─(enough accept)─► the first entry of the
 //!                   metadata log
 //! ```
-//! "Enough" means all listed voters or, with `--form-with-majority`, a majority that has waited for the
-//! others. An empty directory votes and appends only for the cluster that it accepted. It accepts only
-//! one cluster, with two exceptions, neither of which affects a cluster that can still form:
-//! - it drops its own proposal for the proposal of a lower node id, unless it has begun its own cluster;
-//! - it drops another voter's proposal once the proposing directory belongs to a different cluster.
+//! "Enough" means all listed voters or, with `--form-with-majority`, a majority that has waited for the others. A node
+//! with an empty directory votes and appends only for the cluster that it has accepted. The node accepts only one
+//! cluster. There are two exceptions, and neither affects a cluster that can still form:
+//! - The node drops its own proposal in favour of a proposal from a lower node id, unless it has started to write the
+//!   first log entry of its own cluster.
+//! - The node drops another voter's proposal once that voter's directory belongs to a different cluster.
 //!
 //! Upholds invariant I4: any two majorities of a voter list share a voter, and that voter accepts only one cluster, so
 //! two clusters cannot both form. A node whose directory has any part of a metadata log never forms a cluster. If a
-//! node with an empty directory finds such a node, it adopts that node's cluster id and requests membership. A node
-//! that was started with `--join` does the same. A single node takes the same path with a list of one voter. Out of
-//! scope: later changes of the voters (see the `membership` module).
+//! node with an empty directory finds a node that has a metadata log, the empty node adopts the cluster id and requests
+//! membership. A node that was started with `--join` does the same. A single node takes the same path with a list of
+//! one voter. Out of scope: later changes of the voters (see the `membership` module).
 
 mod messages;
 #[cfg(test)]
@@ -50,7 +51,8 @@ const RETRY_MAX: Duration = Duration::from_millis(500);
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// How long a cluster may take to make this node a member.
 const JOIN_MAX: Duration = Duration::from_secs(10);
-/// How long a majority that may form a cluster waits for the other voters, which may be starting too.
+/// Once a majority of the voters is reachable and may form a cluster, it waits this long for the other voters. Those
+/// voters may be starting too.
 const ABSENT_MAX: Duration = Duration::from_secs(3);
 
 /// Why this node is in no cluster yet.
@@ -112,7 +114,8 @@ pub(crate) struct Formation {
     broker_epoch: watch::Receiver<Option<BrokerEpoch>>,
     /// How long this process waits while another process holds its node id.
     duplicate_max: Duration,
-    /// Whether this node is writing, or has written, the first entry of the cluster that it proposed.
+    /// Whether this node is writing, or has written, the first metadata log entry of the cluster that this node
+    /// proposed.
     has_begun: Arc<AtomicBool>,
 }
 
@@ -163,9 +166,9 @@ impl Formation {
         self.maintain_membership(&mut duplicate).await;
     }
 
-    /// Sends a new join request whenever this node has no contact with a leader, because its directory may have been
-    /// replaced or its address may have changed. This is also how a paused process learns that another process has
-    /// replaced it, since later controllers do not contact it.
+    /// Sends a new join request whenever this node has no contact with a leader. The contact may be missing because the
+    /// node's directory was replaced or its address has changed. The join request is also how a paused process learns
+    /// that another process has replaced it, because later controllers do not contact a replaced process.
     async fn maintain_membership(&self, duplicate: &mut Duplicate) {
         let clock = &self.env.clock;
         let mut last_logged = String::new();
@@ -195,8 +198,8 @@ impl Formation {
         }
     }
 
-    /// The other members in the metadata log, plus any further nodes in the settings. Both are used because either may
-    /// be outdated: the settings are for the first start, and the log may be old.
+    /// The other members in the metadata log, plus any further nodes in the settings. Both sources are used because
+    /// either may be outdated: the settings are meant for the first start, and this node's copy of the log may be old.
     fn all_others(&self) -> Vec<Voter> {
         let me = self.raft.member().node_id;
         let members = self.raft.metrics().members;
@@ -223,8 +226,8 @@ impl Formation {
         .to_owned();
         for (voter, other) in known.iter().filter(|(_, other)| other.has_state) {
             why = match self.join_existing(voter, other).await {
-                // Return at once, because only the leader gives this response and so it is final. After other outcomes
-                // the next voter is tried, since this one may just be unable to reach the leader.
+                // Return at once. Only the leader responds with `Duplicate`, so the response is final. After any other
+                // outcome the next voter is tried, because the current voter may just be unable to reach the leader.
                 duplicate @ Waiting::Duplicate(_) => return duplicate,
                 Waiting::Refused(why) => why,
                 Waiting::For(_) | Waiting::ForFirst(_) | Waiting::ForLog => {
@@ -261,7 +264,7 @@ impl Formation {
         }
     }
 
-    /// Explains the wait in terms that suit an operator who is starting a first cluster.
+    /// Explains why this node is waiting. The text is written for an operator who is starting a first cluster.
     fn explain(&self, waiting: Waiting) -> String {
         match waiting {
             Waiting::For(nodes) if self.voters.is_empty() => format!(
@@ -345,8 +348,8 @@ impl Formation {
         if !self.are_enough(reachable, now.since(since)) {
             return Err(Waiting::For(missing));
         }
-        // If a voter with a lower id is reachable, leave the forming to it. A voter drops its own proposal only for one
-        // from a lower id, so Form is sent only to voters with higher ids.
+        // If a voter with a lower id is reachable, let that voter form the cluster. A voter drops its own proposal only
+        // in favour of a proposal from a lower id, so a Form request is sent only to voters with higher ids.
         if let Some((first, _)) = known.iter().find(|(voter, _)| voter.node_id < me.node_id) {
             return Err(Waiting::ForFirst(first.node_id));
         }
@@ -374,8 +377,8 @@ impl Formation {
         Ok(())
     }
 
-    /// How many voters must accept a proposal, including this one. Any two sets of that size share a voter, so only one
-    /// proposal can succeed.
+    /// How many voters must accept a proposal, including this voter. Any two sets of that many voters overlap, so only
+    /// one proposal can succeed.
     fn needed(&self) -> usize {
         if self.with_majority {
             self.voters.len() / 2 + 1
@@ -384,15 +387,17 @@ impl Formation {
         }
     }
 
-    /// Whether `reachable` voters may form the cluster, after they have waited this long for the others.
+    /// Whether `reachable` voters are enough to form the cluster. `waited` is how long they have waited for the other
+    /// voters.
     fn are_enough(&self, reachable: usize, waited: Duration) -> bool {
         reachable == self.voters.len() || (reachable >= self.needed() && waited >= ABSENT_MAX)
     }
 
-    /// Drops the proposal that this node has accepted, if its initiator now belongs to another cluster or to none. The
-    /// initiator will then never form the proposed cluster. `before` is what this node had accepted when it sent its
-    /// introductions. Only that proposal can be dropped, because the responses in `known` say nothing about a proposal
-    /// that was accepted later.
+    /// Drops the proposal that this node has accepted, if the proposal's initiator has since joined another cluster or
+    /// belongs to no cluster. Such an initiator will never form the proposed cluster.
+    ///
+    /// `before` is the proposal that this node had accepted when it sent its introductions. Only that proposal can be
+    /// dropped, because the responses in `known` say nothing about a proposal that was accepted later.
     async fn drop_abandoned_proposal(&self, before: Membership, known: &[(&Voter, Introduction)]) {
         let has_left = known.iter().any(|(_, other)| {
             before.initiator == Some(other.member) && other.cluster_id != before.cluster_id
@@ -482,8 +487,8 @@ impl Formation {
     async fn choose(&self) -> Result<ClusterId, Waiting> {
         let chosen = *self.data_dir.cluster_id().borrow();
         let cluster_id = chosen.unwrap_or_else(|| ClusterId::new(self.env.rng.uuid()));
-        // Record this voter as the initiator. This fails if the stored cluster id came from another voter's proposal,
-        // which prevents that id from being used for a second cluster.
+        // Record this voter as the initiator. This step fails if the stored cluster id came from another voter's
+        // proposal. The failure prevents that id from being used for a second cluster.
         let wanted = Membership {
             cluster_id: Some(cluster_id),
             initiator: Some(self.raft.member()),
@@ -522,8 +527,8 @@ impl Formation {
         }
     }
 
-    /// Commits this voter to its own proposal, which no other proposal can replace from now on. Fails if the voter has
-    /// already accepted another proposal.
+    /// Commits this voter to its own proposal. After this call, no other proposal can replace it. Fails if the voter
+    /// has already accepted another proposal.
     async fn begin(&self, chosen: ClusterId) -> Result<(), Waiting> {
         self.has_begun.store(true, Ordering::SeqCst);
         if self.data_dir.membership().await.cluster_id == Some(chosen) {
@@ -534,9 +539,9 @@ impl Formation {
         Err(Waiting::Refused(why.to_owned()))
     }
 
-    /// Whether this node has proposed a cluster itself but has not begun it by writing the first log entry. That entry
-    /// is durable before any other node receives it, so an empty log after a crash means that the cluster was not
-    /// begun. The exception is a directory that holds partitions: there, an empty log means that the metadata log was
+    /// Whether this node has proposed a cluster but has not yet written the cluster's first log entry. That entry is
+    /// durable before any other node receives it. An empty log after a crash therefore means that the entry was never
+    /// sent. The exception is a directory that holds partitions, where an empty log means that the metadata log was
     /// lost.
     fn is_only_proposed(&self, was: Membership) -> bool {
         was.initiator == Some(self.raft.member())
@@ -563,7 +568,8 @@ impl Formation {
             cluster_id: Some(form.cluster_id),
             initiator: Some(form.initiator),
         };
-        // This voter's own proposal, if it was never begun, is dropped for the proposal of a voter with a lower id.
+        // A proposal from a voter with a lower id replaces this voter's own proposal, unless this voter has already
+        // started to write the first log entry.
         let is_superseded =
             |was: Membership| form.initiator.node_id < me.node_id && self.is_only_proposed(was);
         let may =
@@ -605,9 +611,9 @@ impl Formation {
     }
 }
 
-/// Returns the initial Raft voters, which include every listed voter. A voter that is absent gets the zero directory id
-/// as a placeholder. When that node joins, its real directory takes over the placeholder's vote, as after a disk
-/// replacement.
+/// Returns the initial Raft voters, which include every listed voter. An absent voter gets the zero directory id as a
+/// placeholder. When the absent voter joins, its real directory id replaces the placeholder, in the same way as after a
+/// disk replacement.
 fn first_voters(listed: &[Voter], reachable: &[Member]) -> BTreeMap<Member, Address> {
     let voter = |voter: &Voter| {
         let absent = Member {
@@ -633,7 +639,7 @@ pub(crate) fn warn_of_obsolete_settings(config: &NodeConfig, quorum: &QuorumStat
     if voters.is_empty() {
         return;
     }
-    // Only the node ids are compared, because a node's address may have changed since.
+    // Only the node ids are compared, because a node's address may have changed since the cluster was formed.
     let ids = |voters: &[Voter]| {
         voters
             .iter()

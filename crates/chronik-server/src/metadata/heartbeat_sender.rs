@@ -1,8 +1,8 @@
 //! Sends a broker's heartbeats to the controller.
 //!
-//! The sender has its own thread and connections, so a heartbeat waits neither for a large request nor for a worker
-//! thread that applies metadata or blocks on the disk. Out of scope: the broker's health check, which the caller runs
-//! on the worker threads.
+//! The sender has its own thread and its own connections. A heartbeat therefore does not wait behind a large request.
+//! Nor does it wait for a worker thread that is applying metadata or is blocked on the disk. Out of scope: the broker's
+//! health check, which the caller runs on the worker threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,8 @@ pub(crate) struct HeartbeatSender {
     connections: Peers,
 }
 
-/// The result of a heartbeat. If several voters respond, `Replaced` outranks `Delivered`, which outranks `Failed`.
+/// The result of a heartbeat. If several voters respond, the result with the highest priority counts. `Replaced` has
+/// the highest priority, and `Failed` has the lowest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Outcome {
     Failed,
@@ -110,8 +111,8 @@ impl HeartbeatSender {
     }
 
     /// Sends one heartbeat to the controller, or to all voters if `is_stalled`. A node is stalled if its worker threads
-    /// are blocked, or if its Raft vote waits for a slow sync. It would then not notice that another voter has become
-    /// the controller.
+    /// are blocked, or if its Raft vote waits for a slow sync. A stalled node would not notice that another voter has
+    /// become the controller, which is why all voters get the heartbeat.
     async fn send(&self, broker_epoch: BrokerEpoch, is_stalled: bool) -> Outcome {
         let me = self.raft.member();
         let quorum = self.raft.metrics();

@@ -1,9 +1,9 @@
-//! Keeps voters that a quorum recovery has declared lost out of the cluster. Both the recovered nodes and the lost
-//! voter enforce this.
+//! Keeps lost voters out of the cluster. A lost voter is a voter that a quorum recovery has declared lost. Both the
+//! recovered nodes and the lost voter enforce the exclusion.
 //!
 //! A recovered node responds to every request of a lost voter with [`LOST_VOTER`]. The voter then writes a marker file
-//! to its data directory and exits. It refuses to start with that file, so the old voters cannot form a second cluster
-//! later while the recovered nodes are unreachable. Upholds invariant I4 after a recovery.
+//! to its data directory and exits. A node refuses to start if that file exists. The old voters therefore cannot form a
+//! second cluster later, even when the recovered nodes are unreachable. Upholds invariant I4 after a recovery.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,10 +4,10 @@
 //! an empty directory ─(any node)─► leader: learner ─► image ─► registers as a broker
 //!     its node id votes under another directory? ─► the new directory takes over that vote
 //! ```
-//! The leader makes one change at a time, and then checks again. It first finishes any change that an earlier leader
-//! began, because until then every commit needs a majority of both the old and the new voters. Upholds invariant I4:
-//! a node with a wiped disk is a new member, so it never votes on behalf of its old directory, whose log it lacks.
-//! The `voters` module adds the changes that operators request.
+//! The leader makes one change at a time, and then checks again. The leader first finishes any change that an earlier
+//! leader began. Until that change is finished, every commit needs a majority of both the old and the new voters.
+//! Upholds invariant I4: a node with a wiped disk is a new member. The node lacks the log of its old directory, so it
+//! never casts the old directory's vote. The `voters` module adds the changes that operators request.
 
 mod voters;
 
@@ -35,12 +35,12 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 const BEHIND_MAX: u64 = 100;
 /// The pause between checks of a learner that is catching up, and after a failed change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a learner may stay both unregistered and unresponsive before it counts as gone. Its node is then assumed to
-/// use another directory, or to have been removed.
+/// A learner counts as gone once it has been both unregistered and unresponsive for this long. The leader then assumes
+/// that the learner's node uses another directory or has been removed.
 const REGISTER_MAX: Duration = Duration::from_secs(60);
-/// A removed node stays a learner for this long, so that it learns of its removal if it is running.
+/// A removed node stays a learner for this long, so that a node that is still running learns of its removal.
 const REMOVED_MAX: Duration = Duration::from_secs(1);
-/// The time limit of a change. It is longer than any change takes while there is a quorum.
+/// The time limit of a membership change. As long as there is a quorum, every change finishes within this time.
 const CHANGE_MAX: Duration = Duration::from_secs(30);
 
 /// A node's request to join the metadata quorum.
@@ -199,7 +199,7 @@ fn is_taken(image: &MetadataImage, member: &Member) -> Option<String> {
 enum Change {
     /// Makes these members the voters.
     Voters(BTreeSet<Member>),
-    /// Removes a learner whose node no longer has that directory.
+    /// Removes a learner because its node does not use the learner's data directory any more.
     Forget(Member),
     /// Hands the leadership of the metadata log over to this voter.
     HandOver(Member),
@@ -208,7 +208,8 @@ enum Change {
 }
 
 /// Returns the next change to make, or `None` if the membership is correct. `directory` returns a registered broker's
-/// directory. `is_gone` distinguishes a directory that was replaced from a directory that is about to register.
+/// directory. A learner with an unregistered directory may have been replaced, or may be about to register. `is_gone`
+/// returns true in the first case.
 fn next_change(
     quorum: &QuorumState,
     directory: &dyn Fn(NodeId) -> Option<DirectoryId>,
@@ -320,7 +321,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Applies a change. A member that loses its vote stays a learner if `is_broker` holds for it.
+/// Applies a change. A member that loses its vote stays a learner if `is_broker` returns true for that member.
 async fn apply_change(
     raft: &RaftNode,
     change: &Change,
@@ -384,8 +385,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// A quorum from tuples of node id, directory id, whether the member votes, and how many of the 1,000 entries it
-    /// has.
+    /// Builds a quorum with one member for each tuple. A tuple has the node id, the directory id, whether the member
+    /// votes, and how many of the 1,000 log entries the member has.
     pub(crate) fn quorum(members: &[(i32, u8, bool, u64)]) -> QuorumState {
         let members = members
             .iter()
@@ -483,8 +484,8 @@ pub(crate) mod tests {
         let joined = quorum(&[(1, 1, true, 9), (4, 44, false, 9), (5, 5, false, 0)]);
         assert_eq!(next(&joined, false), None);
         assert_eq!(next(&joined, true), Some(Change::Forget(member(5, 5))));
-        // The learner whose directory is not the registered one is kept until it is gone, because it may be about to
-        // register.
+        // Node 4 has two learners, and the learner with directory 4 is not registered. That learner may be about to
+        // register, so it is kept until it counts as gone.
         let two = quorum(&[(1, 1, true, 9), (4, 4, false, 9), (4, 44, false, 9)]);
         assert_eq!(next(&two, false), None);
         assert_eq!(next(&two, true), Some(Change::Forget(member(4, 4))));

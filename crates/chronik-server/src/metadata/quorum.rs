@@ -27,8 +27,8 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How long `describe` waits for a leader and its response.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// After this long without contact, a leader no longer considers itself the leader, and a follower considers itself
-/// leaderless. The timeout is needed because openraft keeps reporting the last leader in both cases.
+/// After this long without contact, a leader stops considering itself the leader, and a follower assumes that there is
+/// no leader. The timeout is needed because openraft keeps reporting the last leader in both cases.
 pub(crate) const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The backoff before a retry with the same leader.
 const RETRY: Duration = Duration::from_millis(100);
@@ -67,8 +67,8 @@ pub(crate) struct ImageAge {
     pub(crate) end: u64,
     /// The last high watermark that this node has learned.
     pub(crate) high_watermark: u64,
-    /// The time since the last contact with the leader (on the leader: with a majority), or `None` if there has been no
-    /// contact.
+    /// The time since the last contact with the leader, or `None` if there has been no contact. On the leader itself,
+    /// this is the time since the last contact with a majority.
     pub(crate) contact_ago: Option<Duration>,
 }
 
@@ -104,7 +104,8 @@ impl fmt::Display for ImageAge {
             write!(f, ", {} entries behind", self.behind())?;
         }
         match self.contact_ago {
-            // The time since the last contact is zero on a single node, which is its own majority, so it is not shown.
+            // A single node is its own majority, so its time since the last contact is always zero. That time is not
+            // shown.
             Some(Duration::ZERO) => Ok(()),
             Some(ago) => write!(
                 f,
@@ -201,9 +202,9 @@ impl QuorumClient {
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
     }
 
-    /// Waits until a majority has confirmed this node as the leader, or until the node no longer considers itself the
+    /// Waits until a majority has confirmed this node as the leader, or until the node stops considering itself the
     /// leader. The confirmation is needed because an isolated leader keeps considering itself the leader for
-    /// [`LEADER_CONTACT_TIMEOUT`]. In that time, the other nodes can replace and fence it.
+    /// [`LEADER_CONTACT_TIMEOUT`]. In that time, the other nodes can replace and fence the isolated leader.
     pub(crate) async fn confirm_own_leadership(&self) {
         while self.is_led_here() && self.raft.read_barrier().await.is_err() {
             tokio::time::sleep(RETRY).await;
@@ -229,15 +230,16 @@ impl QuorumClient {
             .collect_btree()
     }
 
-    /// Returns once the committed membership includes `node` as a voter (if `votes` is true) or excludes it (if false).
+    /// If `votes` is true, waits until `node` is a voter in the committed membership. If `votes` is false, waits until
+    /// `node` is not a voter in that membership.
     pub(crate) async fn wait_for_vote(&self, node: NodeId, votes: bool) {
         let is_done = |state: &QuorumState| {
             let mut members = state.members.iter();
             state.unfinished.is_none()
                 && members.any(|m| m.voter && m.member.node_id == node) == votes
         };
-        // The last index of this node's log when the change first appeared in the log. The change is committed once
-        // that index has been applied.
+        // `seen_at` is the last index of this node's log at the time when the change was first seen. The change is
+        // committed once that index has been applied.
         let mut seen_at = None;
         loop {
             let state = self.raft.metrics();
@@ -270,8 +272,8 @@ pub(crate) fn answer(raft: &RaftNode, peers: &Peers) -> Result<Bytes, String> {
         .ok_or_else(|| "this node is not the leader of the metadata quorum".to_owned())
 }
 
-/// Whether this node leads and has committed an entry in its term. Until then, a new leader's high watermark can be
-/// below its predecessor's, which would make a stale image look current.
+/// Whether this node is the leader and has committed an entry in its term. Until then, a new leader's high watermark
+/// can be lower than that of the previous leader. Such a high watermark would make a stale image look current.
 fn has_current_high_watermark(state: &QuorumState) -> bool {
     is_led_here(state) && state.has_committed_in_term
 }
@@ -280,8 +282,8 @@ fn is_led_here(state: &QuorumState) -> bool {
     state.leadership.is_local && state.is_led(LEADER_CONTACT_TIMEOUT)
 }
 
-/// The leader, if it is another node and was in contact recently. Without a majority, openraft keeps reporting the last
-/// leader.
+/// Returns the leader if it is another node and has had recent contact with this node. The contact is checked because
+/// openraft keeps reporting the last leader even when there is no majority.
 fn live_remote_leader(state: &QuorumState, me: Member) -> Option<Member> {
     let leader = state.leadership.leader.filter(|leader| *leader != me)?;
     state.is_led(LEADER_CONTACT_TIMEOUT).then_some(leader)

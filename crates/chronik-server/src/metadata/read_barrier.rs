@@ -1,7 +1,7 @@
-//! One metadata read barrier, shared by all requests that need one at the same time.
+//! Shares one metadata read barrier among all requests that need a barrier at the same time.
 //!
-//! A request that arrives while a barrier is running may depend on a newer entry than that barrier covers. Such a
-//! request waits for the next barrier, together with all other requests that have arrived by then.
+//! A request that arrives while a barrier is running may depend on an entry that the running barrier does not cover.
+//! Such a request waits for the next barrier, together with all other requests that have arrived by then.
 //! `Broker::wait_for_read_barrier` supplies the barrier itself.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use chronik_io::Clock;
 use chronik_types::Instant;
 use tokio::sync::Mutex;
 
-/// The timeout of a barrier. Requests are then served from the current image, and clients retry.
+/// The timeout of a barrier. After a timeout, requests are served from the current image, and clients retry.
 const TIME_MAX: Duration = Duration::from_millis(500);
 /// How long requests skip the barrier after a timeout.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -24,8 +24,8 @@ pub(crate) struct ReadBarrier {
 /// The result of the last barrier.
 #[derive(Clone, Copy, Debug, Default)]
 struct LastBarrier {
-    /// A request that arrived before this instant does not wait, because the last barrier either covers it or has just
-    /// timed out.
+    /// A request that arrived before this instant does not wait for a new barrier. Either the last barrier covers the
+    /// request, or the last barrier has just timed out.
     done: Instant,
     caught_up: bool,
 }
@@ -38,8 +38,9 @@ impl ReadBarrier {
         }
     }
 
-    /// Waits for a barrier that began after this call, whichever caller runs it, and returns whether it succeeded. The
-    /// future must be polled continuously, because the caller that runs the barrier blocks the other callers.
+    /// Waits for a barrier that began after this call, and returns whether the barrier succeeded. Either this caller or
+    /// another caller runs the barrier. The future must be polled continuously, because the caller that runs the
+    /// barrier blocks the other callers.
     pub(crate) async fn join(&self, wait_for_read_barrier: impl Future<Output = bool>) -> bool {
         let arrived = self.clock.now();
         let mut last = self.last.lock().await;

@@ -29,8 +29,8 @@ use crate::peer::{Channel, PeerApiKey, Peers};
 
 /// How long a member may take to respond; longer than a connection attempt.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
-/// A leader counts as alive if there was contact with it within this time. The two surveys of the members are also this
-/// far apart.
+/// A leader counts as alive if a member has had contact with it within this time. A recovery surveys the members twice,
+/// and this is also the time between the two surveys.
 const LEADER_SILENCE: Duration = Duration::from_secs(1);
 /// How long a survivor stays reserved for one node's recovery.
 const RESERVED_FOR: Duration = Duration::from_secs(15);
@@ -40,7 +40,7 @@ pub(crate) struct Recovery {
     clock: Clock,
     raft: RaftNode,
     peers: Arc<Peers>,
-    /// The node for whose recovery this node is reserved, and when the reservation expires.
+    /// The node that has reserved this node for its recovery, and the time at which the reservation expires.
     reserved: Mutex<Option<(NodeId, Instant)>>,
     /// Held while this node surveys or recovers.
     running: tokio::sync::Mutex<()>,
@@ -78,8 +78,9 @@ impl Recovery {
         if self.raft.image_of_whole_log().cluster_id().is_none() {
             return Err(Refusal::NoMetadata);
         }
-        // The members are surveyed twice, because it takes time to notice a dead leader. Also, a single failed
-        // connection must not make a live voter count as lost, which would discard its data.
+        // The members are surveyed twice, for two reasons. It takes time to notice that a leader is dead. And a single
+        // failed connection must not make a live voter count as lost, because the recovery would then discard that
+        // voter's data.
         let again = self.clock.now() + LEADER_SILENCE;
         self.survey().await?;
         self.clock.sleep_until(again).await;
@@ -138,7 +139,8 @@ impl Recovery {
         }
     }
 
-    /// Collects the reports of this node and of all members that respond. Refuses the recovery if they form a majority.
+    /// Collects the reports of this node and of all members that respond. Refuses the recovery if these members form a
+    /// majority.
     async fn survey(&self) -> Result<BTreeMap<Member, Report>, Refusal> {
         let mut reports = BTreeMap::new();
         for (member, response) in self.call_members(PeerApiKey::Survey, |_| true).await {

@@ -1,7 +1,7 @@
-//! Chooses the voter that takes over from this controller, whatever the reason for the handover.
+//! Chooses the voter that takes over from this controller. The same choice is used for every kind of handover.
 //!
-//! The successor must respond to this node and reach a majority, or it would lose the election. The healthiest such
-//! voter is chosen. Out of scope: when to hand over, and the health assessment (`health`).
+//! The successor must respond to this node and must be able to reach a majority. Otherwise it would lose the election.
+//! The healthiest such voter is chosen. Out of scope: when to hand over, and the health assessment (`health`).
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -54,9 +54,9 @@ impl Successors {
     /// Returns the best voter that is healthier than this controller. Voters in maintenance are skipped, because they
     /// would hand the controller role back.
     ///
-    /// Returns `None` while the other responding voters do not form a majority, because the successor's commits would
-    /// still wait for this node. That check is skipped if this node has a failed network link, because voters that it
-    /// cannot reach may still be running.
+    /// Returns `None` if the other responding voters do not form a majority without this node, because the successor's
+    /// commits would still wait for this node. The majority check is skipped if this node has a failed network link,
+    /// because the voters that this node cannot reach may still be running.
     pub(crate) fn healthier(&self) -> Option<Member> {
         let mut voters = self.raft.metrics().members;
         voters.retain(|member| member.voter);
@@ -102,8 +102,8 @@ fn health_penalty(assessment: &Assessment, node: NodeId) -> HealthPenalty {
     }
 }
 
-/// Chooses the best eligible voter. `previous`, the last controller, ranks lower, because it may have handed over for a
-/// reason that the assessment does not show yet.
+/// Chooses the best eligible voter. `previous` is the previous controller. That voter ranks lower, because it may have
+/// handed over because of a problem that the health assessment does not show yet.
 fn choose(
     quorum: &QuorumState,
     image: &MetadataImage,

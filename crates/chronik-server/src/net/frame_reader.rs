@@ -1,9 +1,12 @@
-//! Reads frames: a size, then that many bytes, which are charged to the memory budget as they arrive.
+//! Reads frames. A frame is a size followed by that many bytes. The bytes are charged to the memory budget as they
+//! arrive.
 //!
-//! Upholds invariant I14: a declared size alone reserves no memory. The buffer grows in steps. After a step it holds at
-//! most [`GROWTH`] times the bytes received so far, or twice the size of the connection's previous frame if that is
-//! more. The connection is closed if a frame stalls, or if it arrives slowly while other clients wait for memory or for
-//! a connection slot. Cancel-safe: dropping [`FrameReader::next`] loses no byte.
+//! Upholds invariant I14: a declared size alone reserves no memory. The buffer grows in steps. After each step, its
+//! capacity is limited to the larger of two values: [`GROWTH`] times the bytes received so far, and twice the size of
+//! the connection's previous frame.
+//!
+//! The connection is closed if a frame stalls. It is also closed if a frame arrives slowly while other clients wait for
+//! memory or for a connection slot. Cancel-safe: dropping [`FrameReader::next`] loses no byte.
 
 use std::fmt;
 use std::io;
@@ -164,8 +167,8 @@ impl Body {
     }
 }
 
-/// The capacity of the next growth step: the frame's size, divided by [`GROWTH`] repeatedly until it is at most
-/// [`GROWTH`] times the bytes received.
+/// Returns the buffer's capacity for the next growth step. The frame's size is divided by [`GROWTH`] repeatedly, until
+/// the result is at most [`GROWTH`] times the bytes received.
 fn next_capacity(size: usize, arrived: usize) -> usize {
     let mut capacity = size;
     while capacity > arrived * GROWTH {
@@ -285,8 +288,8 @@ impl FrameReader {
                 body.grow(arrived.max(self.last_size * 2 / GROWTH)).await;
                 self.pace = SenderPace::new(self.clock.now());
             }
-            // Memory pressure applies only if the client holds a reservation, because disconnecting it would otherwise
-            // free no memory.
+            // A slow client is disconnected under memory pressure only if it holds a reservation. Disconnecting a
+            // client without a reservation would free no memory.
             let memory = (body.reservation.held() > 0).then(|| self.budget.sender_pressure());
             let left = body.capacity - body.bytes.len();
             let mut unfilled = (&mut body.bytes).limit(left);
@@ -329,8 +332,8 @@ impl FrameReader {
             }
             return Err(ReadEnd::TooLarge { size, max, api_key });
         }
-        // If more bytes have already arrived than a small buffer holds, only the API key and version are buffered here,
-        // because the buffer must grow at once anyway.
+        // If the bytes that have already arrived do not fit into a small buffer, the buffer must grow at once anyway.
+        // In that case, allocate only enough for the API key and version.
         let capacity = if size.min(self.socket.len()) > SMALL_REQUEST_BYTES {
             HEAD - 4
         } else {

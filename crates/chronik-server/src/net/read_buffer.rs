@@ -1,6 +1,6 @@
-//! Buffers the bytes that were read from a client's socket ahead of its current frame.
+//! Buffers the bytes that were read from a client's socket beyond the current frame.
 //!
-//! A producer's pipelined requests are read with one system call, into a large buffer. Upholds invariant I14: that
+//! A producer's pipelined requests are read with one system call, into a large buffer. Upholds invariant I14: the large
 //! buffer is charged to the memory budget, is used only if the budget has spare memory, and is released as soon as it
 //! is empty.
 
@@ -17,17 +17,17 @@ use tokio::io::AsyncReadExt;
 use crate::resources::memory_budget::{Budget, Reservation};
 use crate::resources::request_budget::SMALL_REQUEST_BYTES;
 
-/// The size of the small buffer, which the connection's own memory charge covers. It fits a Produce request with one
-/// record of 1 KiB.
+/// The size of the small buffer. The memory that is charged for each connection includes this buffer. The buffer is
+/// large enough for a Produce request with one record of 1 KiB.
 const SMALL_BYTES: usize = SMALL_REQUEST_BYTES;
 const LARGE_BYTES: usize = 128 << 10;
-/// The largest frame that is read through the buffer. Copying a larger one costs as much as the system calls that it
-/// saves.
+/// The size of the largest frame that is read through the buffer. For a larger frame, the copy costs as much as the
+/// system calls that the buffer saves.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 thread_local! {
-    /// A large buffer kept for reuse, because allocating one for each read costs more than the system calls that it
-    /// saves.
+    /// A large buffer that is kept for reuse. Allocating a new buffer for each read would cost more than the system
+    /// calls that the buffer saves.
     static UNUSED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -87,8 +87,8 @@ impl ReadBuffer {
     }
 
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        // A large buffer is taken only if the pool then stays within an eighth of its capacity. Optional reservations
-        // may use half of the pool, and fetch sessions and share sessions need the rest of that half.
+        // Take a large buffer only if the pool's usage then stays within an eighth of its capacity. All optional
+        // reservations together may use half of the pool. Fetch sessions and share sessions need the rest of that half.
         if self.is_pipelined
             && self.spare.used() + LARGE_BYTES <= self.spare.total() / 8
             && let Some(charge) = self.spare.try_reserve_spare(LARGE_BYTES)

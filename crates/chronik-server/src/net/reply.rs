@@ -1,8 +1,8 @@
-//! The unsent part of a response: bytes in memory, with file regions of records between them.
+//! The unsent part of a response. It consists of bytes in memory, interleaved with file regions that contain records.
 //!
-//! Records go from the page cache to the socket with `sendfile`. If their pages have left the page cache, as for a slow
-//! client, they are read and verified on a blocking thread. With TLS they are read in chunks, together with the bytes
-//! between them, and encrypted. Out of scope: timeouts (`reply_writer`).
+//! Records go from the page cache to the socket with `sendfile`. Their pages may have left the page cache, for example
+//! if the client is slow. Such records are read and verified on a blocking thread. With TLS, the records and the bytes
+//! between them are copied into chunks and encrypted. Out of scope: timeouts (`reply_writer`).
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -16,7 +16,8 @@ use chronik_protocol::Rope;
 use chronik_tls::{TlsWriter, WriteHalf};
 use tokio::io::AsyncWriteExt;
 
-/// The most bytes sent by one `sendfile` call. Before the call, all of their pages are checked to be in the page cache.
+/// The maximum number of bytes for one `sendfile` call. Before the call, the node checks that all of these bytes are in
+/// the page cache.
 const SEND_BYTES_MAX: usize = 1 << 20;
 /// The size of one read of records that are not in the page cache.
 pub(crate) const REGION_READ_BYTES: usize = 32 << 10;
@@ -103,8 +104,8 @@ impl Reply {
                 break;
             }
             let read = file.read_confirmed(&mut space[..count], position);
-            // After a read error or a log truncation, this only stops filling. The next call of `Self::read` reports
-            // the failure.
+            // After a read error or a log truncation, stop filling the chunk without reporting an error. The next call
+            // of `Self::read` reports the failure.
             if !read.is_ok_and(|read| read == Some(count)) || !region.is_valid() {
                 break;
             }
@@ -131,8 +132,8 @@ impl Reply {
         };
         if !region.is_valid() {
             // The log was truncated during the send, so the sent bytes may be wrong. `MustRead` leads to a read that
-            // fails and closes the connection, so the client never gets a complete frame. The exception is a frame that
-            // ended with the bytes just sent, which is possible before Fetch v12.
+            // fails and closes the connection, so the client does not get a complete frame. There is one exception:
+            // before Fetch v12, the bytes that were just sent may have been the end of the frame.
             return Ok(Sent::MustRead);
         }
         self.advance_region(sent);

@@ -21,9 +21,9 @@ use crate::resources::memory_budget::{Budget, Pressure, Reservation};
 const STEP: Duration = Duration::from_secs(1);
 /// A client that reads fewer bytes than this in one [`STEP`] counts as paused.
 const PROGRESS_BYTES_MIN: usize = 8 << 10;
-/// While a response waits for the client to read it, a reservation up to this size is moved from the memory pool for
-/// responses to the pool for connections. The pool for responses is often exhausted by busy consumers. Without the
-/// move, that would disconnect a paused consumer that holds only a small zero-copy response.
+/// When a response has to wait for the client to read it, its reservation moves from the response pool to the
+/// connection pool, if the reservation is no larger than this. Busy consumers often exhaust the response pool. Without
+/// the move, the node would then disconnect a paused consumer that holds only a small zero-copy response.
 const MOVED_BYTES_MAX: usize = 256 << 10;
 
 /// Why a reply was not written.
@@ -108,8 +108,8 @@ impl Pools {
     fn is_needed(&self, charge: &Charge, holds_requests: bool) -> bool {
         let is_charge_needed = match charge {
             Charge::Replies { .. } => self.replies.is_on(),
-            // The memory counts as needed once this pool is three quarters full. Responses never wait for this pool, so
-            // there are no waiters to signal a shortage.
+            // Other clients count as needing this memory once the `unread` pool is three quarters full. A threshold is
+            // used because responses never wait for this pool, so there are no waiters that would signal a shortage.
             Charge::Unread { .. } => self.unread.used() > self.unread.total() / 4 * 3,
         };
         is_charge_needed
@@ -159,8 +159,9 @@ impl ReplyWriter {
         reply.is_empty() && self.socket.unsent_bytes() == 0
     }
 
-    /// Reserves memory for a large TLS chunk, because the TLS writer buffers the part of a chunk that the socket does
-    /// not accept. Large chunks save system calls. Without spare memory, TLS records are sent one by one.
+    /// Reserves memory for a large TLS chunk. The memory is needed because the TLS writer buffers any part of a chunk
+    /// that the socket does not accept. Large chunks save system calls. If there is no spare memory, TLS records are
+    /// sent one by one.
     fn reserve_chunk(&mut self, size: usize) -> Option<Reservation> {
         let is_large = matches!(self.socket, WriteHalf::Tls(_)) && size > RECORD_BYTES;
         let reserved = is_large
@@ -170,8 +171,8 @@ impl ReplyWriter {
         reserved
     }
 
-    /// Writes a whole response. `held` is its reservation, and `holds_requests` says whether later
-    /// requests of this connection hold memory meanwhile.
+    /// Writes a whole response. `held` is the response's memory reservation. `holds_requests` is true if later requests
+    /// of this connection hold memory during the write.
     pub(crate) async fn write(
         &mut self,
         mut reply: Reply,
@@ -183,9 +184,9 @@ impl ReplyWriter {
         let _chunk = self.reserve_chunk(size);
         let mut unsent_bytes_max = self.pools.connection_slots.unsent_bytes_max();
         if held.is_none() && self.pools.unread.used() + size > self.pools.unread.total() / 2 {
-            // Memory is short, as in a burst of large Metadata responses. The socket's limit on unsent bytes is raised
-            // so that its buffer can take the whole response. Otherwise the client could be disconnected for lack of
-            // memory.
+            // Memory is short, for example because of a burst of large Metadata responses. Raise the socket's limit on
+            // unsent bytes, so that the socket buffer can take the whole response. Without the higher limit, the client
+            // could be disconnected for lack of memory.
             unsent_bytes_max = unsent_bytes_max.max(2 * size);
         }
         self.limit_unsent(unsent_bytes_max);

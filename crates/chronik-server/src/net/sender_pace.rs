@@ -1,17 +1,18 @@
 //! Decides when the sender of an incomplete request counts as slow.
 //!
-//! A request has a deadline, which each received byte extends. A stalled sender misses its deadline after [`GRACE`], a
-//! slow sender later, and a fast sender never, so the slowest senders become overdue first. An overdue sender is
-//! disconnected only while other clients wait.
+//! A request has a deadline, and each received byte extends the deadline. A stalled sender misses its deadline after
+//! [`GRACE`]. A slow sender misses it later, and a fast sender never does. The slowest senders therefore become overdue
+//! first. An overdue sender is disconnected only while other clients wait.
 
 use std::time::Duration;
 
 use chronik_types::Instant;
 
-/// The furthest that the deadline can be in the future, and therefore the longest that a sender may pause. It is long
-/// enough for one TCP retransmission.
+/// The deadline is never more than this far in the future, so this is the longest that a sender may pause. The time is
+/// long enough for one TCP retransmission.
 const GRACE: Duration = Duration::from_millis(300);
-/// A sender is fast enough if it fills its reserved memory within this time, which is the clients' request timeout.
+/// A sender is fast enough if it fills its reserved memory within this time. The value is the request timeout of Kafka
+/// clients.
 const FILL_TIME: Duration = Duration::from_secs(30);
 
 /// The pace of one request.
@@ -45,7 +46,8 @@ impl SenderPace {
 mod tests {
     use super::*;
 
-    /// The milliseconds until a sender is overdue if it sends `bytes` of a 3 MB request every 100 ms.
+    /// Simulates a sender of a 3 MB request that sends `bytes` bytes every 100 ms. Returns the milliseconds until the
+    /// sender is overdue.
     fn overdue_after_ms(bytes: usize) -> Option<u64> {
         let start = Instant::default();
         let mut pace = SenderPace::new(start);

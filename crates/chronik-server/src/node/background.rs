@@ -122,8 +122,8 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
         "tables",
         async move { node.tables.run(Arc::new(source)).await },
     );
-    // Diagnostics use the same principal as the client that applies the `chronik.apply` files. A new principal would be
-    // denied by older nodes during a rolling upgrade.
+    // Diagnostics use the same principal as the client that applies the `chronik.apply` files. They have no principal
+    // of their own, because older nodes would deny an unknown principal during a rolling upgrade.
     let access = Arc::new(InternalClient::new(services, Principal::startup_files()));
     tasks.spawn("diagnostics", Arc::clone(&services.diagnostics).run(access));
     tasks.spawn("memory", memory::run(Arc::clone(broker)));

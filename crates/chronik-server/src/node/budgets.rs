@@ -12,7 +12,7 @@ use crate::resources::request_budget::RequestBudget;
 /// The memory limits for client requests and client state, by purpose.
 pub(super) struct Budgets {
     pub(super) clients: ClientBudgets,
-    /// The limit for group state, equal to the whole client budget, because committed offsets stay in memory.
+    /// The limit for group state. It is as large as the whole client budget, because committed offsets stay in memory.
     pub(super) groups: usize,
     /// The limit for transactional ids, which stay in memory until they expire. It is half of the group limit.
     pub(super) transactions: usize,
@@ -20,8 +20,8 @@ pub(super) struct Budgets {
     pub(super) client_metrics: usize,
     /// The limit for the schema registry's state, equal to the group limit.
     pub(super) schemas: usize,
-    /// The limit that schema validation applies separately to its cache, its codecs and its waiting requests. It is an
-    /// eighth of the group limit.
+    /// The limit for schema validation, which is an eighth of the group limit. It applies separately to the validation
+    /// cache, to the codecs and to the waiting requests.
     pub(super) validation: usize,
 }
 

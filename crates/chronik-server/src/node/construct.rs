@@ -273,8 +273,8 @@ impl Storage {
         if !is_listed && config.join.is_empty() && !DataDir::is_in_cluster(env, &config.data_dir) {
             return Err(StartError::NotListed(config.node_id, voters));
         }
-        // Bind each address once as a test, so that an address in use is reported before recovery removes the
-        // clean-shutdown marker.
+        // Bind each address once as a test. If an address is already in use, the start then fails before log recovery
+        // removes the clean-shutdown marker.
         for endpoint in &config.listeners {
             drop(bind(endpoint).await.map_err(StartError::Bind)?);
         }
@@ -348,8 +348,8 @@ impl Cluster {
         formation::warn_of_obsolete_settings(config, &raft.metrics());
 
         let (kafka_listeners, kafka) = listeners::bind_kafka(config).await?;
-        // The metadata log is checked as well as the settings, because the configured voters are used only to form a
-        // cluster, and other nodes may have joined since.
+        // Check the metadata log as well as the settings. The configured voters are used only to form a cluster, and
+        // other nodes may have joined since the cluster was formed.
         let has_others = !is_alone(config) || raft.metrics().members.len() > 1;
         let (internal_listener, internal) =
             listeners::bind_internal(config, has_others).await?.unzip();

@@ -36,8 +36,8 @@ pub fn check_files(
 
 fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> Result<(), String> {
     let stores = listener.context.stores();
-    // For a wildcard address, the certificate's host name is not checked. The node would advertise its machine's host
-    // name, and this check may run on a different machine.
+    // For a wildcard address, the certificate's host name is not checked. With such an address, the node advertises the
+    // host name of the machine that it runs on, and this check may run on a different machine.
     if listener.name == INTERNAL_LISTENER {
         let endpoint = config.internal.as_ref();
         let endpoint = endpoint.map(|own| advertised_internal(config, own));

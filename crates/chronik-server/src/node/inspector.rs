@@ -1,4 +1,5 @@
-//! A read-only view of a running node from inside its process, for tests and for the simulation, which compares nodes.
+//! A read-only view of a running node from inside its process. Tests use the view, and the simulation uses it to
+//! compare nodes.
 //!
 //! The view does not keep the node alive. Out of scope: any way to change the node's state.
 

@@ -19,8 +19,9 @@ pub(super) async fn bind_kafka(
     Ok(bound.into_iter().unzip())
 }
 
-/// Binds the internal listener, and returns it with its advertised address. A single node binds it only if it is
-/// configured explicitly, so that other nodes can join.
+/// Binds the internal listener, and returns the listener with its advertised address. A single node has no internal
+/// listener by default. It binds the listener only if the listener is configured explicitly, which allows other nodes
+/// to join.
 pub(super) async fn bind_internal(
     config: &NodeConfig,
     has_others: bool,
@@ -32,8 +33,8 @@ pub(super) async fn bind_internal(
     if config.cluster_secret.is_empty() && !endpoint.is_loopback() {
         return Err(StartError::NoSecret(endpoint.clone()));
     }
-    // Settings validation logs this warning only if the settings show that the node is in a cluster. Here the other
-    // nodes are known only from the metadata log, so the warning is logged now.
+    // The validation of the settings logs this warning too, but only if the settings show that the node is in a
+    // cluster. In this case only the metadata log shows the other nodes, so the warning is logged here.
     if config.cluster_secret.is_empty()
         && config.restricts_clients()
         && !config.has_internal_listener()
@@ -48,8 +49,9 @@ pub(super) async fn bind_internal(
     )))
 }
 
-/// The addresses advertised to clients: for each listener, the advertised listener of the same name, or else its own
-/// address. A wildcard is replaced by the host name, because clients cannot connect to it.
+/// Returns the addresses that are advertised to clients. Each listener advertises the address of the advertised
+/// listener with the same name. If there is none, the listener advertises its own address. A wildcard address is
+/// replaced by the host name, because clients cannot connect to a wildcard.
 pub(super) fn advertised(config: &NodeConfig, bound: &[SocketAddr]) -> Vec<Endpoint> {
     let listeners = config.listeners.iter().zip(bound);
     listeners
@@ -106,8 +108,8 @@ pub(super) fn log_addresses(
     }
 }
 
-/// The configured address at which other nodes reach this one: the advertised address, or else its entry in the list of
-/// voters, or else the listener's own address.
+/// The configured address at which other nodes reach this node. In order of preference, it is the advertised internal
+/// address, this node's entry in the list of voters, or the listener's own address.
 pub(super) fn advertised_internal(config: &NodeConfig, listener: &Endpoint) -> Endpoint {
     let advertised = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
     let listed = config.voters.iter().find(|v| v.node_id == config.node_id);

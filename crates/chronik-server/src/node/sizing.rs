@@ -1,5 +1,6 @@
-//! Limits the journal, the segments and the metadata log to what a small volume or a small memory budget allows. The
-//! defaults are unchanged if the node has at least a 64 GiB volume, 12 GiB of memory and a 256 MiB memory budget.
+//! Reduces the sizes of the journal, the segments and the metadata log on a node with a small volume or a small memory
+//! budget. The defaults are unchanged if the node has at least a 64 GiB volume, 12 GiB of memory and a 256 MiB memory
+//! budget.
 
 use std::path::Path;
 
@@ -37,9 +38,9 @@ impl Sizing {
         lower(&mut options.journal_first_file_bytes, file);
         lower(&mut options.checkpoint_bytes, file / 2);
         lower(&mut options.segment_bytes_max, whole_mib(self.volume / 64));
-        // A burst (extra journal space for a spike of writes) is limited by memory: up to half of it is in dirty pages,
-        // and Linux throttles writers once dirty pages exceed a tenth of the memory. It is also limited by the number
-        // of open files, because each journal file stays open.
+        // A burst is extra journal space for a spike of writes. The memory limits its size, because up to half of a
+        // burst is in dirty pages, and Linux throttles writers once dirty pages exceed a tenth of the memory. The open
+        // file limit also restricts its size, because each journal file stays open.
         let files_bytes = options.journal_file_bytes * (options.open_files_max as u64 / 4).min(64);
         let burst_max = sixteenth.min(self.memory / 6).min(files_bytes);
         // Bursts are disabled if their limit is below this minimum. The minimum includes two extra journal files,

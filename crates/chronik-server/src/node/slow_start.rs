@@ -8,8 +8,8 @@ use chronik_io::Clock;
 use crate::listener::http::Pages;
 use crate::telemetry::health::{Health, Stage};
 
-/// The pause before the first progress message. It doubles up to [`PAUSE_MAX`], because a node may wait for its quorum
-/// for hours.
+/// The pause before the first progress message. The pause doubles after each message, up to [`PAUSE_MAX`], because a
+/// node may wait for its quorum for hours.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 

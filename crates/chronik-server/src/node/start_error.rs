@@ -28,12 +28,12 @@ pub enum StartError {
     NoMetadata(PathBuf),
     /// An address cannot be listened on.
     Bind(BindError),
-    /// A file or a URL that a SASL setting names cannot be used.
+    /// A SASL setting names a file or a URL that cannot be used.
     Sasl(String),
     /// A URL for alerts is invalid.
     Alerts(String),
-    /// The internal listener has no cluster secret but is reachable from other machines, which could impersonate a
-    /// node.
+    /// The internal listener has no cluster secret but is reachable from other machines. A process on such a machine
+    /// could impersonate a node.
     NoSecret(Endpoint),
     /// A key store, a trust store or another TLS setting cannot be used.
     Tls(String),

@@ -1,4 +1,4 @@
-//! Gives the `chronik` binary the access to a node that it needs to apply the files listed in `chronik.apply`.
+//! Gives the `chronik` binary access to a node, so that the binary can apply the files listed in `chronik.apply`.
 
 use std::sync::Arc;
 

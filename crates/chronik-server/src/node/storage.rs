@@ -37,7 +37,7 @@ pub(super) async fn open(
 }
 
 /// Moves the journal to `chronik.journal.dir`. The journal stays reachable as `journal` in the data directory. The name
-/// of its real directory includes the directory id, so that several nodes can share a device.
+/// of the journal's real directory includes the node's directory id, so that several nodes can share a device.
 async fn place_journal(
     env: &Env,
     config: &NodeConfig,
@@ -74,8 +74,8 @@ pub(super) fn sized_options(
     let mut options = LogManagerOptions {
         // Compaction frees space, so it may continue when the disk is already too full for Produce requests.
         cleaner_free_bytes_min: ReserveUse::Compaction.floor(reserve),
-        // The journal stops adding files when free space falls to this level. It can work with fewer files, so it
-        // leaves the disk reserve to writes that need it.
+        // The journal stops adding files when free space falls to this level. The journal can work with fewer files, so
+        // the disk reserve is left for writes that cannot do without it.
         journal_free_bytes_min: if config.text("chronik.journal.dir").is_empty() {
             reserve
         } else {

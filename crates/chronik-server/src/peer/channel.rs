@@ -13,11 +13,12 @@ pub(crate) enum Channel {
     Control,
     /// Replica fetches.
     Replication,
-    /// Requests with which partition leaders verify a transaction with its coordinator.
+    /// Requests from a partition leader to a transaction coordinator, to verify that partitions are in a transaction.
     Verification,
     /// Transaction markers. They have their own connection, because a verification may wait for a marker.
     Markers,
-    /// Requests of the console and the schema registry, whose large responses must not delay heartbeats.
+    /// Requests of the console and the schema registry. They have their own connection, so that their large responses
+    /// do not delay heartbeats.
     Console,
     /// The state and the dead letters of share groups.
     Share,

@@ -1,9 +1,9 @@
 //! Limits the connections to the internal listener.
 //!
 //! Each source address gets only a few slots for unauthenticated connections, so that a client that connects and sends
-//! nothing cannot lock out the nodes. An authenticated node may have a few connections per channel. Beyond that, its
-//! oldest connection is closed, because it is probably dead: when the network silently drops a connection, the other
-//! node reconnects, but this node never notices the drop. Upholds invariant I14.
+//! nothing cannot lock out the nodes. An authenticated node may have a few connections per channel. If it opens more,
+//! its oldest connection is closed, because that connection is probably dead. When the network silently drops a
+//! connection, the other node reconnects, but this node never notices the drop. Upholds invariant I14.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -15,11 +15,12 @@ use tokio::sync::oneshot;
 
 use super::Channel;
 
-/// The limit on unauthenticated connections from one address. It allows for several nodes that share an address and
-/// each open several connections at once. A connection is unauthenticated only for the two messages of its handshake.
+/// The limit on unauthenticated connections from one address. The limit is high enough for several nodes on the same
+/// address, even if each node opens several connections at once. A connection is unauthenticated only for the two
+/// messages of its handshake.
 const UNAUTHENTICATED_MAX: usize = 16;
-/// The limit on a node's connections per channel. A node normally has one, and a second while the first has not been
-/// closed yet.
+/// The limit on a node's connections per channel. A node normally has one connection. After it reconnects, it has two
+/// until the old connection is closed.
 const PER_CHANNEL_MAX: usize = 4;
 
 /// The most connections that one node may have on a channel. The replication channel allows only one, so that a late
@@ -126,8 +127,8 @@ mod tests {
         let all = UnauthenticatedConnections::default();
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         let mut admitted = Vec::new();
-        // All addresses of an IPv6 network count as one source, and so do the plain and the IPv6-mapped form of an IPv4
-        // address.
+        // All addresses of an IPv6 network count as one source. An IPv4 address and its IPv4-mapped IPv6 form also
+        // count as one source.
         for (same_source, other) in [
             (["2001:db8::1", "2001:db8::2"], "2001:db8:0:1::1"),
             (["10.0.0.1", "::ffff:10.0.0.1"], "10.0.0.2"),

@@ -1,7 +1,8 @@
-//! Counts the messages that arrive corrupt, by the node that has sent them.
+//! Counts the corrupt messages that arrive from each node.
 //!
-//! A single corrupt message is logged and sent again. Several within a few minutes count as a fault of the link, which
-//! the cluster status reports. Out of scope: corrupt handshakes, whose sender is unknown.
+//! A single corrupt message is logged and sent again. Several corrupt messages within a few minutes count as a fault of
+//! the link, and the cluster status reports that fault. Out of scope: corrupt handshakes, because their sender is
+//! unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -13,7 +14,7 @@ use chronik_types::{Instant, NodeId};
 
 use super::frame;
 
-/// A link has a fault while this many messages have arrived corrupt within [`WINDOW`].
+/// A link has a fault if at least this many corrupt messages have arrived within the last [`WINDOW`].
 const REPEATED: usize = 3;
 const WINDOW: Duration = Duration::from_secs(300);
 
@@ -62,7 +63,8 @@ impl CorruptMessages {
         }
     }
 
-    /// Passes on the result of reading a frame, and counts it if the frame was corrupt.
+    /// Returns the result of reading a frame unchanged. If the frame was corrupt, also counts a corrupt message from
+    /// `node`.
     pub(crate) fn check<T>(&self, node: NodeId, read: io::Result<T>) -> io::Result<T> {
         if read.as_ref().is_err_and(frame::is_corrupt) {
             self.add(node);

@@ -28,7 +28,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Bu
 pub(crate) const BODY_BYTES_MAX: usize = 256 << 20;
 /// The most memory that is allocated for a message up front. A longer message's buffer grows as its bytes arrive.
 const READ_BYTES: usize = 8 << 20;
-/// The limit on a handshake message, and so on any message from an unauthenticated peer.
+/// The size limit of a handshake message. An unauthenticated peer can send only handshake messages, so this limits all
+/// of its messages.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 1024;
 
 /// The first two bytes of a TLS connection.
@@ -90,8 +91,8 @@ pub(crate) fn is_corrupt(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-/// Buffers a reader, so that a small frame takes a single system call, without an extra read that finds the socket
-/// empty.
+/// Buffers a reader, so that reading a small frame takes a single system call. The buffer also avoids an extra read
+/// that would find the socket empty.
 pub(crate) fn buffered<R: AsyncRead>(from: R) -> BufReader<R> {
     BufReader::with_capacity(2048, from)
 }
@@ -246,7 +247,7 @@ impl Framing {
     }
 }
 
-/// The checksum of the encoded ranges, and of a message's bytes outside them.
+/// Computes the checksum over the encoded list of ranges and over the message bytes that are outside those ranges.
 fn checksum<'a>(ranges: &[u8], pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(ranges);

@@ -7,15 +7,15 @@
 //!           or: 0xff, the reason for the refusal
 //! caller:   proof 32 bytes
 //! ```
-//! The caller sends version 1, and offers checksums in its nonce (see the `secret` module).
-//! The acceptor agrees by sending version 2, and all later frames then have checksums.
-//! The proofs cover the offer, so a flipped bit cannot turn checksums off.
+//! The caller sends version 1, and offers checksums in its nonce (see the `secret` module). The acceptor agrees by
+//! sending version 2, and all later frames then have checksums. The proofs cover the offer of checksums, so a flipped
+//! bit cannot turn checksums off.
 //!
 //! A proof is the HMAC-SHA-256 of both sides' first messages, keyed with the secret. Each side adds its own label, so
 //! that a proof cannot be replayed or reflected. Without a secret (loopback only) the key is empty, and the listener
 //! decides what such a connection may do. The `secret` module chooses the key during a rotation. Over TLS the proofs
 //! also cover the acceptor's certificate (channel binding), so a proxy that terminates TLS with another certificate
-//! cannot relay them.
+//! cannot relay the proofs.
 
 use std::fmt;
 use std::io;
@@ -113,8 +113,8 @@ impl From<DecodeError> for HandshakeError {
     }
 }
 
-/// Runs the handshake as the connecting node; `to` is the node that it expects to reach. Returns the identity of the
-/// node that has responded, and the framing of the connection.
+/// Runs the handshake as the connecting node. `to` is the node that the caller expects to reach. Returns the identity
+/// of the node that has responded, and the framing of the connection.
 pub(crate) async fn introduce(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: Identity,
@@ -245,8 +245,8 @@ pub(super) async fn with_timeout<T>(
         .unwrap_or(Err(HandshakeError::TimedOut))
 }
 
-/// Checks that the node ids and cluster ids are compatible. The reason for a mismatch is sent before authentication,
-/// because it is not secret.
+/// Checks that the node ids and cluster ids are compatible. The reason for a mismatch is not secret, so it is sent to
+/// the peer before authentication.
 fn check(me: Identity, peer: Identity, to: NodeId, channel: Channel) -> Result<(), String> {
     let own = me.member.node_id;
     if to != own && to != ANY_NODE {

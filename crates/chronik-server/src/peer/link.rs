@@ -1,10 +1,10 @@
 //! One connection to a peer, from its first message until it breaks.
 //!
 //! Requests are sent in the order of the calls, and responses are matched by correlation id. A connection counts as
-//! broken if a response is pending and no byte arrives for too long, because TCP alone would notice a network partition
-//! only minutes after it has ended. A slow link does not count as broken. A control request may legitimately take long,
-//! so a silent control connection is probed with a fast request. Requests that are lost with a connection fail as
-//! interrupted; this module never resends them.
+//! broken if a response is pending and no byte arrives for too long. Without this timeout, TCP would notice the broken
+//! connection only minutes after a network partition has ended. A slow link does not count as broken. A control request
+//! may legitimately take long, so a silent control connection is probed with a request that the peer answers at once.
+//! When a connection breaks, its pending requests fail as interrupted. This module never resends them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,14 +35,14 @@ const OUTBOX: usize = 256;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Padding that makes a message larger than a jumbo frame.
 pub(crate) static PADDING: [u8; 9216] = [0; 9216];
-/// How often a control connection with a pending response is checked for received bytes. It is probed after one silent
-/// interval.
+/// How often a control connection with a pending response is checked for received bytes. After one interval without any
+/// bytes, a probe request is sent on the connection.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A probed connection is broken after this many silent intervals.
 const SILENT_INTERVALS_MAX: u32 = 6;
 
-/// The error that is returned for every request from a voter that was removed by a quorum recovery. The text is part of
-/// the protocol: the voter exits when it receives it.
+/// The error for every request from a voter that a quorum recovery has removed. The text is part of the protocol: the
+/// voter exits when it receives this text.
 pub(crate) const LOST_VOTER: &str = "fenced: the metadata quorum was recovered without this voter";
 
 /// A queued request, with the sender for its response.
@@ -161,8 +161,9 @@ pub(super) async fn introduce(
     };
     match introduced.await {
         Ok((stream, (peer, framing))) => {
-            // The recorded refusal is cleared only if the cluster ids match. A successful handshake alone does not show
-            // that, because the control channel accepts different cluster ids so that voters can agree on one.
+            // The recorded refusal is cleared only if the cluster ids match. A successful handshake alone does not
+            // prove a match: the control channel accepts different cluster ids, because voters use that channel to
+            // agree on a cluster id.
             if peer.cluster_id == me.cluster_id {
                 caller.contacts.agreed(address);
             }
@@ -174,7 +175,7 @@ pub(super) async fn introduce(
             Ok((stream, counterpart))
         }
         Err(error) => {
-            // A retry cannot fix a rejected handshake, so it is logged.
+            // A rejected handshake is logged, because a retry cannot fix it.
             let is_refusal = matches!(
                 error,
                 handshake::HandshakeError::Refused(_) | handshake::HandshakeError::NotProven
@@ -219,8 +220,8 @@ async fn run_connection(
     let mut correlation = 0_u32;
     let mut seen = None;
     let mut silence_check = tokio::time::interval(silence_max);
-    // Missed ticks are delayed, because two silence checks back to back would see no progress and close the connection.
-    // Ticks are missed during a long write or a pause of the process.
+    // The timer misses ticks during a long write or a pause of the process. It must not fire the missed ticks back to
+    // back, because two silence checks in a row would see no progress and close the connection.
     silence_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probe = tokio::time::interval(PROBE_INTERVAL);
     probe.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -309,8 +310,8 @@ async fn read_responses(
     fenced: Arc<Notify>,
 ) {
     while let Ok(response) = peer.read_response(&mut reader).await {
-        // `LOST_VOTER` makes this node exit, so it is accepted only after the handshake, when the peer has proven that
-        // it knows the cluster secret.
+        // `LOST_VOTER` makes this node exit. The error is therefore accepted only here, after the peer has proven in
+        // the handshake that it knows the cluster secret.
         if response.result.as_ref().is_err_and(|why| why == LOST_VOTER) {
             fenced.notify_one();
         }
@@ -339,7 +340,8 @@ mod tests {
         }
     }
 
-    /// Makes a call with 4 MiB each way over a link of 4 Mbit/s that is cut after `steps` steps of 100 ms.
+    /// Makes a call with a request and a response of 4 MiB each. The link carries 4 Mbit/s in steps of 100 ms, and is
+    /// cut after `steps` steps.
     async fn call_over_slow_link(steps: usize) -> Option<Bytes> {
         let (ours, mut theirs) = tokio::io::duplex(STEP_BYTES);
         let (reader, writer) = tokio::io::split(ours);

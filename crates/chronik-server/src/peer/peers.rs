@@ -24,8 +24,8 @@ use super::reachability::Reachability;
 use super::resolver::Resolver;
 use super::{Channel, Identity, PeerApiKey, Secret};
 
-/// The listener name under which a broker registers its address for other nodes. It cannot clash with client listeners,
-/// whose names are upper case.
+/// The listener name under which a broker registers its address for other nodes. The name cannot clash with the name of
+/// a client listener, because those names are upper case.
 pub(crate) const LISTENER: &str = chronik_settings::INTERNAL_LISTENER;
 
 /// This node's identity and credentials for outgoing connections.
@@ -158,7 +158,8 @@ impl Peers {
         self.caller.contacts.take_failed_connect(node)
     }
 
-    /// The time of the last failed connection attempt to `node` that held up writes or the metadata log.
+    /// The time of the last failed attempt to connect to `node`. Only attempts whose failure held up writes or the
+    /// metadata log count.
     pub(crate) fn work_blocked_at(&self, node: NodeId) -> Option<chronik_types::Instant> {
         self.caller.contacts.work_blocked_at(node)
     }
@@ -183,7 +184,7 @@ impl Peers {
         self.caller.contacts.ended(node);
     }
 
-    /// Adopts the addresses that the brokers registered, and closes the connections to their previous ones.
+    /// Adopts the addresses that the brokers have registered, and closes any connections to their previous addresses.
     pub(crate) fn set_addresses(&self, image: &MetadataImage) {
         let registered = image.brokers().filter_map(|broker| {
             let listener = broker.listener(LISTENER)?;
@@ -300,9 +301,9 @@ impl Peers {
     }
 }
 
-/// Removes the broken connections. If a node's heartbeat connection is broken, its append connection is removed too,
-/// because the network has probably failed. The append connection alone would take up to 20 s to time out, because an
-/// append may have to wait for the follower's disk.
+/// Removes the broken connections. If a node's heartbeat connection is broken, the network has probably failed, so the
+/// node's append connection is removed too. Left alone, the append connection would take up to 20 s to time out. Its
+/// timeout is that long because an append may have to wait for the follower's disk.
 fn remove_broken(links: &mut Links) {
     let broken = links.iter().filter(|(_, outbox)| outbox.is_closed());
     let silent: BTreeSet<NodeId> = broken

@@ -20,8 +20,8 @@ pub(crate) struct ProbeConnection {
 
 impl ProbeConnection {
     /// Connects to a node. If the TCP connection succeeds but the handshake times out, the failure is reported as
-    /// [`LinkFailure::LargePackets`], as is a timeout in [`Self::call`]. The caller must still confirm that diagnosis
-    /// by checking that small packets arrive.
+    /// [`LinkFailure::LargePackets`]. A timeout in [`Self::call`] is reported in the same way. The caller must still
+    /// confirm that diagnosis by checking that small packets arrive.
     pub(crate) async fn open(
         peers: &Peers,
         node: NodeId,

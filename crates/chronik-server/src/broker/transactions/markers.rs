@@ -1,7 +1,7 @@
 //! Writes transaction markers to the partitions that one node leads.
 //!
-//! A marker for `__consumer_offsets` goes through the group coordinator, which applies it in the order
-//! of the log (I9). A result without an error means that the marker is below the high watermark.
+//! A marker for `__consumer_offsets` goes through the group coordinator, which applies markers and offset commits in
+//! the order of the log (invariant I9). A result without an error means that the marker is below the high watermark.
 
 use bytes::Bytes;
 use chronik_types::{CONSUMER_OFFSETS, ErrorCode, NodeId, TopicPartition, TransactionMarker};
@@ -12,8 +12,8 @@ use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
 impl Broker {
-    /// Makes `node` append each marker to the partitions that are listed with it. Returns one error code per marker and
-    /// partition. If the node is down or fenced, every code is NOT_LEADER_OR_FOLLOWER.
+    /// Makes `node` append each marker to the partitions that are listed for that marker. Returns one error code per
+    /// marker and partition. If the node is down or fenced, every code is NOT_LEADER_OR_FOLLOWER.
     pub(crate) async fn write_markers(
         &self,
         node: NodeId,

@@ -14,15 +14,16 @@ use super::wire::{self, CheckPartitions};
 use crate::broker::Broker;
 use crate::peer::{Channel, PeerApiKey};
 
-/// How long a check is retried under transaction version 2 while the previous transaction is still ending, and the
-/// backoff between attempts. These are Kafka's defaults.
+/// Under transaction version 2, a check is retried while the producer's previous transaction is still ending.
+/// `CONCURRENT_RETRY_MAX` limits the total time of the retries, and `CONCURRENT_RETRY_BACKOFF` is the pause between
+/// attempts. Both values are Kafka's defaults.
 const CONCURRENT_RETRY_MAX: Duration = Duration::from_millis(100);
 const CONCURRENT_RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 impl Broker {
-    /// Verifies that the partitions are in the producer's transaction, or adds them under transaction version 2.
-    /// Returns one code per partition. The code is always COORDINATOR_NOT_AVAILABLE if the coordinator is down, is
-    /// loading or has moved, and INVALID_PRODUCER_EPOCH if the producer is fenced.
+    /// Verifies that the partitions are in the producer's transaction. Under transaction version 2, adds them to the
+    /// transaction instead. Returns one error code per partition. If the coordinator is down, is loading or has moved,
+    /// the code is always COORDINATOR_NOT_AVAILABLE. If the producer is fenced, the code is INVALID_PRODUCER_EPOCH.
     pub(crate) async fn check_transaction_partitions(
         &self,
         transactional_id: &str,
@@ -67,9 +68,10 @@ impl Broker {
         Ok(wire::encode_codes(&self.check_locally(&request).await))
     }
 
-    /// Whether this node may respond to an OffsetFetch with `require_stable`. A group coordinator that was replaced
-    /// during a network partition lacks the offsets of transactions that have committed since. The read barrier
-    /// prevents a stale response: either the node learns that it was replaced, or the barrier fails.
+    /// Whether this node may respond to an OffsetFetch with `require_stable`. During a network partition, another node
+    /// may have replaced this node as the group coordinator. This node then lacks the offsets of transactions that have
+    /// committed since. A metadata read barrier prevents a stale response: either this node learns that it was
+    /// replaced, or the barrier fails.
     pub(crate) async fn confirm_stable_offsets(self: &Arc<Self>) -> bool {
         let has_transactions = self.image().topic(TRANSACTION_STATE).is_some();
         !has_transactions || self.confirm_metadata().await

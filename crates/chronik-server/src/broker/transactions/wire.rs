@@ -31,7 +31,8 @@ pub(super) struct CheckPartitions {
     pub(super) transactional_id: String,
     pub(super) producer_id: ProducerId,
     pub(super) producer_epoch: ProducerEpoch,
-    /// Transaction version 1 verifies the partitions, and version 2 adds them.
+    /// Under transaction version 1, the coordinator verifies that the partitions are in the transaction. Under version
+    /// 2, the coordinator adds them to the transaction.
     pub(super) version: TransactionVersion,
     pub(super) partitions: Vec<TopicPartition>,
 }

@@ -57,8 +57,9 @@ impl ClusterMetadata for ClusterView {
         let interval = value("heartbeat.interval.ms");
         GroupTiming {
             session_timeout,
-            // The heartbeat interval must be shorter than the session timeout. It may no longer be if the node's
-            // settings have changed since the group's values were validated, so fall back to a third of the timeout.
+            // The heartbeat interval must be shorter than the session timeout. The group's values were validated when
+            // they were set, but a later change of the node's settings can break this rule. In that case, use a third
+            // of the session timeout.
             heartbeat_interval: if interval < session_timeout {
                 interval
             } else {

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use super::GroupCoordinator;
 
-/// The limit on lag series in one scrape, and separately on per-group series. Each series adds load to the operator's
-/// Prometheus.
+/// The maximum number of lag series in one scrape. The same limit applies separately to the per-group series. Both are
+/// limited because each series adds load to the operator's Prometheus.
 const SERIES_MAX: usize = 10_000;
 /// The longest group name in a label, in bytes.
 const LABEL_MAX: usize = 255;
@@ -155,15 +155,15 @@ impl GroupCoordinator {
         let mut reported = BTreeSet::new();
         for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
             for shard in self.shards() {
-                // One offset more than the limit is read, to detect that some are left out.
+                // Read one offset more than the limit allows, to detect whether any offsets are left out.
                 let read_state = move |shard: &GroupShard| offsets(shard, of, left + 1);
                 let offsets = self.runtime.read_state(shard, read_state).await;
                 for committed in offsets.unwrap_or_default() {
                     let topic = &committed.topic;
                     let partition = committed.partition;
-                    // Skips groups that the first pass has already reported. A group appears in both passes if its last
-                    // member leaves in between. Also skips offsets of a deleted topic, which are removed with the
-                    // topic.
+                    // Skip groups that the first pass has already reported. A group appears in both passes if its last
+                    // member leaves between the passes. Also skip the offsets of a deleted topic, because the
+                    // coordinator removes those offsets along with the topic.
                     let is_reported =
                         of == OffsetsOf::GroupsWithout && reported.contains(&committed.group);
                     let known = image.topic(topic);
@@ -244,8 +244,8 @@ impl GroupCoordinator {
         with_events: bool,
         limit: &mut usize,
     ) -> Value {
-        // Shows a classic group's assignment only once the group is stable. Until then, its members have the assignment
-        // of an earlier generation, or none.
+        // Show a classic group's assignment only once the group is stable. Until then, its members have either no
+        // assignment or the assignment of an earlier generation.
         let is_assigned = view.group_type != "classic"
             || view.state == GroupState::Stable && view.protocol_type.as_deref() == Some(CONSUMER);
         let members = view.members.iter().map(|member| {
@@ -298,9 +298,9 @@ impl GroupCoordinator {
         page
     }
 
-    /// Returns the start and end offsets of a partition according to this node's replica, whether it is the leader or a
-    /// follower. Returns `None` if the replica is not in the ISR. Such a replica may lack most of the log, so the lag
-    /// would look too small.
+    /// Returns the start and end offsets of a partition according to this node's replica, which may be the leader or a
+    /// follower. Returns `None` if the replica is not in the ISR. Such a replica may lack most of the log, so a lag
+    /// computed from its offsets would be too small.
     fn bounds(
         &self,
         image: &MetadataImage,
@@ -373,14 +373,15 @@ struct LogBounds {
 
 impl LogBounds {
     /// Returns the end offset from which a group's lag is computed. This is normally the high watermark. A follower's
-    /// high watermark trails the leader's, so a group may have committed a higher offset. The committed offset is then
-    /// used instead, capped at the log end offset, so that the lag is 0 rather than negative.
+    /// high watermark trails that of the leader, so the group's committed offset may be above it. In that case the
+    /// committed offset is returned instead, so that the lag is 0 rather than negative. The result never exceeds the
+    /// log end offset.
     fn end(self, committed: Offset) -> Offset {
         self.high_watermark.max(committed.min(self.log_end))
     }
 
-    /// The number of unread records that are still in the log. As in Kafka's tools, it is negative if the committed
-    /// offset is beyond the log end, which happens when the topic was re-created.
+    /// The number of unread records that are still in the log. As in Kafka's tools, the number is negative if the
+    /// committed offset is beyond the log end offset. That happens after the topic is deleted and re-created.
     fn lag(self, committed: Offset) -> i64 {
         let next = committed.max(self.log_start);
         self.end(next).get().saturating_sub(next.get())

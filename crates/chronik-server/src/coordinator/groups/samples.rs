@@ -12,13 +12,13 @@ use chronik_types::PartitionId;
 
 use super::{GroupCoordinator, NAME_CHARS_MAX};
 
-/// What one group costs in the sampling budget, which is counted in offsets. The recorded samples of a group take as
-/// much memory as those of this many offsets.
+/// The cost of one group in the sampling budget. The budget is counted in offsets, and the samples of one group take as
+/// much memory as the samples of this many offsets.
 const GROUP_WEIGHT: usize = 16;
 
 impl GroupCoordinator {
-    /// Samples a shard's groups with members, or those without, until `budget` (counted in offsets) is used up. Also
-    /// returns the number of groups that were left out.
+    /// Samples either the groups of a shard that have members, or the groups that have none. Sampling stops when
+    /// `budget`, which is counted in offsets, is used up. Also returns the number of groups that were left out.
     pub(crate) async fn samples(
         &self,
         image: &MetadataImage,
@@ -47,8 +47,8 @@ impl GroupCoordinator {
             }
             (readings, left_out)
         };
-        // A shard that is loading or unloading returns no samples. Its groups are sampled the next time, or by their
-        // new coordinator.
+        // A shard that is loading or unloading returns no samples. Its groups are sampled in the next round, either by
+        // this node or by their new coordinator.
         let (readings, mut left_out) = self
             .runtime
             .read_state(shard, read_state)

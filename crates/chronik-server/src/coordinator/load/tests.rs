@@ -23,7 +23,8 @@ const OTHER: NodeId = NodeId::new(2);
 const EPOCH: LeaderEpoch = LeaderEpoch::new(0);
 const LOG: &str = "/data/t-0/00000000000000000000.log";
 
-/// A partition that this node leads. It has two batches of one record each, which the follower has too.
+/// A partition that this node leads. Its log has two batches of one record each, and the follower has replicated both
+/// batches.
 struct LedPartition {
     disk: SimDisk,
     clock: Clock,
@@ -133,7 +134,7 @@ impl LedPartition {
     }
 }
 
-/// Sleeps for longer than a load retries device errors.
+/// Sleeps until a load would have used up its retries after a device error.
 async fn pause() {
     tokio::time::sleep(RETRY * (RETRIES + 5)).await;
 }
@@ -221,8 +222,8 @@ async fn a_standby_pauses_while_a_leader_epoch_is_corrupt_and_continues_after_th
         keep_warm::<GroupShard>(&clock, &partition, &Settings::default(), stopped).await
     });
 
-    // The test's timeout runs in real time. Tokio's paused clock advances only while every task waits, so it would
-    // never advance if the standby were spinning.
+    // The test's timeout runs in real time. Tokio's paused clock advances only while every task waits, so that clock
+    // would never advance if the `standby` task were in a busy loop.
     let (expire, expired) = oneshot::channel();
     std::thread::spawn(|| {
         std::thread::sleep(Duration::from_secs(30));

@@ -24,8 +24,8 @@ pub trait SchemaRegistry: Send + Sync {
 
 /// A parsed schema.
 pub trait PayloadSchema: Send + Sync {
-    /// Builds the data that validation needs, which may be slow. Returns the part of its memory use that does not grow
-    /// with the schema's text.
+    /// Builds the data that validation needs. This may be slow. Returns the fixed part of that data's memory use, which
+    /// does not grow with the schema's text.
     fn compile(&self) -> usize;
 
     /// Validates a key or value. `header` is the value of the record header that carries the schema id. The error text
@@ -38,20 +38,21 @@ pub trait RegistryState: Send {
     /// Applies the next record. An unreadable record blocks writes.
     fn apply(&mut self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>);
 
-    /// Blocks writes because records from `offset` on are missing. A write could otherwise reuse a schema id that those
-    /// records had assigned.
+    /// Blocks writes because records from `offset` on are missing. Without the block, a write could reuse a schema id
+    /// that the missing records had assigned.
     fn mark_damaged(&mut self, offset: i64, reason: &str);
 
     /// The reason why writes are blocked, if they are.
     fn write_block(&self) -> Option<String>;
 
-    /// The reason why this state, written by another registry, should not be taken over, if there is one.
+    /// For a state that another registry has written, returns the reason why this registry should not take it over.
+    /// Returns `None` if there is no such reason.
     fn handover_block(&self) -> Option<String> {
         self.write_block()
     }
 
-    /// Returns the records that preserve the highest ids through compaction, if the previous registry has not written
-    /// them.
+    /// Returns the records that keep the highest schema ids from being lost in compaction. The result is empty if the
+    /// previous registry has already written such records.
     fn missing_id_records(&self) -> Vec<RegistryRecord>;
 
     /// Returns records that advance the next schema id past any ids that the topic's lost records may have assigned.
@@ -66,11 +67,11 @@ pub trait RegistryState: Send {
     /// Checks that an id belongs to its subject, which may be slow. Returns the schema if `usage` requests it.
     fn check_id(&self, usage: &SchemaUse) -> SchemaVerdict;
 
-    /// Returns a copy that later records do not change, in constant time.
+    /// Returns a copy of the state in constant time. Records that are applied later do not change the copy.
     fn snapshot(&self) -> Box<dyn RegistryState>;
 
-    /// Handles a request, which may be slow. The response is valid once the returned records are committed. Every
-    /// prefix of the records gives a valid state.
+    /// Handles a request, which may be slow. The response is valid once the returned records are committed. The state
+    /// stays valid even if only a prefix of those records is committed.
     fn handle(
         &self,
         request: &RegistryRequest,
@@ -85,8 +86,8 @@ pub struct RegistryEnvironment {
     pub cluster_id: String,
     /// Whether the user may read the subjects of a topic.
     pub may_read: Box<dyn Fn(&str) -> bool + Send>,
-    /// Whether the user may register schemas under a topic's subjects. If a subject is an alias, this is checked for
-    /// the topic of the alias's target.
+    /// Whether the user may register schemas under a topic's subjects. If a subject is an alias for another subject,
+    /// the permission is checked for the topic of that other subject.
     pub may_write: Box<dyn Fn(&str) -> bool + Send>,
     /// Whether a topic validates its payloads against the schemas of a subject.
     pub validates_payloads: Box<SubjectPredicate>,
@@ -119,11 +120,12 @@ pub struct SchemaUse {
     pub strategy: SubjectStrategy,
     /// The schema id.
     pub id: SchemaId,
-    /// Whether payloads are decoded, which needs the schema itself.
+    /// Whether the caller needs the schema itself, in order to decode payloads.
     pub wants_source: bool,
 }
 
-/// The result of an id check: the schema if it was requested, or the error text for the producer.
+/// The result of a schema id check. On success it has the schema, if the schema was requested. On failure it has the
+/// error text for the producer.
 pub type SchemaVerdict = Result<Option<SchemaSource>, String>;
 
 /// Everything that is needed to parse a schema.
@@ -187,7 +189,7 @@ pub struct RegistryAccess {
 /// The permission that a request needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RegistryRight {
-    /// No permission beyond logging in. The response contains only what the user may read.
+    /// The user only needs to be logged in. The response contains only data that the user may read.
     Login,
     /// Either the Read or the Write permission on this topic.
     ReadTopic(String),

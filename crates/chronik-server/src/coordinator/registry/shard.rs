@@ -21,16 +21,16 @@ use super::interface::{RegistryState, SchemaRegistry};
 /// The state of `_schemas` on its leader, or on a follower.
 pub(super) struct RegistryShard {
     state: Box<dyn RegistryState>,
-    /// The offset of the next record; once loaded, the log end offset.
+    /// The offset of the next record. Once the shard is loaded, this is the log end offset.
     next: Offset,
-    /// The offset after the last record that did not add a schema version. Such a record may have removed a version, so
-    /// cached id checks are invalid once this offset changes.
+    /// The offset after the last record that may have removed a schema version. Every record counts as such unless it
+    /// added a version. Cached id checks are invalid once this offset changes.
     changed: Offset,
     /// The state before the latest append. It serves reads until that append is committed.
     previous: Option<Snapshot>,
     /// The records of open transactions. The log can contain transactions if a mirroring tool wrote it.
     pending: BTreeMap<ProducerId, Vec<Pending>>,
-    /// Batches that a new leader appends on its own, in this order and before any other batch.
+    /// Batches that a new leader appends without a request. They are appended in this order, before any other batch.
     due: VecDeque<Vec<Record>>,
     /// Whether the append of the first batch in `due` has failed. The next write request retries it.
     has_due_failed: bool,
@@ -45,8 +45,8 @@ struct Pending {
 pub(super) enum Request {
     /// Returns the latest state, once it is committed.
     Snapshot,
-    /// Returns a committed state that has all records below this high watermark, without waiting if such a state
-    /// exists.
+    /// Returns a committed state that has all records below the given high watermark. The reply is sent at once if the
+    /// shard already has such a state.
     Read(Offset),
     /// Appends one batch, if the log still ends at this offset.
     Append(Offset, Vec<Record>),
@@ -120,8 +120,8 @@ impl CoordinatorShard for RegistryShard {
     type Settings = Arc<dyn SchemaRegistry>;
     type Request = Request;
     type Reply = Reply;
-    /// The request's ticket and reply, or `None` if no request caused the decision. If the reply is `None`, the result
-    /// of the append determines it.
+    /// The ticket and the reply of the request that caused the decision, or `None` if no request caused it. If only the
+    /// reply is `None`, the reply is derived from the result of the append.
     type FollowUp = Option<(Ticket, Option<Reply>)>;
 
     fn new(registry: Self::Settings) -> Self {

@@ -9,16 +9,16 @@ use chronik_types::Timestamp;
 
 use super::TransactionCoordinator;
 
-/// Eviction begins when memory use exceeds this percentage of the budget. It is below the level at which the cluster
-/// status shows a warning.
+/// Eviction begins when memory use exceeds this percentage of the budget. The percentage is below the level at which
+/// the cluster status shows a warning.
 const START_PERCENT: usize = 85;
 /// The percentage of the budget that one eviction round frees. Each round has to scan every transactional id, so it
 /// evicts many ids at once.
 const ROUND_PERCENT: usize = 5;
 /// The pause before the next eviction round, after a round that found too few idle ids.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The time limit of an eviction round. A round runs within a client's request, which a blocked shard would otherwise
-/// hold up.
+/// The time limit of an eviction round. A round runs as part of a client's request, so without this limit a blocked
+/// shard would hold up that request.
 const ROUND_MAX: Duration = Duration::from_secs(2);
 
 impl TransactionCoordinator {

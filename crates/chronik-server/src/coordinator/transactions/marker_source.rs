@@ -1,4 +1,5 @@
-//! The marker sender's handle to one shard, for one term of this node as its coordinator.
+//! The handle through which the marker sender reaches one shard. A handle is valid for one term, which is an unbroken
+//! period in which this node is the shard's coordinator.
 
 use std::sync::{Arc, Weak};
 
@@ -10,13 +11,14 @@ use super::super::Shard;
 use super::super::shard::Command;
 use super::{TransactionCoordinator, unexpected};
 
-/// A weak handle to a shard, which does not keep the shard running. It is valid for one coordinator term only. It never
-/// reaches the shard of a later term, because that shard uses the same sequence numbers for other transactions.
+/// A weak handle to a shard. The handle does not keep the shard running, and is valid for one coordinator term only. It
+/// must never reach the shard of a later term, because that shard reuses the same sequence numbers for other
+/// transactions.
 #[derive(Clone)]
 pub(crate) struct MarkerSource {
     shard: Weak<Shard<TransactionShard>>,
-    /// The epoch that is written into each marker. A partition refuses a marker whose coordinator epoch is older than
-    /// one that it has seen.
+    /// The coordinator epoch that is written into each marker. A partition refuses a marker if the partition has
+    /// already seen a newer coordinator epoch.
     pub(crate) coordinator_epoch: LeaderEpoch,
 }
 
@@ -53,7 +55,7 @@ impl MarkerSource {
         }
     }
 
-    /// Reports that every partition has a transaction's marker.
+    /// Reports that a transaction's marker has been written to all partitions of the transaction.
     pub(crate) async fn complete(&self, sequence: u64) {
         // The result is ignored: if this node is no longer the coordinator, the next coordinator sends the markers
         // again.

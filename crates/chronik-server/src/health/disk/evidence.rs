@@ -1,4 +1,5 @@
-//! Derives the disk's latency and any failure from what the probes and the logs have observed since the last sample.
+//! Derives the disk's latency, and any disk failure, from the observations of the probes and the logs since the last
+//! sample.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use chronik_types::DiskFault;
 use super::probe::Probes;
 use crate::broker::Broker;
 
-/// Fewer free inodes count as a fault. A new partition takes six inodes, and a checkpoint takes some more.
+/// The disk counts as faulty if it has fewer free inodes than this. A new partition takes six inodes, and a checkpoint
+/// takes some more.
 const FREE_INODES_MIN: u64 = 16;
 const SPACE_PROBE_FILE: &str = "disk-probe.tmp";
 const SPACE_PROBE_BYTES: usize = 1 << 20;
@@ -93,8 +95,8 @@ async fn shortage(
     is_short.then_some(DiskFault::Quota)
 }
 
-/// Writes and removes a test file, to check whether the disk quota is still exhausted. Nothing else would show this
-/// while there are no appends.
+/// Writes and removes a test file, to check whether the disk quota is still exhausted. While there are no appends, no
+/// other write would reveal the state of the quota.
 async fn write_new_file(node: &Broker) -> io::Result<()> {
     let disk = Arc::clone(&node.env.disk);
     let path = node.data_dir.path.join(SPACE_PROBE_FILE);

@@ -1,10 +1,10 @@
 //! Probes each of the node's devices by writing and reading one byte, about once a second. The probes run only while
 //! another active broker could take over this node's partitions.
 //!
-//! The probes do the same work on every node, whatever its load, so their latencies are comparable. Timing the
-//! journal's own writes would not be enough, because it would miss two kinds of hang. The data directory may hang while
-//! the journal is on another device. And the journal's device may hang while the journal is waiting for a file instead
-//! of writing.
+//! The probes do the same work on every node, regardless of the node's load, so their latencies are comparable. Timing
+//! only the journal's own writes would miss two kinds of hang:
+//! - The device of the data directory hangs, and the journal is on another device.
+//! - The journal's device hangs at a time when the journal is not writing, because it is waiting for a file.
 
 use std::io;
 use std::path::{Path, PathBuf};

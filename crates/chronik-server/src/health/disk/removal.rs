@@ -1,8 +1,8 @@
-//! Stops a node whose journal file, metadata log or active segment has been removed or replaced, alone or with its
-//! directory.
+//! Stops a node if its journal file, its metadata log or an active segment has been removed or replaced. The same
+//! applies if the whole directory of such a file has been removed or replaced.
 //!
-//! Writes and syncs to a removed file still succeed while it is open, so the node would acknowledge records that are
-//! gone after a restart (I1).
+//! Writes and syncs to a removed file still succeed while the file is open. Without this check, the node would
+//! acknowledge records that are gone after a restart, which would violate invariant I1.
 
 use chronik_io::{ExitCode, task};
 use chronik_replication::health::DiskMonitor;

@@ -82,7 +82,8 @@ pub(super) fn client_metrics(node: &Broker, id: Uuid) -> Value {
         .report_instance(node.env.clock.now(), id)
 }
 
-/// Reports the latest authorization denials. A user without Describe on the cluster sees only its own denials.
+/// Reports the latest authorization denials. A user without Describe on the cluster sees only the denials of that
+/// user's own requests.
 pub(super) fn denials(node: &Broker, caller: Caller<'_>) -> Value {
     let is_restricted = !node.may(caller, AclOperation::Describe, Resource::CLUSTER);
     node.security

@@ -144,13 +144,13 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
             task: task::spawn_isolated(served, || ()),
             has_request,
         });
-        // The task yields so that the new connection reads its request before a burst of other connections can displace
-        // it.
+        // Yield so that the new connection can read its request. Until it has a request, a burst of further connections
+        // could get it closed at the connection limit.
         tokio::task::yield_now().await;
     }
 }
 
-/// The halves of a connection, with the principal and the expiry of the client's certificate.
+/// The read and write halves of a connection, with the principal and the expiry time from the client's certificate.
 type Established<R, W> = (ReadHalf<R>, WriteHalf<W>, Option<(Principal, u64)>);
 
 /// Performs the TLS handshake unless `is_plain`. Returns `None` if the client has closed the connection, and an error
@@ -215,8 +215,8 @@ async fn serve(
     });
     let connection = http1::Builder::new()
         .keep_alive(is_kept)
-        // With vectored writes, hyper holds on to the original body until it is sent, instead of copying it. The body
-        // therefore counts against the console's memory budget for that whole time.
+        // With vectored writes, hyper keeps the original response body until it is sent, instead of copying the body.
+        // The body therefore stays charged to the console's memory budget until it is sent.
         .writev(true)
         .max_buf_size(REQUEST_BYTES_MAX)
         .timer(TokioTimer::new())

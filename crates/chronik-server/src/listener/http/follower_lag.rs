@@ -33,8 +33,8 @@ pub(super) fn add_metrics(scrape: &mut Scrape, node: &Broker) {
     }
 }
 
-/// Returns the lag of each follower node. Every registered node has an entry, even with no lag, so that its series does
-/// not appear and disappear as leaderships move.
+/// Returns the lag of each follower node. Every registered node has an entry, even if its lag is zero. This keeps a
+/// node's metric series from appearing and disappearing as leaderships move.
 fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
     let image = node.image();
     let now = node.env.clock.now();
@@ -46,7 +46,7 @@ fn lags(node: &Broker) -> BTreeMap<NodeId, Lag> {
         let Some(state) = state.filter(|state| state.leader == Some(node.config.node_id)) else {
             continue;
         };
-        // A replica that a reassignment is adding is left out, because it starts empty and is throttled on purpose.
+        // Leave out replicas that a reassignment is adding. Such a replica starts empty and is throttled on purpose.
         let [adding, _] = state.changing_replicas();
         for follower in state.replicas.iter().filter(|id| !adding.contains(id)) {
             let progress = partition.follower_progress(*follower);

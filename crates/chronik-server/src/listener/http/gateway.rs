@@ -32,7 +32,7 @@ use crate::listener::forwarded::{ConsoleRequest, Forwarded};
 use crate::registry::RegistryCall;
 use crate::services::Services;
 
-/// Builds the console's routes, which serve every path that the node has no route for.
+/// Builds the console's routes. The console serves every path that the node's own routes do not match.
 pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
 
 /// A console's handle to its node.
@@ -62,8 +62,9 @@ pub struct ConsoleUser {
     peer: SocketAddr,
     is_authenticated: bool,
     account: Option<Account>,
-    /// The session that `begin_session` would start for this login. It is `None` for a user who resumed a session, so
-    /// that an existing session cannot be used to start a new one and outlive its expiry.
+    /// The session that `begin_session` would start for this login. It is `None` for a user who resumed a session.
+    /// Otherwise that user could start a new session from the old one, and so stay logged in past the old session's
+    /// expiry.
     session: Option<Session>,
 }
 
@@ -74,8 +75,8 @@ impl Gateway {
         request.extensions.get::<Client>().map(|client| client.peer)
     }
 
-    /// Identifies a client as the node's own routes do: by its `Authorization` header, by its
-    /// certificate, or as anonymous if no listener authenticates.
+    /// Identifies a client in the same way as the node's own routes do: by the `Authorization` header or by the client
+    /// certificate. If no listener authenticates, the client is anonymous.
     #[must_use]
     pub fn log_in<'a>(
         &'a self,
@@ -214,7 +215,7 @@ impl ConsoleUser {
             .map(|account| (account.display_name.as_str(), account.is_renewable))
     }
 
-    /// Begins a session and returns its token. Returns `None` if the user already comes from a session.
+    /// Begins a session and returns its token. Returns `None` if the user was identified by an existing session.
     #[must_use]
     pub fn begin_session(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(async move {
@@ -306,8 +307,8 @@ impl ConsoleUser {
         })
     }
 
-    /// Whether the built-in schema registry is in use: it owns `_schemas`, or this node has its
-    /// listener and the topic does not exist yet.
+    /// Whether the built-in schema registry is in use. It is in use if it owns `_schemas`. It is also in use if that
+    /// topic does not exist yet and this node has a registry listener.
     #[must_use]
     pub fn has_registry(&self) -> bool {
         self.node.registry.is_in_use()
@@ -364,7 +365,7 @@ fn origin(client: &Client, request: &Parts) -> Origin {
     }
 }
 
-/// The client's address from a proxy's header, without the port, which differs for each connection.
+/// Returns the client's address from a proxy's header. The port is removed, because it differs for each connection.
 fn forwarded_client(list: &str) -> String {
     // The first entry is the client; the others are proxies.
     let entry = list.split(',').next().unwrap_or_default();

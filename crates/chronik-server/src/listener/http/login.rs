@@ -68,7 +68,8 @@ impl Client {
         }
     }
 
-    /// Like [`log_in`], but a connection that repeats its header is not checked and audited again.
+    /// Like [`log_in`], but skips the check and the audit entry if the connection has already logged in with the same
+    /// `Authorization` header.
     pub(super) async fn log_in_once(
         &self,
         node: &Arc<Broker>,
@@ -107,8 +108,8 @@ impl Client {
         principal.filter(|_| self.logins(node).accepts_certificate)
     }
 
-    /// Whether the client may resume a session. It may only if this node would accept the kind of login that began the
-    /// session, coming from the client's current address.
+    /// Whether the client may resume a session. The session began with a certain kind of login. The client may resume
+    /// the session only if this node would accept that kind of login from the client's current address.
     pub(super) fn may_resume(&self, node: &Broker, grant: &Grant) -> bool {
         let logins = node.config.http_login(HttpClient {
             is_remote: !self.peer.ip().is_loopback(),
@@ -170,8 +171,8 @@ impl Viewer {
 }
 
 /// Rejects requests for `/groups`, the Iceberg catalog and the console's API if `max.connections.per.ip` is 0 for the
-/// client's address. Probes and metrics are exempt, because monitoring systems are not Kafka clients and so would not
-/// be on such an allow list.
+/// client's address. Operators use that setting as an allow list of Kafka clients. Health probes and metrics are
+/// exempt, because monitoring systems would not be on such a list.
 pub(super) async fn check_address(
     State(pages): State<Pages>,
     request: Request,
@@ -197,8 +198,8 @@ fn route(request: &Request) -> &str {
 }
 
 /// Authenticates the client and adds a [`Viewer`] to the request. The request proceeds without a viewer only if its
-/// route needs no login, or if the node is still starting. In the latter case, a page that needs a viewer responds with
-/// 503.
+/// route needs no login, or if the node is still starting. While the node is starting, a page that needs a viewer
+/// responds with 503.
 pub(super) async fn identify(
     State(pages): State<Pages>,
     mut request: Request,
@@ -259,8 +260,8 @@ pub(super) async fn log_in(
     let (mechanism, outcome) = match basic {
         Some((_, "")) => ("Basic", Err(Failure::EmptyPassword)),
         Some((user, password)) => {
-            // Passing `true` makes a later password change revoke this login, so that a console session that began with
-            // it ends too.
+            // The last argument, `true`, makes a later password change revoke this login. A console session that began
+            // with this login then ends too.
             let identity = node.check_password(&listeners, peer.ip(), user, password, true);
             ("Basic", identity.await)
         }

@@ -17,7 +17,8 @@ use crate::telemetry::{log_metrics, process_metrics, stalls};
 /// The media type of the output of `prometheus-client`.
 pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// As in Kafka, a transaction is late once it has been idle for this much longer than the maximum timeout.
+/// As in Kafka, a transaction counts as late once it has been idle for the maximum transaction timeout plus this
+/// margin.
 const LATE_TRANSACTION_MARGIN: Duration = Duration::from_secs(300);
 
 pub(super) async fn render(node: &Services) -> String {

@@ -42,7 +42,7 @@ const BODY_BYTES_MAX: usize = 4 << 20;
 const BODIES_BYTES_MAX: usize = 32 << 20;
 /// The most requests that are served concurrently.
 const REQUESTS_MAX: usize = 64;
-/// The time limit for a body to arrive, and for each wait for memory or a permit.
+/// The time limit for a request body to arrive. The same limit applies to each wait for memory or for a permit.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 struct Listener {
@@ -206,8 +206,9 @@ async fn charge(
         return Ok(RegistryResponse { status, body });
     }
     let replies = &node.budgets.replies;
-    // A response up to the maximum size of a schema waits for memory in the same queue as fetch responses. Anything
-    // larger is a long list. It gets memory only if half of the budget then remains free for fetches.
+    // A response that is no larger than the largest schema waits for memory in the same queue as fetch responses. A
+    // larger response is always a long list. Such a list gets memory only if half of the budget then remains free for
+    // fetches.
     let memory = if body.len() <= BODY_BYTES_MAX {
         timeout(WAIT_MAX, replies.reserve(body.len()))
             .await

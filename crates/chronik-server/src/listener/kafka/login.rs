@@ -33,8 +33,8 @@ use crate::broker::authentication::{Attempt, Exchange, Step};
 use crate::net::{Frame, Reply};
 use crate::resources::request_budget::RequestReservation;
 
-/// The most ApiVersions requests before a login. A client needs a second request if the node does not support the
-/// version of its first.
+/// The maximum number of ApiVersions requests before a login. A client needs a second request if the node does not
+/// support the version of the first request.
 const API_VERSIONS_MAX: usize = 3;
 /// The time limit of a login while other clients wait for a connection slot.
 const TIMEOUT_UNDER_PRESSURE: Duration = Duration::from_secs(2);
@@ -61,8 +61,8 @@ pub(super) enum Gate {
 struct Progress {
     /// The mechanism, once the handshake has chosen one.
     chosen: Option<(Mechanism, Exchange)>,
-    /// When the latest message arrived. The failure delay counts from this time, which hides how long the credential
-    /// check took.
+    /// The arrival time of the latest message. The delay after a failed login counts from this time, so that the client
+    /// cannot tell how long the credential check took.
     received: Instant,
 }
 
@@ -164,7 +164,7 @@ impl Connection {
         Ok(revocation)
     }
 
-    /// Runs the exchange that `handshake` begins. No other response is pending.
+    /// Runs a re-authentication, which begins with the `handshake` request. No other response is pending at this point.
     pub(super) async fn reauthenticate(&mut self, handshake: Frame) -> Result<(), End> {
         let began = self.node.env.clock.now();
         let success = self.authenticate(Some(handshake)).await?;
@@ -187,14 +187,14 @@ impl Connection {
             return Err(End::SessionRevoked);
         }
         *self.info.principal.lock() = principal;
-        // Clear the cache of allowed topics, because the principal's groups may have changed. Detecting a change would
-        // require comparing the old and new groups name by name.
+        // Always clear the cache of allowed topics, because the principal's groups may have changed. Clearing the cache
+        // only after a change would require comparing the old and new groups name by name.
         *self.info.allowed_topics.lock() = Default::default();
         *self.info.has_token_login.lock() = matches!(source, CredentialSource::DelegationToken(_));
         self.send(success.response).await
     }
 
-    /// Runs an exchange within its deadline, records the outcome, and delays a failure.
+    /// Runs a SASL exchange within its deadline, and records the outcome. The response to a failed login is delayed.
     async fn authenticate(&mut self, handshake: Option<Frame>) -> Result<Success, End> {
         let node = Arc::clone(&self.node);
         let info = Arc::clone(&self.info);
@@ -241,7 +241,7 @@ impl Connection {
         let due = progress.received + config.failure_delay;
         node.env.clock.sleep_until(due).await;
         if let Some(response) = response {
-            // The timeout ensures that a client that does not read cannot keep the connection open.
+            // Without the timeout, a client could keep the connection open by not reading the response.
             let _ = tokio::time::timeout(node.config.sasl.login_timeout, self.send(response)).await;
         }
         Err(End::Login(failure))
@@ -372,9 +372,9 @@ impl Connection {
         }
     }
 
-    /// Builds the response to a failed login. No response is sent if the client uses raw frames, because they cannot
-    /// carry an error. Nor is one sent for a transient failure, because the client would treat the error as final and
-    /// stop retrying.
+    /// Builds the response to a failed login. No response is sent in two cases:
+    /// - The client uses raw frames, which cannot carry an error.
+    /// - The failure is transient. The client would treat an error response as final and stop retrying.
     fn reject(&self, header: Option<Header>, mechanism: Mechanism, failure: Failure) -> Stop {
         let header = header.filter(|_| !matches!(failure, Failure::Unavailable(_)));
         let message = failure.client_message(mechanism, self.session.is_some());

@@ -18,13 +18,15 @@ use crate::net::Frame;
 use crate::resources::connection_slots::ConnectionSlots;
 use crate::resources::memory_budget::Reservation;
 
-/// How long an overflow connection waits for a regular slot before it is closed. This is long enough for stalled
-/// clients to be disconnected, which frees their slots.
+/// How long an overflow connection waits for a regular slot before it is closed. This is long enough for the node to
+/// disconnect stalled clients and so free their slots.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The minimum time that a connection gets for its handshake and first request while further connections wait.
+/// When further connections are waiting, an overflow connection still gets at least this long for its handshake and
+/// first request.
 const UNKNOWN_MIN: Duration = Duration::from_secs(2);
-/// How long an operator's tool may keep its overflow slot while further connections wait. The time is limited because
-/// an application's admin client looks like such a tool, and must not occupy the slot indefinitely.
+/// How long an operator's tool may keep its overflow slot when further connections are waiting. The time is limited
+/// because an application's admin client looks like an operator's tool. Such a client must not occupy the slot
+/// indefinitely.
 const OPERATOR_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -9,9 +9,9 @@ use std::task::{Context, Poll};
 
 use crate::api::{Answer, PendingResponse, Refused};
 
-/// A connection stops reading while its requests in flight have this many bytes.
+/// A connection stops reading new requests once its in-flight requests total this many bytes.
 pub(super) const PIPELINE_BYTES: usize = 8 << 20;
-/// Responses are joined until they have this size.
+/// Ready responses are combined into one write until they total this many bytes.
 const JOINED_BYTES: usize = 16 << 10;
 
 /// The pending responses of one connection.
@@ -47,8 +47,8 @@ impl Pipeline {
         self.pending.push_back((response, request_bytes));
     }
 
-    /// Returns the oldest response, joined with the small responses behind it that are also ready. Cancel-safe, and
-    /// never ready while the pipeline is empty.
+    /// Returns the oldest response, combined with any small responses after it that are also ready. Cancel-safe. The
+    /// future never completes while the pipeline is empty.
     pub(super) async fn next(&mut self) -> Result<Answer, Refused> {
         poll_fn(|cx| {
             let mut response = std::task::ready!(self.poll_front(cx));

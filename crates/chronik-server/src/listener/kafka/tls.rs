@@ -17,8 +17,8 @@ const MECHANISM: &str = "SSL";
 /// The time limit of a handshake while other clients wait for a connection slot.
 const TIMEOUT_UNDER_PRESSURE: Duration = Duration::from_secs(2);
 
-/// Returns the halves of a new connection, after the handshake if its listener uses TLS. Returns `None` if the
-/// connection must be closed, and logs the reason.
+/// Returns the read and write halves of a new connection. On a TLS listener, the handshake is performed first. If the
+/// connection must be closed, logs the reason and returns `None`.
 pub(super) async fn open(
     node: &Broker,
     socket: TcpStream,
@@ -84,7 +84,8 @@ async fn handshake(
         error if error.is_peer_certificate_error() => refuse(None, error.to_string()),
         error => Some(error.to_string()),
     })?;
-    // The certificate determines the principal only without SASL. On a SASL listener, the SASL login determines it.
+    // The certificate determines the principal only on a listener without SASL. On a SASL listener, the principal comes
+    // from the SASL login.
     if let Some(subject) = established
         .peer_subject
         .filter(|_| !info.protocol.has_sasl())

@@ -1,10 +1,12 @@
 //! Decides what a connection may do if it has not authenticated with the cluster secret.
 //!
-//! Such connections exist only on loopback. A cluster that is open to every client admits them all. A cluster that
-//! restricts its clients, or to which a secret is being added, serves only callers that identify themselves as an
-//! existing member. Out of scope: proving that identity, which needs the secret. Also out of scope: recognizing a Raft
-//! leader that joined while this node was down. This node cannot look it up, because only the leader describes the
-//! quorum.
+//! Such connections exist only on loopback. A cluster that is open to every client admits all of these connections. Two
+//! kinds of cluster serve only callers that identify themselves as an existing member: a cluster that restricts its
+//! clients, and a cluster to which a secret is being added.
+//!
+//! Out of scope: proving the caller's identity, which needs the secret. Also out of scope: recognizing a Raft leader
+//! that joined while this node was down. This node cannot look up such a leader, because only the leader itself
+//! describes the quorum.
 
 use chronik_controller::MetadataImage;
 use chronik_raft::{Member, QuorumState};
@@ -57,8 +59,8 @@ impl Admission {
         }
     }
 
-    /// Whether a request is served. `Introduce` is always allowed, because it is read-only and the voters need it to
-    /// form a cluster.
+    /// Whether a request is served. `Introduce` is always allowed, because it is read-only and the voters need that
+    /// request to form a cluster.
     pub(super) const fn permits(self, key: Option<PeerApiKey>) -> bool {
         matches!(
             (self, key),
@@ -72,7 +74,7 @@ impl Admission {
     }
 }
 
-/// The reason why a node without the secret is refused. Both nodes log it.
+/// The reason why a node without the secret is refused. Both the refusing node and the refused node log this reason.
 pub(super) fn refusal(member: Member) -> String {
     format!(
         "node {member} is not a member, and this cluster admits a new member only with a cluster secret: add one to \

@@ -1,4 +1,5 @@
-//! Refreshes the single sign-on sessions that are due on this holder, and sends the result to their other holders.
+//! Refreshes the single sign-on sessions on this holder when their refresh is due, and sends each result to the
+//! session's other holders.
 //!
 //! The refresh runs in its own task, so that a rotated refresh token is not lost when a browser cancels its request.
 

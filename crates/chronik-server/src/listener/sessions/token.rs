@@ -1,4 +1,5 @@
-//! The token of a console session: `NODE-NODE-NODE.SECRET`, with the ids of its one to three holders.
+//! The token of a console session has the form `NODE-NODE-NODE.SECRET`. Each `NODE` is the id of a holder, and a
+//! session has one to three holders.
 //!
 //! The session's key is a digest that includes the ids, so a token with fewer or different holders matches no session.
 

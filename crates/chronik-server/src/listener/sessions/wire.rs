@@ -19,9 +19,9 @@
 //! renewal:  subject string, option of a refresh token as a list of u8, generation u32, interval in ms u32,
 //!           list of holders i32
 //! ```
-//! Kinds 3 and above need level 19 of `chronik.version`. From level 22, a renewal may begin with an empty string,
-//! which is never a valid subject. Two bools then follow: whether UserInfo had the person, and whether it had the
-//! groups.
+//! Kinds 3 and above need level 19 of `chronik.version`. From level 22, a renewal may begin with an empty string, which
+//! is never a valid subject. Two bools then follow. The first says whether the provider's UserInfo response had a name
+//! or an email address. The second says whether that response had the groups.
 
 use std::time::Duration;
 
@@ -47,7 +47,8 @@ const INVALID: DecodeError = DecodeError::Invalid { what: FORMAT.what };
 pub(super) enum Request {
     /// Stores the session.
     Hold(Box<Session>),
-    /// Validates the session for a request from this origin, with metadata at least as new as this index.
+    /// Validates the session for a request from the given origin. The holder must use metadata that is at least as new
+    /// as the given index.
     Resume(Origin, Option<LogIndex>),
     /// Removes the session.
     End,

@@ -26,7 +26,7 @@ fn voter(id: i32) -> Voter {
     }
 }
 
-/// Node 2 of the voters 2, 3 and 4, with an empty directory.
+/// Returns node 2 with an empty directory. The listed voters are nodes 2, 3 and 4.
 async fn formation(dir: &std::path::Path, with_majority: bool) -> Formation {
     let env = Env {
         disk: Arc::new(RealDisk::new()),

@@ -1,8 +1,9 @@
-//! Chooses the next membership change that brings the set of voters closer to the one that operators have requested.
+//! Chooses the next membership change that brings the current voters closer to the voters that operators have
+//! requested.
 //!
-//! One node is added or removed at a time, additions first. A change is made only if a majority of the resulting voters
-//! is responding. The leader hands over its leadership before it is removed from the voters, and when it is in
-//! maintenance.
+//! One node is added or removed at a time, and additions come first. A change is made only if a majority of the
+//! resulting voters is responding. The leader hands over its leadership in two cases: before it is removed from the
+//! voters, and when it is in maintenance.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,8 +47,8 @@ pub(super) fn next_change(
         (current.count() * 2 > voters.len()).then_some(Change::Voters(voters))
     };
     let vote = |member: &Member| intent(member.node_id).vote;
-    // A voter's node that returns with a new data directory is not added here. The new directory takes over the vote of
-    // the old directory instead.
+    // If a voter's node returns with a new data directory, the node is not added here as a further voter. The new
+    // directory takes over the vote of the old directory instead.
     let is_new = |member: &Member| voters.iter().all(|voter| voter.node_id != member.node_id);
     let mut to_add = members()
         .filter(|m| vote(&m.member) == Some(true) && is_new(&m.member) && is_serving(&m.member))
@@ -85,8 +86,9 @@ mod tests {
     use super::super::tests::{member, quorum};
     use super::*;
 
-    /// Returns the next change while node 1 leads and node `maintenance` is in maintenance. Each member is a tuple of
-    /// its node id, whether it is a voter, whether it responds, and whether an operator has requested it as a voter.
+    /// Returns the next change for a quorum in which node 1 is the leader and node `maintenance` is in maintenance.
+    /// Each member is a tuple of its node id, whether it is a voter, whether it responds, and whether an operator has
+    /// requested it as a voter.
     fn change(members: &[(i32, bool, bool, Option<bool>)], maintenance: i32) -> Option<Change> {
         let rows: Vec<_> = members
             .iter()

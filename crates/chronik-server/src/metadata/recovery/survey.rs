@@ -96,11 +96,13 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Checks that the recovery may continue from the log of `me`. `reports` are from a minority that includes `me`.
+/// Checks that the recovery may continue from the log of `me`. The `reports` come from a minority of the voters, and
+/// include the report of `me`.
 pub(super) fn check(me: Member, reports: &BTreeMap<Member, Report>) -> Result<(), Refusal> {
     for report in reports.values() {
-        // If the reported leader is itself a survivor, only its own report shows whether it is active. Its followers
-        // cannot know, because a leader keeps sending heartbeats after it has lost its majority.
+        // If the reported leader is itself a survivor, only the leader's own report shows whether it is active. The
+        // followers' reports do not show that, because a leader keeps sending heartbeats after it has lost its
+        // majority.
         let is_active = |leader: &Member| *leader == report.member || !reports.contains_key(leader);
         if let Some(leader) = report.leader.filter(is_active) {
             return Err(Refusal::LeaderAlive {

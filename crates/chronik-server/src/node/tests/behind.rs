@@ -1,4 +1,5 @@
-//! Tests of a node that has become a partition's leader, but learns of that later than its clients.
+//! Tests of a node that has become a partition's leader, in the case where its clients learn of the change before the
+//! node does.
 
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -95,8 +96,8 @@ async fn response_error_codes<R: Request>(
     codes
 }
 
-/// The other broker leads a new topic, and this node takes over. Before this node has applied the change, a client
-/// sends a request with the new leader epoch. The request must succeed.
+/// Creates a topic that the other broker leads, and then moves the leadership to this node. Before this node has
+/// applied the change, a client sends a request with the new leader epoch. The request must succeed.
 async fn assert_serves_client_with_newer_metadata<R: Request>(
     node: &Node,
     other: BrokerEpoch,

@@ -1,4 +1,5 @@
-//! Reads all committed offsets of each group, for the recorded history that the console's charts show.
+//! Reads all committed offsets of each group. The offsets are recorded over time, and the console's charts show that
+//! history.
 
 use chronik_controller::MetadataImage;
 use chronik_coordinator::GroupShard;

@@ -14,7 +14,8 @@ const NOW: Now = Now {
     serving_since: None,
 };
 
-/// A state that counts each record with a value as a version, and reports two batches of id records as missing.
+/// A test state that counts each record that has a value as one version. It reports that two batches of id records are
+/// missing.
 #[derive(Clone, Default)]
 struct Versions(usize);
 
@@ -69,7 +70,8 @@ fn shard() -> RegistryShard {
     RegistryShard::of(Box::new(Versions::default()))
 }
 
-/// Requests an append of a record with key 9. Returns the key that the shard actually appends, and its reply.
+/// Requests an append of a record with key 9. Returns the key of the record that the shard actually appends, and the
+/// shard's reply.
 fn change(shard: &mut RegistryShard) -> (u8, Reply) {
     let request = Request::Append(shard.next, vec![record(9, 1)]);
     let decision = shard.handle(NOW, request, Ticket(0));

@@ -14,8 +14,8 @@ use crate::listener::http::login::Client;
 use crate::listener::sessions;
 
 impl Gateway {
-    /// Returns the URL of the provider's login page, and the secret that the browser must keep. With `prompts`, the
-    /// provider prompts for credentials even if the browser is already logged in there.
+    /// Returns the URL of the provider's login page, and the secret that the browser must keep. If `prompts` is true,
+    /// the provider asks for credentials even if the browser is already logged in to the provider.
     #[must_use]
     pub fn begin_sign_on<'a>(
         &'a self,
