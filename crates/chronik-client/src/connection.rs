@@ -6,7 +6,8 @@
 //! Requests are written in the order of the calls to `send`; responses may arrive in any order. A request
 //! timeout closes the connection and fails all pending requests, so no caller is left waiting.
 //! Upholds invariant I14: an oversized frame is refused based on its size prefix, before it is read.
-//! Out of scope: reconnecting (the pool does that) and waiting for `throttle_time_ms` (the server mutes the connection).
+//! Out of scope: reconnecting (the pool does that) and waiting for `throttle_time_ms` (the server mutes the
+//! connection).
 
 mod diagnosis;
 mod identity;

@@ -20,9 +20,9 @@
 //!         else (old ISR ∪ old ELR) without the new ISR and without brokers that have lost data or
 //!         are no longer replicas
 //! ```
-//! A reassignment that can complete does so before a leader is chosen (`reassignment.rs`). Upholds invariant I3: the leader epoch
-//! rises whenever the leader changes, also to none, or a replica is removed. Upholds invariant I5: no inactive broker leads or is
-//! in an ISR, because the caller removes it from the target ISR.
+//! A reassignment that can complete does so before a leader is chosen (`reassignment.rs`). Upholds invariant I3: the
+//! leader epoch rises whenever the leader changes, also to none, or a replica is removed. Upholds invariant I5: no
+//! inactive broker leads or is in an ISR, because the caller removes it from the target ISR.
 
 use chronik_types::NodeId;
 use chronik_variants::BrokenVariant;

@@ -4,8 +4,8 @@
 //! off ─ remote.storage.enable=true ─► enabled ─ the controller's node sets STORE ─► tiered
 //!  ▲──────────── remote.storage.enable=false with remote.log.delete.on.disable=true ───┘
 //! ```
-//! Records may be evicted from the disks only if the topic has [`STORE`]. Out of scope: eviction, which the partition leaders
-//! perform, and the validation of changes (`controller/tiering.rs`).
+//! Records may be evicted from the disks only if the topic has [`STORE`]. Out of scope: eviction, which the partition
+//! leaders perform, and the validation of changes (`controller/tiering.rs`).
 
 use chronik_types::{ErrorCode, TopicName, Uuid};
 

@@ -18,9 +18,11 @@ pub(crate) enum Response {
 pub(crate) struct Reachability(pub(crate) BTreeMap<Member, Response>);
 
 impl Reachability {
-    /// Whether the leader pauses its messages to `member`. Voters that are down are never paused. No member is paused
-    /// if a majority responds promptly to probes: the heartbeats are then only delayed by a slow disk, which would
-    /// delay an election just as much.
+    /// Whether the leader pauses its messages to `member`, so that the member starts an election. The leader pauses
+    /// them if fewer than a majority of the voters respond promptly to probes, unless the member is down.
+    ///
+    /// If a majority does respond, late heartbeats are caused by a slow disk. A new election would not help, because
+    /// the same disk would delay it.
     pub(crate) fn pauses(&self, member: Member) -> bool {
         let prompt = self
             .0

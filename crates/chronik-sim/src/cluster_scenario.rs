@@ -10,7 +10,8 @@
 //! In addition to the checks of `node_scenario` and `watch`, this scenario checks I12 (after the last fault, every
 //! partition has a leader and all replicas in sync within bounded time, and clients succeed), I2 (all replicas hold
 //! the same batches), I4 (all metadata images are equal) and I11 (every replica keeps the last record of each key).
-//! Out of scope: a process that is paused while its clock keeps running. The timers of a stalled node fire on time here.
+//! Out of scope: a process that is paused while its clock keeps running. The timers of a stalled node fire on time
+//! here.
 
 pub mod absences;
 pub mod backup;

@@ -176,9 +176,10 @@ impl World<'_> {
         self.start_node_after(at, Duration::ZERO);
     }
 
-    /// From now on, allows the node to exit because it was removed. The nodes that formed the cluster also switch to a
-    /// `--voters` list of all machines. With the original list, such a node could restart with an empty disk and find
-    /// that all other listed nodes were removed.
+    /// From now on, allows the node to exit because it was removed.
+    ///
+    /// Also adds all machines to the `--voters` list of each node that formed the cluster. Otherwise a founder that
+    /// restarts with an empty disk might list only removed nodes, and could never find the cluster.
     pub(crate) fn expect_removal(&mut self, node: NodeId) {
         self.machines[machine_index(node)].may_be_removed = true;
         let hosts = self.nodes().iter().map(|machine| &machine.host);

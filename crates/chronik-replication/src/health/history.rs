@@ -223,7 +223,7 @@ impl History {
         }
     }
 
-    /// Whether the broker is to be aside for flapping, and was fenced again a moment ago.
+    /// Whether the broker must still give up its leaderships for being fenced repeatedly, and was just fenced again.
     pub(super) fn is_flapping(&self, now: Instant) -> bool {
         self.remaining_cause(now).cause == Some(AsideCause::Flapping)
             && is_recent(self.inactive_at, now, SETTLING * 2)

@@ -47,7 +47,8 @@ pub struct Library {
     needs_connection: bool,
     /// Whether the library avoids sending lookups to a node that throttles it.
     avoids_throttle: bool,
-    /// Whether the library repeats a failed lookup on another node at once, but waits for seconds after a stale response.
+    /// Whether the library repeats a failed lookup on another node at once, but waits for seconds after a stale
+    /// response.
     retries_elsewhere: bool,
 }
 

@@ -190,7 +190,10 @@ impl ProducerContext for Deliveries {
         match result {
             Ok(_) => self.delivered.fetch_add(1, Ordering::Relaxed),
             Err((error, message)) => {
-                let mut reason = self.reason.lock().expect("no thread panics while holding the lock");
+                let mut reason = self
+                    .reason
+                    .lock()
+                    .expect("no thread panics while holding the lock");
                 reason.get_or_insert_with(|| format!("partition {}: {error}", message.partition()));
                 self.failed.fetch_add(1, Ordering::Relaxed)
             }
@@ -206,7 +209,11 @@ impl Deliveries {
             return Ok(());
         }
         let failed = self.failed.load(Ordering::Relaxed);
-        let reason = self.reason.lock().expect("no thread panics while holding the lock").take();
+        let reason = self
+            .reason
+            .lock()
+            .expect("no thread panics while holding the lock")
+            .take();
         let reason = reason.unwrap_or_else(|| "no answer".to_owned());
         Err(format!(
             "{delivered} of {records} records delivered, {failed} failed, first {reason}"

@@ -39,7 +39,9 @@ pub(crate) fn run(mut args: Args) -> Result<(), String> {
             until = match expected_count.try_recv() {
                 Ok(count) => Some((count, Instant::now() + CATCH_UP_MAX)),
                 Err(TryRecvError::Empty) => None,
-                Err(TryRecvError::Disconnected) => return Err("standard input ended without a record count".to_owned()),
+                Err(TryRecvError::Disconnected) => {
+                    return Err("standard input ended without a record count".to_owned());
+                }
             };
         }
         if until.is_some_and(|(count, end)| seen.len() >= count || Instant::now() > end) {

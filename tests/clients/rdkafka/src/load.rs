@@ -299,7 +299,11 @@ mod tests {
         let value = |number: u64| number.to_be_bytes();
         let mut check = Seen::new(6, 2);
         assert_eq!(check.see(0, &value(2)), Ok(()));
-        assert_eq!(check.see(0, &value(0)), Ok(()), "a retried record may arrive out of order");
+        assert_eq!(
+            check.see(0, &value(0)),
+            Ok(()),
+            "a retried record may arrive out of order"
+        );
         assert_eq!(check.see(1, &value(1)), Ok(()));
         assert!(check.see(0, &value(2)).is_err(), "doubled");
         assert!(check.see(1, &value(4)).is_err(), "moved");

@@ -7,7 +7,7 @@
 use crate::args::Args;
 use crate::client::{config, text};
 use crate::load::filler;
-use crate::steady::{FLUSH_MAX, Sent, DeliveryPrinter, input_ended};
+use crate::steady::{DeliveryPrinter, FLUSH_MAX, Sent, input_ended};
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -152,7 +152,10 @@ impl ProducerContext for DeliveryOutcomes {
             Ok(message) => Ok(message.offset()),
             Err((error, _)) => Err(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail)),
         };
-        let mut all = self.0.lock().expect("no thread panics while holding the lock");
+        let mut all = self
+            .0
+            .lock()
+            .expect("no thread panics while holding the lock");
         all.insert(*number, outcome);
     }
 }
@@ -194,7 +197,11 @@ impl Suite {
             producer.send(out).map_err(|(error, _)| text(error))?;
         }
         producer.flush(OPERATION_TIMEOUT).map_err(text)?;
-        let mut placed = producer.context().0.lock().expect("no thread panics while holding the lock");
+        let mut placed = producer
+            .context()
+            .0
+            .lock()
+            .expect("no thread panics while holding the lock");
         (0..records.len())
             .map(|number| placed.remove(&number))
             .map(|placed| placed.ok_or_else(|| "a record has no delivery report".to_owned()))
@@ -290,7 +297,9 @@ impl Suite {
             times
                 .add_partition_offset(&topic, 0, Offset::Offset(timestamp_ms))
                 .map_err(text)?;
-            let found = consumer.offsets_for_times(times, OPERATION_TIMEOUT).map_err(text)?;
+            let found = consumer
+                .offsets_for_times(times, OPERATION_TIMEOUT)
+                .map_err(text)?;
             Ok::<_, String>(found.elements()[0].offset())
         };
         // A timestamp between two records resolves to the later record.

@@ -18,8 +18,8 @@ pub(in crate::manager) const ENOUGH_BYTES: u64 = 56 << 10;
 const COMMIT_MAX_US: i64 = 10_000;
 /// The cap on the measured duration of the first commit, in microseconds.
 const COMMIT_FIRST_US: i64 = 100;
-/// Waiting is paid for with latency credit. Each committed append earns credit equal to the commit duration divided by
-/// this number. This bounds the latency that unsuccessful waits add to each append.
+/// Limits the time that the journal spends waiting for further appends that never come. Each committed append adds its
+/// commit's duration, divided by this number, to a budget. Each such wait is taken from that budget.
 const TRIAL_PART: i64 = 128;
 /// Waiting is turned on once the credit exceeds `CREDIT_TO_TRY`, and the credit is capped at `CREDIT_MAX`. The unit of
 /// both is commit durations per append. Credit must be saved up in advance, because the first wait has to merge two
