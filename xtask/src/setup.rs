@@ -72,6 +72,7 @@ const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
     ("buildah", &["buildah"]),
     ("docker-registry", &["docker-registry"]),
     ("prometheus", &["prometheus"]),
+    ("certutil", &["libnss3-tools"]),
 ];
 
 /// Whether to set up the tests of a plain `verify` or those of `verify --full`.

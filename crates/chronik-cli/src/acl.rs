@@ -21,6 +21,7 @@ use crate::args::flag;
 use crate::confirm::yes_flag;
 use crate::{failure, guard};
 use selection::Selection;
+pub(crate) use selection::{usual_rights, with_usual_rights};
 
 /// How long `acl remove` waits for a broker's authorizer settings. The wait is short so that a node that is down does
 /// not block the removal of ACLs.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_records::time::parse_duration;
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, FromArgMatches};
 
 const DURATION_MAX: Duration = Duration::from_secs(7 * 86_400);
 
@@ -43,4 +43,9 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 pub(crate) fn positive_duration(text: &str) -> Result<Duration, String> {
     let positive = Some(duration(text)?).filter(|duration| !duration.is_zero());
     positive.ok_or_else(|| "it must be longer than 0".to_owned())
+}
+
+/// Reads the options of a command whose options are derived from the struct `T`.
+pub(crate) fn parsed<T: FromArgMatches>(args: &ArgMatches) -> T {
+    T::from_arg_matches(args).expect("the command was built from this struct")
 }

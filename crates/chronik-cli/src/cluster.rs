@@ -3,16 +3,19 @@
 //!
 //! Out of scope: retries, apart from those that the Kafka client makes itself.
 
+mod add_host;
 mod address;
 mod can_restart;
 mod elect_leaders;
 mod events;
+mod init;
 mod moves;
 mod nodes;
 pub(crate) mod operate;
 mod partitions;
 mod recover;
 mod recreate_partitions;
+mod rolling_restart;
 mod status;
 mod upgrade;
 
@@ -33,14 +36,17 @@ use super::{Failure, Outcome};
 /// The commands about the cluster itself.
 pub(crate) fn command() -> Command {
     Command::new("cluster")
-        .about("Check cluster health, add and remove nodes, move replicas and upgrade")
+        .about("Set up a cluster, check its health, change nodes, move replicas and upgrade")
         .subcommand_required(true)
         .arg_required_else_help(true)
+        .subcommand(init::command())
+        .subcommand(add_host::command())
         .subcommand(status::command())
         .subcommand(events::command())
         .subcommands(nodes::commands())
         .subcommands(moves::commands())
         .subcommand(can_restart::command())
+        .subcommand(rolling_restart::command())
         .subcommand(upgrade::command())
         .subcommand(elect_leaders::command())
         .subcommand(recover::command())
@@ -49,6 +55,11 @@ pub(crate) fn command() -> Command {
 
 pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
     let (name, args) = args.subcommand().expect("clap requires a subcommand");
+    match name {
+        "init" => return init::run(args),
+        "add-host" => return add_host::run(args),
+        _ => {}
+    }
     let target = Target::resolve(args, || address::find(args))?;
     match name {
         "status" => run(status::run(args, &target)),
@@ -60,6 +71,7 @@ pub(crate) fn run_command(args: &ArgMatches) -> Outcome {
         "reassign" => run(moves::reassign(args, &target)),
         "moves" => run(moves::moves(args, &target)),
         "can-restart" => run(can_restart::run(args, &target)),
+        "rolling-restart" => run(rolling_restart::run(args, &target)),
         "upgrade" => run(upgrade::run(args, &target)),
         name => run(nodes::run(name, args, &target)),
     }

@@ -4,14 +4,18 @@ mod cluster_wide;
 mod import;
 mod summary;
 
-use chronik_io::ExitCode;
-use chronik_settings::{SETTINGS, Setting, Source};
+use std::path::Path;
+
+use chronik_settings::{NodeConfig, SETTINGS, Setting, Source};
 use clap::{Arg, ArgMatches, Command, ValueHint};
 use serde_json::{Value, json};
 
-use super::config_sources::{self, with_settings};
+use super::config_sources::{self, Configured, with_settings};
 use super::output::{self, Output};
-use super::{Failure, Outcome, Server, cluster};
+use super::{Outcome, Server, cluster};
+use crate::args::option;
+use crate::service_user::ServiceUser;
+use crate::usage;
 
 pub(crate) use cluster_wide::{dry_run, remarks};
 
@@ -36,6 +40,12 @@ pub(crate) fn command() -> Command {
                         .value_hint(ValueHint::FilePath)
                         .required(true).help("Configuration file: TOML, or a Kafka server.properties"),
                 )
+                .arg(option(
+                    "user",
+                    "NAME",
+                    "As root, check that this user can read the files and write the data [default: chronik for a file \
+                     in /etc/chronik, otherwise the owner of the data directory]",
+                ))
                 .arg(output::json_flag()),
         ))
         .subcommand(cluster_wide::describe_command())
@@ -52,10 +62,9 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");
             let mut found = config_sources::read(Some(path.as_str()), args)?;
-            let warnings = (server.check_files)(&found.config);
-            let warnings = warnings.map_err(|why| Failure::new(ExitCode::Usage, why))?;
-            found.remarks.extend(warnings);
-            crate::StartupFiles::check(&found.config)?;
+            let named = args.get_one::<String>("user").map(String::as_str);
+            let user = ServiceUser::of_node(named, path.as_ref(), &found.config)?;
+            check_files(&mut found, path.as_ref(), user.as_ref(), server)?;
             let mut out = Output::new();
             if args.get_flag("json") {
                 out.json(&checked_json(path, &found))?;
@@ -63,8 +72,17 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
             }
             out.line(&format!("{path}: {} settings, valid", found.in_file))?;
             out.bytes(summary::of(&found.config).as_bytes())?;
+            if let Some(user) = &user {
+                out.line(&format!(
+                    "The user {} can read its files and write its data.",
+                    user.name
+                ))?;
+            }
             for remark in found.remarks {
                 out.line(&format!("Warning: {remark}"))?;
+            }
+            for note in security_notes(&found.config) {
+                out.line(&format!("Note: {note}"))?;
             }
             out.flush()
         }
@@ -76,9 +94,34 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     }
 }
 
+/// Loads the files that the configuration in `file` names, and adds the warnings about them to `found`. Fails if the
+/// node would not start, for example because `user` cannot read a file.
+pub(crate) fn check_files(
+    found: &mut Configured,
+    file: &Path,
+    user: Option<&ServiceUser>,
+    server: &Server,
+) -> Outcome {
+    let warnings = (server.check_files)(&found.config).map_err(usage)?;
+    found.remarks.extend(warnings);
+    crate::StartupFiles::check(&found.config)?;
+    user.map_or(Ok(()), |user| user.check_access(file, &found.config))
+}
+
+/// Returns the weaknesses that are not warnings already. A node without any security gets none, because it is open on
+/// purpose.
+fn security_notes(config: &NodeConfig) -> Vec<String> {
+    let is_secured = config.restricts_clients() || config.tls_listeners().next().is_some();
+    let weaknesses = config
+        .weaknesses(config.has_internal_listener())
+        .into_iter();
+    let notes = weaknesses.filter(|weakness| is_secured && !weakness.is_likely_mistake);
+    notes.map(|weakness| weakness.message).collect()
+}
+
 /// Returns the JSON output of `config check`. It lists the settings that were set explicitly, but never the values of
 /// passwords or of the cluster secret.
-fn checked_json(path: &str, found: &config_sources::Configured) -> Value {
+fn checked_json(path: &str, found: &Configured) -> Value {
     let config = &found.config;
     let given = config.values.iter();
     let given = given.filter(|(_, (_, source))| *source != Source::Default);
@@ -93,6 +136,7 @@ fn checked_json(path: &str, found: &config_sources::Configured) -> Value {
         "node_id": config.node_id.get(),
         "settings": settings.collect::<Vec<_>>(),
         "warnings": found.remarks,
+        "notes": security_notes(config),
     })
 }
 

@@ -26,6 +26,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use super::Failure;
 use crate::log_filter;
 use file::ConfigFile;
+pub(crate) use file::parse_toml;
 use kafka::{Purpose, Translation};
 
 const REGISTRY: &str = "chronik.registry.listener";
@@ -196,8 +197,17 @@ pub(crate) fn read_unvalidated(path: Option<&str>) -> Result<BTreeMap<String, St
 }
 
 fn read_file(path: Option<&str>) -> Result<ConfigFile, Failure> {
-    let file = path.map(|path| ConfigFile::read(&expanded(path)).map_err(usage));
-    Ok(file.transpose()?.unwrap_or_default())
+    let Some(path) = path.map(expanded) else {
+        return Ok(ConfigFile::default());
+    };
+    let mut file = ConfigFile::read(&path).map_err(usage)?;
+    paths::resolve_against_file(&mut file.given, &path).map_err(usage)?;
+    Ok(file)
+}
+
+/// Reads a node's file and its secrets as a service would, without the flags of this command.
+pub(crate) fn read_for_service(file: &str) -> Result<Configured, Failure> {
+    read(Some(file), &ArgMatches::default())
 }
 
 fn expanded(path: &str) -> PathBuf {

@@ -38,6 +38,8 @@ pub(crate) const REGISTRY_HEADING: &str = "Schema registry options";
 pub(crate) struct Target {
     pub(crate) addresses: Vec<String>,
     pub(crate) security: Security,
+    /// The file with the certificate authorities that the connection trusts.
+    pub(crate) ca_file: Option<String>,
     pub(crate) registry: RegistrySettings,
 }
 
@@ -91,6 +93,7 @@ impl Target {
         Ok(Self {
             addresses,
             security,
+            ca_file: settings.get(settings::CA).map(str::to_owned),
             registry: RegistrySettings::new(settings),
         })
     }

@@ -134,9 +134,9 @@ fn check_sentences(root: &Command, text: &str, is_page: bool) -> Vec<(String, Re
         [first, second, ..] if is_page => {
             let is_name = second.chars().all(|c| c.is_ascii_lowercase() || c == '-');
             let command = root.find_subcommand(first).filter(|_| is_name);
-            // Skip `verify` and `cluster` when a flag follows, because the text may then refer to the `cargo xtask`
-            // command of that name.
-            let is_ambiguous = ["verify", "cluster"].contains(&first.as_str());
+            // Skip these names when a flag follows, because the text may then refer to the `cargo xtask` command of
+            // that name, or to Node.js.
+            let is_ambiguous = ["verify", "cluster", "node"].contains(&first.as_str());
             command.is_some() && !(is_ambiguous && second.starts_with('-'))
         }
         _ => false,

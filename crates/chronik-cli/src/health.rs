@@ -16,6 +16,8 @@ use serde_json::json;
 
 use super::{Failure, Outcome, cluster, config_sources, output};
 use crate::args::{duration, flag, option, positive_duration, value};
+use crate::cluster_folder::CONFIG;
+use crate::service_user::CONFIG_DIR;
 use crate::{failure, usage};
 
 const LISTENER: &str = "chronik.http.listener";
@@ -40,7 +42,8 @@ pub(crate) fn command() -> Command {
     Command::new("health")
         .about("Check that the node on this machine is ready; a probe for containers")
         .after_help(
-            "The address and the TLS settings come from the node's file and CHRONIK_* variables.\n\
+            "The address and the TLS settings come from the node's file and CHRONIK_* variables. Without --config, \
+             /etc/chronik/chronik.toml counts if it is readable and turns on HTTPS.\n\
              Exit codes: 0 yes; 1 no, or the node does not respond.\n\
              Example: chronik health --wait 30s",
         )
@@ -110,9 +113,14 @@ struct Probe {
 
 impl Probe {
     fn new(args: &ArgMatches) -> Result<Self, Failure> {
-        let settings = config_sources::read_unvalidated(
-            args.get_one(config_sources::FILE).map(String::as_str),
-        )?;
+        let file = args.get_one(config_sources::FILE).map(String::as_str);
+        let mut settings = config_sources::read_unvalidated(file)?;
+        if file.is_none() && !args.contains_id("http") && !settings.contains_key(LISTENER) {
+            // Use the installed service's file if it turns on HTTPS. Only root and the service can read that file.
+            let installed =
+                config_sources::read_unvalidated(Some(&format!("{CONFIG_DIR}/{CONFIG}")));
+            settings = installed.ok().filter(has_https).unwrap_or(settings);
+        }
         let default = Setting::by_name(LISTENER).map_or("", |setting| setting.default);
         let address = args.get_one("http").or_else(|| settings.get(LISTENER));
         let endpoints = parse_endpoints(address.map_or(default, String::as_str));
@@ -162,13 +170,18 @@ impl Probe {
     }
 }
 
+fn has_https(settings: &BTreeMap<String, String>) -> bool {
+    settings
+        .get("chronik.http.tls")
+        .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
 fn tls(
     settings: &BTreeMap<String, String>,
     ca: Option<&String>,
     endpoint: &Endpoint,
 ) -> Result<Option<Arc<ClientConfig>>, Failure> {
-    let is_on = settings.get("chronik.http.tls");
-    if ca.is_none() && !is_on.is_some_and(|text| text.trim().eq_ignore_ascii_case("true")) {
+    if ca.is_none() && !has_https(settings) {
         return Ok(None);
     }
     let prefix = format!("listener.name.{}.", Setting::scope(HTTP_LISTENER));

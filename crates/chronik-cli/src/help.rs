@@ -8,7 +8,7 @@ First step:
 ";
 
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run a node", &["start", "health", "config", "log"]),
+    ("Run a node", &["start", "health", "node", "config", "log"]),
     (
         "Work with records",
         &[

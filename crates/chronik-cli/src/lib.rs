@@ -11,6 +11,7 @@ mod args;
 mod bench;
 mod client;
 mod cluster;
+mod cluster_folder;
 mod completions;
 mod config;
 mod config_sources;
@@ -32,6 +33,8 @@ pub mod log_filter;
 mod login;
 mod man;
 mod migrate;
+mod new_files;
+mod node;
 pub mod os;
 mod output;
 mod partitions;
@@ -44,6 +47,7 @@ mod reference;
 mod remote;
 mod schema;
 mod security;
+mod service_user;
 mod signals;
 mod spellings;
 mod start;
@@ -78,7 +82,7 @@ pub struct Server {
     pub version: &'static str,
     /// Runs a node until it stops.
     pub run: fn(Start) -> Outcome,
-    /// Loads the key stores, trust stores and the OIDC secret of a configuration as `chronik start` would, and returns
+    /// Loads the key stores, trust stores and secrets of a configuration as `chronik start` would, and returns
     /// warnings.
     pub check_files: fn(&NodeConfig) -> Result<Vec<String>, String>,
 }
@@ -147,6 +151,7 @@ fn command(version: &'static str) -> Command {
         .arg_required_else_help(true)
         .subcommand(start::command())
         .subcommand(health::command())
+        .subcommand(node::command())
         .subcommand(topic::command())
         .subcommand(produce::command())
         .subcommand(consume::command())
@@ -212,6 +217,7 @@ fn dispatch(matches: &ArgMatches, server: &Server) -> Outcome {
     match matches.subcommand() {
         Some(("start", args)) => start::run(args, server),
         Some(("health", args)) => health::run(args),
+        Some(("node", args)) => node::run(args, server),
         Some(("topic", args)) => topic::run(args),
         Some(("produce", args)) => produce::run(args),
         Some(("consume", args)) => consume::run(args),

@@ -180,7 +180,7 @@ pub(crate) fn explain(error: Error) -> Failure {
             _ => error.to_string(),
         },
         Error::Target(cause) => format!("target: {}", cluster::words(cause)),
-        Error::Ambiguous(_) | Error::Failed(_) => error.to_string(),
+        Error::Ambiguous(_) | Error::NameTaken(..) | Error::Failed(_) => error.to_string(),
     })
 }
 

@@ -4,6 +4,7 @@ mod check;
 mod damage;
 mod list;
 mod moment;
+mod name_in_use;
 mod restore;
 mod status;
 mod store;

@@ -4,16 +4,16 @@
 //! Each node reports on itself. A node that cannot report counts as a finding, so that the check never passes with an
 //! unchecked node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError};
-use chronik_controller::acl::{
-    Acl, AclOperation, CLUSTER_NAME, PatternType, ResourceType, Role, WILDCARD,
-};
+use chronik_controller::acl::{Acl, review};
+use chronik_findings::code::{self, Code};
 use chronik_protocol::generated::DescribeSecurityResponse as Report;
-use chronik_types::words::shell_word;
+use chronik_settings::sasl::groups_requirement;
 use chronik_types::{ErrorCode, NodeId};
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -33,7 +33,8 @@ pub(crate) fn command() -> Command {
         .about("List every way into the cluster, what each requires, and what is weak or expires soon")
         .after_help("Needs DescribeConfigs and Describe on the cluster. Exits with code 1 if there is a finding.")
         .arg(
-            option("expires-within", "DURATION", "Report the certificates that expire within this time")
+            option("expires-within", "DURATION", "Report the certificates that expire within this time; by default, \
+                only in the last fifth of their validity, as the status does")
                 .value_parser(parse_duration)
                 .default_value("30d"),
         );
@@ -51,7 +52,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
 
 async fn check(args: &ArgMatches) -> Outcome {
     let client = cluster::connect(args).await?;
-    let (reports, findings) = collect(&client, value(args, "expires-within")).await?;
+    let is_given = args.value_source("expires-within") == Some(ValueSource::CommandLine);
+    let expires_within = is_given.then(|| value(args, "expires-within"));
+    let (reports, findings) = collect(&client, expires_within).await?;
     output::result(
         args,
         &to_json(&reports, &findings),
@@ -66,7 +69,7 @@ async fn check(args: &ArgMatches) -> Outcome {
 
 async fn collect(
     client: &Client,
-    expires_within: Duration,
+    expires_within: Option<Duration>,
 ) -> Result<(Vec<Report>, Findings), Failure> {
     // The nodes are not taken from the Metadata response, because it omits nodes that are fenced or lack the listener
     // of this connection.
@@ -110,6 +113,14 @@ async fn collect(
         }
     }
     let all_nodes: Vec<_> = nodes.into_keys().collect();
+    let reported = client.findings(None).await.findings;
+    for finding in reported
+        .iter()
+        .filter(|finding| finding.is(code::SECURITY_SETTINGS_DIFFER))
+    {
+        let message = format!("{}; {}", finding.cause, finding.remedy);
+        findings.insert((finding.code.clone(), message), all_nodes.clone());
+    }
     if let Err(error) = add_acl_findings(client, &all_nodes, &mut findings).await {
         let message = format!("cannot check the ACLs: {}", cluster::words(&error));
         findings.insert(("not_checked".to_owned(), message), all_nodes);
@@ -134,72 +145,23 @@ async fn add_acl_findings(
     } else {
         Vec::new()
     };
-    for message in editors_of_internal_topics(&acls) {
-        findings.insert(
-            ("internal_topics_unprotected".to_owned(), message),
-            all_nodes.to_vec(),
-        );
-    }
-    for acl in acls {
-        let (cause, nodes) = match acl.why_unmatchable() {
-            Some(cause) => (cause.to_owned(), all_nodes),
-            None if acl.is_of_group() && !without_groups.is_empty() => {
-                (groups::requirement(), &without_groups[..])
-            }
-            None => continue,
-        };
-        findings.insert(
-            (
-                "unmatchable_acl".to_owned(),
-                format!("{acl} matches no request: {cause}"),
-            ),
-            nodes.to_vec(),
-        );
-    }
-    Ok(())
-}
-
-/// Returns a message, with a remedy, for each ACL that grants all rights on internal topics to a principal that does
-/// not manage the cluster.
-fn editors_of_internal_topics(acls: &[Acl]) -> Vec<String> {
-    let mut by_principal = BTreeMap::<_, Vec<_>>::new();
-    for acl in acls {
-        by_principal.entry(&acl.principal).or_default().push(acl);
-    }
-    let has = |wanted: &Acl| {
-        by_principal[&wanted.principal].iter().any(|acl| {
-            let covers = match acl.pattern_type {
-                PatternType::Literal => [&wanted.name, WILDCARD].contains(&acl.name.as_str()),
-                PatternType::Prefixed => wanted.name.starts_with(&acl.name),
-            };
-            covers
-                && (acl.resource_type, acl.permission) == (wanted.resource_type, wanted.permission)
-                && [wanted.operation, AclOperation::All].contains(&acl.operation)
-                && [&wanted.host, WILDCARD].contains(&acl.host.as_str())
-        })
-    };
-    let unprotected = acls.iter().filter_map(|acl| {
-        let denials = Role::Editor.exceptions(acl).into_iter();
-        let lacking = denials.filter(|denial| !has(denial));
-        let lacking: BTreeSet<_> = lacking.map(|denial| denial.name).collect();
-        let admin = Acl {
-            resource_type: ResourceType::Cluster,
-            name: CLUSTER_NAME.to_owned(),
-            operation: AclOperation::Alter,
-            ..acl.clone()
-        };
-        if lacking.is_empty() || has(&admin) {
-            return None;
+    let mut add = |code: &Code, messages: Vec<String>, nodes: &[NodeId]| {
+        for message in messages.into_iter().filter(|_| !nodes.is_empty()) {
+            findings.insert((code.name.to_owned(), message), nodes.to_vec());
         }
-        Some(format!(
-            "{acl} also allows changing and deleting internal topics; \
-             run `chronik acl add --deny --principal {} \
-             --topic {} --operation write,create,delete,alter-configs`",
-            shell_word(&acl.principal),
-            Vec::from_iter(lacking).join(" --topic ")
-        ))
-    });
-    unprotected.collect()
+    };
+    add(
+        code::INTERNAL_TOPICS_UNPROTECTED,
+        review::editors_of_internal_topics(&acls),
+        all_nodes,
+    );
+    add(code::UNMATCHABLE_ACL, review::unmatchable(&acls), all_nodes);
+    add(
+        code::UNMATCHABLE_ACL,
+        review::needing_groups(&acls, &groups_requirement()),
+        &without_groups,
+    );
+    Ok(())
 }
 
 fn to_text(reports: &[Report], findings: &Findings) -> String {

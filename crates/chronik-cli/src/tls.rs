@@ -1,34 +1,30 @@
-//! `chronik tls init`: creates a CA, and certificates for nodes and clients.
+//! `chronik tls`, and its subcommand `init`, which creates a CA, and certificates for nodes and clients.
 //!
-//! No file is ever overwritten. If the directory already has a CA, that CA issues the new certificates.
+//! `init` never overwrites a file. If the directory already has a CA, that CA issues the new certificates.
 
 mod authority;
+mod renew;
 
-use std::fs::{DirBuilder, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use chronik_io::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::json;
 
-use self::authority::Authority;
+pub(crate) use self::authority::Authority;
 use super::config_sources::kafka::items;
 use super::output;
 use super::{Failure, Outcome};
+use crate::new_files::{self, NewFile};
 
-const CA: &str = "ca.pem";
-const CA_KEY: &str = "ca-key.pem";
+pub(crate) const CA: &str = "ca.pem";
+pub(crate) const CA_KEY: &str = "ca-key.pem";
+/// The default validity of the certificates of nodes and clients.
+pub(crate) const DAYS: u32 = 825;
 const DEFAULT_HOSTS: &str = "localhost,127.0.0.1,::1";
 
-/// A file to write.
-struct NewFile {
-    path: PathBuf,
-    text: String,
-    is_secret: bool,
-    purpose: String,
-}
+/// A file to write, and the text that says what it is for.
+type Described = (NewFile, String);
 
 pub(crate) fn command() -> Command {
     let repeated = |name: &'static str| Arg::new(name).long(name).action(ArgAction::Append);
@@ -50,28 +46,37 @@ pub(crate) fn command() -> Command {
             .help("Validity of node and client certificates; the CA is valid for ten years"))
         .arg(output::json_flag());
     Command::new("tls")
-        .about("Create TLS certificates")
+        .about("Create and renew TLS certificates")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(init)
+        .subcommand(renew::command())
 }
 
 pub(crate) fn run(args: &ArgMatches) -> Outcome {
-    let (_, args) = args.subcommand().expect("clap requires the subcommand");
+    match args.subcommand() {
+        Some(("init", args)) => init(args),
+        Some(("renew", args)) => renew::run(args),
+        _ => unreachable!("clap requires one of the subcommands"),
+    }
+}
+
+fn init(args: &ArgMatches) -> Outcome {
     let usage = |text: String| Failure::new(ExitCode::Usage, text);
     let dir: &String = args.get_one("dir").expect("it has a default");
     let dir = std::path::absolute(dir).map_err(|error| usage(format!("--dir: {error}")))?;
     let files = plan(&dir, args).map_err(usage)?;
-    write_all(&dir, &files).map_err(|text| Failure::new(ExitCode::Failure, text))?;
-    let created = files.iter().map(|file| {
-        json!({ "path": file.path.to_string_lossy(), "secret": file.is_secret, "purpose": file.purpose })
+    new_files::create_all(files.iter().map(|(file, _)| file))
+        .map_err(|text| Failure::new(ExitCode::Failure, text))?;
+    let created = files.iter().map(|(file, purpose)| {
+        json!({ "path": file.path.to_string_lossy(), "secret": file.is_secret, "purpose": purpose })
     });
     let json = json!({ "files": created.collect::<Vec<_>>() });
     output::result(args, &json, report(&dir, &files).trim_end())
 }
 
 /// Builds all files in memory first, so that a rejected argument leaves no file behind.
-fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
+fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<Described>, String> {
     let values = |name| {
         args.get_many::<String>(name)
             .into_iter()
@@ -81,22 +86,25 @@ fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
     let mut nodes: Vec<_> = values("host").collect();
     let clients: Vec<_> = values("client").collect();
     let days = *args.get_one::<u32>("days").expect("it has a default");
-    let mut files: Vec<NewFile> = Vec::new();
+    let mut files: Vec<Described> = Vec::new();
     let mut add = |name: &str, text: String, purpose: String| {
         let path = dir.join(name);
-        if path.symlink_metadata().is_ok() || files.iter().any(|file| file.path == path) {
+        if path.symlink_metadata().is_ok() || files.iter().any(|(file, _)| file.path == path) {
             return Err(format!(
-                "{} exists already or is requested twice; to renew a certificate, move its file away first",
+                "{} exists already or is requested twice; `chronik tls renew` renews certificates; to change the \
+                 names in one, move its file away first",
                 path.display()
             ));
         }
         let is_secret = name != CA;
-        files.push(NewFile {
-            path,
-            text,
-            is_secret,
+        files.push((
+            NewFile {
+                path,
+                text,
+                is_secret,
+            },
             purpose,
-        });
+        ));
         Ok(())
     };
     let authority = if dir.join(CA).exists() {
@@ -123,7 +131,10 @@ fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
         authority
     };
     for list in nodes {
-        let hosts: Vec<_> = items(list).map(host).collect::<Result<_, _>>()?;
+        let hosts: Vec<_> = items(list)
+            .map(host)
+            .collect::<Result<_, _>>()
+            .map_err(|why| format!("--host {why}"))?;
         let first = hosts
             .first()
             .ok_or("--host needs a host name or an IP address")?;
@@ -152,47 +163,19 @@ fn plan(dir: &Path, args: &ArgMatches) -> Result<Vec<NewFile>, String> {
 }
 
 /// Validates a host, and returns it in the form that a certificate uses.
-fn host(text: &str) -> Result<String, String> {
+pub(crate) fn host(text: &str) -> Result<String, String> {
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     let name = bare.strip_prefix("*.").unwrap_or(bare);
     match chronik_tls::rustls::pki_types::ServerName::try_from(name) {
         Ok(_) => Ok(bare.to_ascii_lowercase()),
         Err(_) => Err(format!(
-            "--host {text:?}: expected a host name or an IP address, without a port"
+            "{text:?}: expected a host name or an IP address, without a port"
         )),
     }
 }
 
-/// Writes all files or none.
-fn write_all(dir: &Path, files: &[NewFile]) -> Result<(), String> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
-    let mut created = Vec::new();
-    for file in files {
-        let mode = if file.is_secret { 0o600 } else { 0o644 };
-        let opened = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&file.path);
-        let written = opened.and_then(|mut opened| {
-            created.push(&file.path);
-            opened.write_all(file.text.as_bytes())?;
-            opened.sync_all()
-        });
-        if let Err(error) = written {
-            for path in created {
-                // A failed removal is ignored, because the write error is the one to report.
-                let _ = std::fs::remove_file(path);
-            }
-            return Err(format!("cannot write {}: {error}", file.path.display()));
-        }
-    }
-    Ok(())
-}
-
 /// Returns the text that lists the created files and the settings that use them.
-fn report(dir: &Path, files: &[NewFile]) -> String {
+fn report(dir: &Path, files: &[Described]) -> String {
     let name = |file: &NewFile| {
         file.path
             .file_name()
@@ -200,24 +183,39 @@ fn report(dir: &Path, files: &[NewFile]) -> String {
             .display()
             .to_string()
     };
-    let first = |prefix| files.iter().find(|file| name(file).starts_with(prefix));
+    let first = |prefix| {
+        files
+            .iter()
+            .map(|(file, _)| file)
+            .find(|file| name(file).starts_with(prefix))
+    };
     let quoted = |path: &Path| toml::Value::String(path.display().to_string());
-    let width = files.iter().map(|file| name(file).len()).max().unwrap_or(0);
+    let width = files
+        .iter()
+        .map(|(file, _)| name(file).len())
+        .max()
+        .unwrap_or(0);
     let mut text = format!("Created in {}:\n", dir.display());
     let ca = dir.join(CA);
-    for file in files {
-        text += &format!("  {:width$}  {}\n", name(file), file.purpose);
+    for (file, purpose) in files {
+        text += &format!("  {:width$}  {purpose}\n", name(file));
     }
+    // Without client certificates, clients log in with passwords, so that the listener is not open to everyone.
+    let has_clients = first("client-").is_some();
+    let protocol = if has_clients { "SSL" } else { "SASL_SSL" };
     if let Some(node) = first("node-") {
+        let (port, login) = if has_clients {
+            (9093, "ssl.client.auth = \"required\"")
+        } else {
+            (9092, "chronik.admin.password.file = \"FILE\"")
+        };
         text += &format!(
-            "\nSettings of a node (TOML), each with its own key store:\n  listeners = \"SSL://:9093\"\n  \
-             ssl.keystore.location = {}\n  ssl.truststore.location = {}\n  chronik.internal.tls = \"require\"\n",
+            "\nSettings of a node (TOML), each with its own key store:\n  listeners = \"{protocol}://:{port}\"\n  \
+             ssl.keystore.location = {}\n  ssl.truststore.location = {}\n  chronik.internal.tls = \"require\"\n  \
+             {login}\n",
             quoted(&node.path),
             quoted(&ca)
         );
-        if first("client-").is_some() {
-            text += "  ssl.client.auth = \"required\"\n";
-        }
     }
     let ca = ca.display();
     let mut java = format!("  ssl.truststore.type=PEM\n  ssl.truststore.location={ca}\n");
@@ -226,8 +224,13 @@ fn report(dir: &Path, files: &[NewFile]) -> String {
         java += &format!("  ssl.keystore.type=PEM\n  ssl.keystore.location={path}\n");
         librdkafka += &format!("  ssl.certificate.location={path}\n  ssl.key.location={path}\n");
     }
+    let login = if has_clients {
+        ""
+    } else {
+        "\n`chronik user create NAME --print java` adds the login."
+    };
     format!(
-        "{text}\nSettings of a Java client (client.properties):\n  security.protocol=SSL\n{java}\nSettings of a \
-         librdkafka client:\n  security.protocol=SSL\n{librdkafka}"
+        "{text}\nSettings of a Java client (client.properties):\n  security.protocol={protocol}\n{java}\nSettings of \
+         a librdkafka client:\n  security.protocol={protocol}\n{librdkafka}{login}"
     )
 }

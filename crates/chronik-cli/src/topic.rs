@@ -3,6 +3,7 @@
 //! Out of scope: assigning replicas explicitly (see `chronik cluster reassign`), and settings of resources other than
 //! topics.
 
+mod aftermath;
 pub(crate) mod backup;
 mod describe;
 mod salvage;
@@ -15,6 +16,7 @@ use chronik_types::ErrorCode;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use serde_json::json;
 
+use self::aftermath::Aftermath;
 use super::config::remarks;
 use super::output::{self, Output, table};
 use super::{Outcome, cluster};
@@ -389,6 +391,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
     }
     guard::warn_or_ask(args, &lines, "delete")?;
     let has_backup = backup::await_upload(args, &client, &allowed).await;
+    let aftermath = Aftermath::before_deletion(&client, &allowed, has_backup).await;
     let mut results = Vec::new();
     for name in names {
         let result = match internal_topic_contents(name).filter(|_| !args.get_flag("force")) {
@@ -402,7 +405,15 @@ async fn delete(args: &ArgMatches) -> Outcome {
     if has_backup {
         backup::record_deletion(&client).await;
     }
-    output::deletions(args, "topic", &results)
+    let printed = output::deletions(args, "topic", &results);
+    let deleted = results.iter().filter(|(_, result)| *result == Ok(true));
+    aftermath
+        .report(
+            &client,
+            &Vec::from_iter(deleted.map(|(name, _)| name.as_str())),
+        )
+        .await;
+    printed
 }
 
 /// Deletes a topic, and returns whether it existed.

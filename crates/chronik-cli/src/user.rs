@@ -2,22 +2,28 @@
 //!
 //! Out of scope: a flag with the password itself, because other users can read a command line.
 
+mod client_settings;
 mod token;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
-use chronik_client::{Client, ScramCredentials, ScramMechanism, Secret};
-use chronik_types::ErrorCode;
-use chronik_types::words::shell_word;
+use chronik_client::{Client, ClientOptions, ScramCredentials, ScramMechanism, Secret};
+use chronik_controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
+use chronik_security::sasl::keys;
+use chronik_types::words::{counted, shell_word, some_of};
+use chronik_types::{ErrorCode, Principal};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
+use self::client_settings::{ClientSettings, Format};
 use super::cluster::{self, explain};
 use super::connection::secret;
 use super::output::{self, printable, table};
 use super::{Failure, Outcome};
 use crate::args::{flag, option, value};
 use crate::confirm::yes_flag;
-use crate::{failure, guard, json, usage};
+use crate::connection::Target;
+use crate::{acl, failure, guard, json, usage};
 
 const PASSWORD_VARIABLE: &str = "CHRONIK_NEW_PASSWORD";
 const ITERATIONS: i32 = 4096;
@@ -45,10 +51,21 @@ pub(crate) fn command() -> Command {
             "Iterations of the password hash [default: 4096, or the credential's current number]",
         )
         .value_parser(value_parser!(i32).range(4096..=16384)),
+        flag("generate-password", "Generate a random password, and print it").conflicts_with("password-file"),
+        option(
+            "print",
+            "CLIENT",
+            "Print the settings with which this client connects; generates the password unless one is given",
+        )
+        .ignore_case(true)
+        .value_parser(value_parser!(Format)),
     ];
     let commands = [
-        Command::new("create")
-            .about("Create a user with a password")
+        acl::with_usual_rights(Command::new("create"))
+            .about("Create a user with a password, grant it the usual rights, and print its client's settings")
+            .after_help(
+                "Example: chronik user create shop --producer --consumer --topic orders --group shop --print python",
+            )
             .arg(&name)
             .args(&password)
             .arg(mechanism("Credential to create [default: both]"))
@@ -99,8 +116,27 @@ pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
+/// A password that a command sets.
+struct NewPassword {
+    secret: Secret,
+    is_generated: bool,
+}
+
+/// The JSON output of a command that has set a password.
+#[derive(serde::Serialize)]
+struct WithPassword<'a> {
+    #[serde(flatten)]
+    user: json::User<'a>,
+    /// The password, only if it was generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    password: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings: Option<&'a str>,
+}
+
 /// The user that a command names.
 struct User {
+    target: Target,
     client: Client,
     name: String,
     /// The user's credentials. Empty if the user does not exist.
@@ -110,9 +146,16 @@ struct User {
 impl User {
     async fn find(args: &ArgMatches) -> Result<Self, Failure> {
         let name: String = value(args, "NAME");
-        let client = cluster::connect(args).await?;
+        let target = cluster::target(args)?;
+        if args.try_contains_id("print").unwrap_or(false) && target.security.sasl.is_none() {
+            return Err(usage(
+                "--print describes this command's own connection, so log in on a listener with SASL",
+            ));
+        }
+        let client = cluster::connect_to(&target, ClientOptions::default()).await?;
         let credentials = client.users().await.map_err(explain)?.remove(&name);
         Ok(Self {
+            target,
             client,
             name,
             credentials: credentials.unwrap_or_default(),
@@ -150,8 +193,12 @@ impl User {
         self.credentials.keys().copied().collect()
     }
 
-    async fn set_password(&mut self, args: &ArgMatches, default: Vec<ScramMechanism>) -> Outcome {
-        let password = new_password(args, &self.name)?;
+    async fn set_password(
+        &mut self,
+        args: &ArgMatches,
+        password: &Secret,
+        default: Vec<ScramMechanism>,
+    ) -> Outcome {
         let had_both = self.credentials.len() > 1;
         let mut chosen = self.chosen(args, default);
         let login = self.client.options().connection.security.sasl.as_ref();
@@ -169,12 +216,12 @@ impl User {
             let iterations = NonZeroU32::new(count.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
             let set = self
                 .client
-                .set_credential(&self.name, mechanism, &password, iterations);
+                .set_credential(&self.name, mechanism, password, iterations);
             set.await.map_err(explain)?;
             self.credentials.insert(mechanism, count);
         }
         if had_both {
-            self.restore(&chosen, &password).await;
+            self.restore(&chosen, password).await;
         }
         Ok(())
     }
@@ -209,14 +256,109 @@ impl User {
         user.changed = Some(is_changed);
         output::result(args, &user, text)
     }
+
+    /// Prints the result of a command that has set the password. If the password was generated or `--print` is given,
+    /// standard output gets only the password or the settings, so that it can be saved to a file.
+    fn report_password(&self, args: &ArgMatches, password: &NewPassword, text: &str) -> Outcome {
+        let settings = args.get_one::<Format>("print").map(|format| {
+            let mechanisms = self.mechanisms();
+            ClientSettings::of(
+                &self.target,
+                &self.client,
+                &self.name,
+                &mechanisms,
+                &password.secret,
+            )
+            .text(*format)
+        });
+        let generated = password.is_generated.then(|| password.secret.expose());
+        let printed = settings.as_deref().or(generated);
+        if printed.is_some() && !args.get_flag("json") {
+            output::note(text);
+        }
+        let result = WithPassword {
+            user: json::User {
+                changed: Some(true),
+                ..to_json(&self.name, &self.credentials)
+            },
+            password: generated,
+            settings: settings.as_deref(),
+        };
+        output::result(args, &result, printed.unwrap_or(text))
+    }
+
+    /// Creates the ACLs, and warns of topics that do not exist. Returns the text that reports the rights.
+    async fn grant(&self, acls: &[Acl]) -> Result<String, Failure> {
+        if acls.is_empty() {
+            return Ok(String::new());
+        }
+        let bindings: Vec<_> = acls.iter().map(Acl::binding).collect();
+        match self.client.create_acls(&bindings).await {
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
+                return Err(failure(
+                    "the cluster has no authorizer, so rights cannot be limited; no user was created",
+                ));
+            }
+            created => created.map_err(explain)?,
+        }
+        let is_of_one_topic = |acl: &&Acl| {
+            (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal)
+                && acl.name != WILDCARD
+        };
+        let granted = acls
+            .iter()
+            .filter(|acl| acl.permission == Permission::Allow);
+        for topic in BTreeSet::from_iter(granted.filter(is_of_one_topic).map(|acl| &acl.name)) {
+            if matches!(self.client.has_topic(topic).await, Ok(false)) {
+                let topic = shell_word(topic);
+                output::note(&format!(
+                    "note: topic {topic} does not exist; `chronik topic create {topic}` creates it"
+                ));
+            }
+        }
+        Ok(format!(" with {}", counted(acls.len(), "ACL")))
+    }
+
+    /// Warns of the other clients that are logged in with the user's old password.
+    async fn warn_of_connected_clients(&self) {
+        let principal = Principal::user(&self.name);
+        let own_id = &self.client.options().connection.client_id;
+        let mut clients = self.client.client_list(None).await.items;
+        clients.retain(|client| {
+            let identity = &client.identity;
+            client.connections > 0
+                && identity.principal == principal.as_str()
+                && identity.client_id != *own_id
+        });
+        if !clients.is_empty() {
+            output::note(&format!(
+                "chronik: warning: these clients fail at their next login, as after a node's restart, unless they get \
+                 the new password: {}",
+                some_of(clients.iter().map(|client| &client.identity))
+            ));
+        }
+    }
 }
 
 async fn create(args: &ArgMatches) -> Outcome {
+    let acls = acl::usual_rights(args, &value::<String>(args, "NAME"))?;
     let mut user = User::find(args).await?;
     let name = user.name.clone();
     if !user.credentials.is_empty() {
         return if args.get_flag("if-not-exists") {
-            user.report(args, false, &format!("user {name} already exists"))
+            // Standard output may be a file of settings, which this text must not end up in.
+            let text = format!("user {name} already exists");
+            if args.contains_id("print") || args.get_flag("generate-password") {
+                output::note(&format!(
+                    "{text}, so no password was set and none is printed"
+                ));
+                return if args.get_flag("json") {
+                    user.report(args, false, &text)
+                } else {
+                    Ok(())
+                };
+            }
+            user.report(args, false, &text)
         } else {
             Err(failure(format!(
                 "user {name} already exists: `chronik user set-password {}` changes the password",
@@ -224,9 +366,12 @@ async fn create(args: &ArgMatches) -> Outcome {
             )))
         };
     }
-    user.set_password(args, ScramMechanism::ALL.to_vec())
+    let password = new_password(args, &name)?;
+    // The rights come first: if they fail, the command can be repeated, and no generated password is lost.
+    let rights = user.grant(&acls).await?;
+    user.set_password(args, &password.secret, ScramMechanism::ALL.to_vec())
         .await?;
-    user.report(args, true, &format!("created user {name}"))
+    user.report_password(args, &password, &format!("created user {name}{rights}"))
 }
 
 async fn set_password(args: &ArgMatches) -> Outcome {
@@ -235,16 +380,20 @@ async fn set_password(args: &ArgMatches) -> Outcome {
         return Err(user.missing());
     }
     let changed = user.chosen(args, user.mechanisms());
-    user.set_password(args, user.mechanisms()).await?;
+    let password = new_password(args, &user.name)?;
+    // This comes before the change, which may end this command's own login.
+    user.warn_of_connected_clients().await;
+    user.set_password(args, &password.secret, user.mechanisms())
+        .await?;
     for other in user.credentials.keys().filter(|of| !changed.contains(of)) {
         output::note(&format!(
             "chronik: warning: the {} credential keeps its password, which logs in wherever that mechanism is enabled",
             other.name()
         ));
     }
-    user.report(
+    user.report_password(
         args,
-        true,
+        &password,
         &format!("changed the password of {}", user.name),
     )
 }
@@ -321,16 +470,38 @@ fn to_json<'a>(name: &'a str, credentials: &ScramCredentials) -> json::User<'a> 
     }
 }
 
-fn new_password(args: &ArgMatches, user: &str) -> Result<Secret, Failure> {
-    if let Some(path) = args.get_one::<String>("password-file") {
-        return secret::from_file(path);
+fn new_password(args: &ArgMatches, user: &str) -> Result<NewPassword, Failure> {
+    let generated = || NewPassword {
+        secret: Secret::new(&keys::random_text()),
+        is_generated: true,
+    };
+    if args.get_flag("generate-password") {
+        return Ok(generated());
     }
-    if let Some(password) = secret::from_variable(PASSWORD_VARIABLE)? {
-        return Ok(Secret::new(&password));
+    let secret = match (
+        args.get_one::<String>("password-file"),
+        secret::from_variable(PASSWORD_VARIABLE)?,
+    ) {
+        (Some(path), _) => secret::from_file(path)?,
+        (None, Some(password)) => Secret::new(&password),
+        (None, None) if args.contains_id("print") => return Ok(generated()),
+        (None, None) => prompt_twice(user)?,
+    };
+    if chronik_io::text::is_placeholder(secret.expose().as_bytes()) {
+        return Err(usage(
+            "the new password is an unexpanded placeholder such as ${NAME}; nothing was changed",
+        ));
     }
+    Ok(NewPassword {
+        secret,
+        is_generated: false,
+    })
+}
+
+fn prompt_twice(user: &str) -> Result<Secret, Failure> {
     let Some(password) = secret::prompt(&format!("New password of {}: ", printable(user)))? else {
         return Err(usage(format!(
-            "no new password: pass --password-file FILE or set {PASSWORD_VARIABLE}"
+            "no new password: pass --password-file FILE or set {PASSWORD_VARIABLE}, or pass --generate-password"
         )));
     };
     if secret::prompt("Repeat it: ")?.as_ref() == Some(&password) {

@@ -108,6 +108,7 @@ impl Client {
     pub(crate) async fn findings_of(&self, nodes: Vec<NodeId>, group: Option<&str>) -> Reported {
         let mut all = Reported::default();
         let mut round = None;
+        let mut security = BTreeMap::new();
         let queries = nodes
             .into_iter()
             .map(|node| {
@@ -125,6 +126,7 @@ impl Client {
         {
             all.findings.extend(report.findings);
             all.losses.extend(report.losses);
+            security.extend(report.security.map(|settings| (node, settings)));
             all.has_url.insert(node, report.has_url);
             all.warm_nodes.extend(report.is_warm.then_some(node));
             if round < Some(report.ledger_round) {
@@ -133,6 +135,8 @@ impl Client {
                 all.mutes = report.mutes;
             }
         }
+        all.findings
+            .extend(chronik_findings::security::differences(&security));
         all.findings = chronik_findings::combine(all.findings);
         all
     }

@@ -6,6 +6,7 @@
 
 mod filter;
 mod host;
+pub mod review;
 mod role;
 mod ruling;
 mod set;

@@ -18,6 +18,13 @@ pub struct Code {
     pub remedy: &'static str,
 }
 
+impl Code {
+    /// Whether the code is about security settings or ACLs.
+    pub fn is_about_security(&self) -> bool {
+        self.section == SECURITY_SETTINGS_DIFFER.section
+    }
+}
+
 pub fn by_name(name: &str) -> Option<&'static Code> {
     ALL.iter().copied().find(|code| code.name == name)
 }
@@ -83,11 +90,11 @@ codes! {
             "correct advertised.listeners, or open the port";
         CERTIFICATE_EXPIRED = "certificate_expired", Problem, Some(0),
             "A certificate in the key store of a listener has expired.",
-            "replace the key store's file, which needs no restart";
+            "replace the file, which needs no restart; `chronik tls renew` renews Chronik's own certificates";
         CERTIFICATE_EXPIRING = "certificate_expiring", Warning, Some(0),
-            "A certificate in the key store of a listener expires within 14 days. If it is valid for less than five \
-             days, within a fifth of that time.",
-            "replace the key store's file, which needs no restart";
+            "A certificate in the key store of a listener expires within 30 days, and within a fifth of its \
+             validity. For a trust store, both codes are notes.",
+            "replace the file, which needs no restart; `chronik tls renew` renews Chronik's own certificates";
         DISK_FILLING = "disk_filling", Warning, Some(2),
             "A disk will be full within 36 hours, in spite of retention. It is a note until the growth has lasted \
              for a twelfth of the time that is left.",
@@ -142,8 +149,101 @@ codes! {
             "Advice about nodes that are down.",
             "follow it, then run `chronik cluster status` again";
         NOT_CHECKED = "not_checked", Note, None,
-            "Something could not be checked, or is not shown.",
+            "Something could not be checked, or is not shown. `chronik security check` fails on it.",
             "try again once all nodes respond and run this release, or describe a single group";
+    }
+    "Security" {
+        SECURITY_SETTINGS_DIFFER = "security_settings_differ", Problem, Some(4),
+            "Nodes have different security settings. It is a problem if a node lets clients in that the others keep \
+             out, and otherwise a warning. It is a note for 30 minutes after a restart, as in a rolling change, \
+             unless the restarted node is an open one.",
+            "give all nodes the same settings, and restart the changed ones";
+        PLACEHOLDER_SECRET = "placeholder_secret", Warning, Some(4),
+            "A password or secret in the settings is an unexpanded placeholder such as `${NAME}`. A new node refuses \
+             to start with it.",
+            "replace the secret";
+        ANONYMOUS_LISTENER = "anonymous_listener", Note, Some(4),
+            "A Kafka listener needs no authentication. It is a warning if the listener has no protocol and a key \
+             store is set.",
+            "use SASL, or require a client certificate";
+        ANONYMOUS_HTTP = "anonymous_http", Note, None,
+            "Other machines can use the HTTP listener or the schema registry without a login.",
+            "use SASL, or move the listener to loopback";
+        OPEN_METRICS = "open_metrics", Note, None,
+            "Other machines can read `/metrics` without a login.",
+            "remove chronik.http.metrics.open";
+        ANONYMOUS_REGISTRY = "anonymous_registry", Note, Some(120),
+            "The schema registry serves clients without a login or TLS. It is a warning once every Kafka listener \
+             authenticates.",
+            "remove chronik.registry.allow.anonymous";
+        UNENCRYPTED_CREDENTIALS = "unencrypted_credentials", Warning, Some(4),
+            "PLAIN, OAUTHBEARER or HTTP logins come from other machines without TLS, or a URL of single sign-on is \
+             not `https`.",
+            "use SASL_SSL, chronik.http.tls and https";
+        UNENCRYPTED_LISTENER = "unencrypted_listener", Note, None,
+            "A Kafka listener serves other machines without TLS.",
+            "use SSL or SASL_SSL";
+        UNENCRYPTED_INTERNAL = "unencrypted_internal", Note, None,
+            "Traffic between nodes on different machines may lack TLS.",
+            "bring chronik.internal.tls to require";
+        UNENCRYPTED_JWKS = "unencrypted_jwks", Warning, Some(4),
+            "The JWKS comes from another machine over plain HTTP.",
+            "use an https URL";
+        JWKS_UNAVAILABLE = "jwks_unavailable", Warning, Some(20),
+            "A listener cannot fetch its signing keys.",
+            "see jwks_failed in the log";
+        OIDC_UNAVAILABLE = "oidc_unavailable", Warning, Some(30),
+            "The provider of single sign-on does not respond, or the feature level is below 19. Nodes check that \
+             every 10 minutes; `chronik security check` also tries the client secret.",
+            "check the provider and the chronik.oidc settings";
+        OIDC_INCOMPLETE = "oidc_incomplete", Note, None,
+            "Single sign-ons lack their name, their groups or a refresh token.",
+            "correct the claims at the provider";
+        OIDC_BROAD_RIGHTS = "oidc_broad_rights", Note, None,
+            "`Oidc:*` may do more than read named resources, or has any right with Google.",
+            "grant the rights to a group";
+        ESCAPABLE_DENY = "escapable_deny", Note, None,
+            "A person can escape a DENY with another name, or with a token that has the rights of `User:*`.",
+            "deny a group, or remove the broad grant";
+        NO_AUTHORIZER = "no_authorizer", Note, Some(4),
+            "ACLs do not apply. It is a warning if `super.users` or `allow.everyone.if.no.acl.found=false` is set.",
+            "set authorizer.class.name";
+        ANONYMOUS_SUPER_USER = "anonymous_super_user", Note, None,
+            "Clients without authentication are super users.",
+            "remove User:ANONYMOUS from super.users";
+        ALLOW_EVERYONE = "allow_everyone", Note, None,
+            "Every client may use a resource that no ACL covers.",
+            "remove allow.everyone.if.no.acl.found";
+        UNMATCHABLE_ACL = "unmatchable_acl", Note, None,
+            "A stored ACL can match no request: its host is a name or an invalid network, its principal is no \
+             `User:` or `Group:`, [groups](security/groups.md) are off, or its topic name contains `*`.",
+            "remove or correct the ACL";
+        INTERNAL_TOPICS_UNPROTECTED = "internal_topics_unprotected", Note, None,
+            "A principal that is no administrator has all rights on internal topics, as an `editor` from before \
+             0.6.0 has.",
+            "deny it those topics";
+        NO_CLUSTER_SECRET = "no_cluster_secret", Note, Some(120),
+            "Nodes do not authenticate each other. It is a warning with authentication or an authorizer.",
+            "add a cluster secret";
+        PREVIOUS_CLUSTER_SECRET = "previous_cluster_secret", Warning, Some(60),
+            "A rotation of the cluster secret is unfinished. It is a note for 30 minutes after a restart.",
+            "remove chronik.cluster.previous.secret in another rolling restart";
+        NO_HOST_NAME_CHECK = "no_host_name_check", Note, None,
+            "A node's certificate need not name its host.",
+            "remove ssl.endpoint.identification.algorithm";
+        NO_HTTP_LOGIN = "no_http_login", Warning, Some(4),
+            "No [HTTP login](security/sasl.md#http) can meet what the Kafka listeners require.",
+            "have the HTTP listener request client certificates";
+        HTTP_CERTIFICATE_LOGIN = "http_certificate_login", Warning, Some(4),
+            "A certificate alone is an HTTP login, but no Kafka listener accepts it as one.",
+            "remove ssl.client.auth from the HTTP listener";
+        UNUSED_SETTING = "unused_setting", Warning, Some(4),
+            "A key store, the first admin, the token key or `ssl.client.auth` has no listener for clients.",
+            "give a listener the protocol SASL_SSL";
+        WORLD_READABLE = "world_readable", Warning, Some(4),
+            "Every user of the machine can read a private key, a password file, a cluster secret, or a configuration \
+             file with a secret.",
+            "restrict the file with chmod";
     }
     "Consumer groups" {
         RECORDS_LOST = "records_lost", Warning, Some(0),
@@ -227,6 +327,10 @@ codes! {
         TOPIC_TYPO = "topic_typo", Warning, Some(0),
             "A client automatically created a topic whose name is one typo from another's. It lasts for an hour.",
             "correct the name in the client, and delete the topic";
+        TOPIC_RECREATED = "topic_recreated", Warning, Some(0),
+            "A client automatically created a topic within an hour of its deletion, and the topic has lost its \
+             partition count or its settings. It is a note if the topic had the defaults. It lasts for an hour.",
+            "stop the client and delete the topic again, or restore the deleted one";
         TRANSACTION_OPEN = "transaction_open", Note, Some(0),
             "A transaction has been open for 10 s. It is a warning while a group is blocked.",
             "make its producer finish, or end it with `chronik txn abort`";
@@ -284,6 +388,12 @@ Times assume
 the default `chronik.findings.interval.ms`. A client's fault is counted over 5 to 10 minutes, and lasts for 10 \
 minutes after it was last seen,
 or for up to an hour if it keeps returning.
+
+`chronik security check` lists the findings under *Security* and those about certificates, and fails on any of them, \
+also on a note.
+`chronik start` and `chronik config check` print the warnings. A cluster that is open on purpose gets only notes, and \
+none if it listens
+only on loopback.
 ";
 
     #[test]

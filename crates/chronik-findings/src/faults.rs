@@ -32,6 +32,9 @@ pub enum Fault {
     /// A topic was auto-created under a name that looks like a typo. The fault's detail is the name of the similar
     /// topic.
     Typo,
+    /// A topic was auto-created soon after its deletion. The fault's detail says what the new topic lacks, and is empty
+    /// if it lacks only the records.
+    Recreated,
     ShortLivedProducer,
     CommitStorm,
 }
@@ -54,6 +57,7 @@ impl Fault {
             Self::LoginFailed => (code::LOGINS_FAILING, 5, 20),
             Self::Denied => (code::REQUESTS_DENIED, 10, 20),
             Self::Typo => (code::TOPIC_TYPO, 1, 120),
+            Self::Recreated => (code::TOPIC_RECREATED, 1, 120),
             Self::ShortLivedProducer => (code::PRODUCER_CHURN, 30, 20),
             Self::CommitStorm => (code::COMMIT_STORM, 2, 20),
         }
@@ -104,6 +108,12 @@ impl Fault {
                 .with_remedy(format!("correct the name in the client, move the topic's records, and run `chronik \
                                       topic delete {name}`; auto.create.topics.enable=false prevents this"))
                 .in_topic(detail),
+            Self::Recreated => finding(format!("{subject} was deleted, and a request created it again {detail}")
+                .trim_end().to_owned())
+                .with_remedy(format!("to delete it for good, stop the client first; to get the deleted topic back from \
+                                      a backup, run `chronik remote restore {name}`; \
+                                      auto.create.topics.enable=false prevents this"))
+                .as_note_if(detail.is_empty()),
             Self::ShortLivedProducer => finding("a new producer is opened for every one or two writes".to_owned()),
             Self::CommitStorm => finding(format!("{subject} gets {detail} commits a second on one connection")),
         }

@@ -154,6 +154,10 @@ impl Finding {
         self.code == code.name
     }
 
+    pub fn is_about_security(&self) -> bool {
+        code::by_name(&self.code).is_some_and(Code::is_about_security)
+    }
+
     pub fn key(&self) -> (String, Subject) {
         (self.code.clone(), self.subject.clone())
     }

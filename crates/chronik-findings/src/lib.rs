@@ -3,12 +3,14 @@
 //! ```text
 //! samples ─► groups, faults, disk, nodes ─► findings ─► ledger ─► message
 //! ```
-//! Time is counted in rounds of `chronik.findings.interval.ms`, 30 s by default. Upholds invariant I14: every table has a limit.
+//! Time is counted in rounds of `chronik.findings.interval.ms`, 30 s by default. Upholds invariant I14: every table has
+//! a limit.
 //! Out of scope: sampling and sending (the server's `diagnostics`), and the rules that read the responses of any Kafka
 //! cluster (the client's `health`), which return the same [`Finding`].
 
 pub mod clients;
 pub mod code;
+pub mod deleted_topics;
 pub mod disk;
 pub mod events;
 pub mod faults;
@@ -18,6 +20,7 @@ pub mod ledger;
 pub mod message;
 pub mod nodes;
 pub mod report;
+pub mod security;
 pub mod text;
 
 pub use finding::{Finding, Severity, Subject, combine, limit_per_code};

@@ -10,6 +10,14 @@ use crate::text::{and_others, plain, span};
 use crate::{Finding, Now, Subject, code};
 
 const DAY_MS: i64 = 86_400_000;
+/// The longest time before its expiry at which a certificate is reported.
+pub const EXPIRY_NOTICE_MS_MAX: i64 = 30 * DAY_MS;
+
+/// Returns how long before its expiry a certificate is reported, given the start and the end of its validity. Tools
+/// that renew certificates do so when a third of the validity is left, so a fifth reports only those that they missed.
+pub fn expiry_notice_ms([from_ms, until_ms]: [i64; 2]) -> i64 {
+    EXPIRY_NOTICE_MS_MAX.min(until_ms.saturating_sub(from_ms) / 5)
+}
 
 /// Returns a finding if a certificate has expired or expires soon, given the start and the end of its validity.
 pub fn certificate(
@@ -20,14 +28,7 @@ pub fn certificate(
     [from_ms, until_ms]: [i64; 2],
 ) -> Option<Finding> {
     let left = until_ms.saturating_sub(now.ms);
-    let validity = until_ms.saturating_sub(from_ms);
-    // Warn later about a short-lived certificate, because it is renewed automatically after two thirds of its validity
-    // period.
-    let notice = if validity < 5 * DAY_MS {
-        validity / 5
-    } else {
-        14 * DAY_MS
-    };
+    let notice = expiry_notice_ms([from_ms, until_ms]);
     let finding = |code, when: String| {
         Finding::new(
             code,

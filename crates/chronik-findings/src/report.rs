@@ -9,6 +9,7 @@ use crate::clients::ClientUse;
 use crate::events::{Event, Events};
 use crate::groups::{LogInfo, Loss, Position};
 use crate::ledger::{AlertStatus, Ledger, Mute, Rank};
+use crate::security::NodeSecurity;
 
 /// A DescribeDiagnostics query to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,6 +21,8 @@ pub enum Query {
     Clients { topics: Option<Vec<String>> },
     /// Returns a [`History`].
     Events { since_ms: i64 },
+    /// Returns the node's [`RegistryListener`], or `null`. Any client may ask.
+    Registry,
     /// Sent between nodes. Returns a [`Watch`].
     Watch,
     /// Sent between nodes. Returns the [`Logs`] of the listed partitions. The query holds the positions to check,
@@ -44,6 +47,16 @@ pub enum Change {
     },
 }
 
+/// Where a node serves the schema registry.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RegistryListener {
+    /// The `HOST:PORT` that the registry listens on.
+    pub address: String,
+    /// Whether the registry is reachable under the host that the node advertises to Kafka clients.
+    pub is_beside_kafka: bool,
+    pub is_https: bool,
+}
+
 /// The outcome of a test of one URL.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Delivery {
@@ -65,6 +78,9 @@ pub struct Findings {
     pub has_url: bool,
     /// Whether the node has run long enough to detect again the findings that it had before its restart.
     pub is_warm: bool,
+    /// The node's security settings, if the user may describe the cluster's configuration.
+    #[serde(default)]
+    pub security: Option<NodeSecurity>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use chronik_client::ClientError;
+use chronik_remote::CatalogTopic;
 
 use crate::listed_topic::ListedTopic;
 
@@ -15,6 +16,8 @@ pub enum Error {
     Target(ClientError),
     /// A topic name matches several topics of a backup.
     Ambiguous(Vec<ListedTopic>),
+    /// The target has unrelated topics under the names of these topics of a backup. The text has the general remedies.
+    NameTaken(Vec<CatalogTopic>, String),
     /// Any other failure, with its cause and, if there is one, the remedy.
     Failed(String),
 }
@@ -32,7 +35,7 @@ impl fmt::Display for Error {
                     topics.len()
                 )
             }
-            Self::Failed(text) => f.write_str(text),
+            Self::NameTaken(_, text) | Self::Failed(text) => f.write_str(text),
         }
     }
 }

@@ -27,7 +27,7 @@ pub use env::{Clock, Env, Exit, ExitCode, MOVE_ASIDE, Rng, WallReference};
 pub use fatal_signal::log_fatal_signals;
 pub use machine::{
     host_name, is_device_error, is_out_of_space, is_too_many_open_files, is_world_readable,
-    memory_bytes, open_files_max, page_bytes, processors, system_open_files_max,
+    memory_bytes, open_files_max, page_bytes, processors, read_small_file, system_open_files_max,
     too_many_open_files,
 };
 pub use process::ProcessUsage;

@@ -23,6 +23,14 @@ pub fn is_world_readable(path: &std::path::Path) -> bool {
         .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o004 != 0)
 }
 
+/// Reads a regular file of up to 64 KiB. Returns `None` for any other file, because reading a pipe would consume it.
+#[must_use]
+pub fn read_small_file(path: &std::path::Path) -> Option<Vec<u8>> {
+    let is_small =
+        std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= 64 << 10);
+    is_small.then(|| std::fs::read(path).ok())?
+}
+
 /// Bytes of memory that this process may use: the machine's, or its cgroup's limit if that is lower.
 #[cfg(target_os = "linux")]
 #[must_use]

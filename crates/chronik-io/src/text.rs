@@ -72,6 +72,40 @@ pub fn has_stray_white_space(secret: &str) -> bool {
     secret.trim() != secret || secret.contains(['\r', '\n'])
 }
 
+/// Whether a secret is a placeholder that a shell, a template engine or the reader of an example should have replaced:
+/// `${NAME}` or `{{ name }}` anywhere in it, or `$NAME`, `$(command)`, `%NAME%` or `<name>` as its whole text.
+pub fn is_placeholder(secret: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(secret);
+    let text = text.trim().trim_matches(['"', '\'']);
+    let contains = |open: &str, close: &str| {
+        text.split(open).skip(1).any(|rest| {
+            let inner = rest.split_once(close).map(|(inner, _)| inner);
+            inner.is_some_and(is_expression)
+        })
+    };
+    let enclosed = |open: &str, close: &str| text.strip_prefix(open)?.strip_suffix(close);
+    contains("${", "}")
+        || contains("{{", "}}")
+        || enclosed("$", "").is_some_and(is_variable)
+        || enclosed("%", "%").is_some_and(is_variable)
+        || enclosed("$(", ")").is_some_and(is_expression)
+        || enclosed("<", ">").is_some_and(is_expression)
+}
+
+/// Whether the text is the name of an environment variable, in upper case or with an underscore.
+fn is_variable(text: &str) -> bool {
+    let is_name = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_upper_case = !text.contains(|c: char| c.is_ascii_lowercase());
+    is_name && is_expression(text) && (is_upper_case || text.contains('_'))
+}
+
+/// Whether the text begins with a name, as the inside of a placeholder does. Random punctuation rarely does.
+fn is_expression(text: &str) -> bool {
+    let name = text.trim_start_matches([' ', '-', '.']).chars();
+    let name = name.take_while(|c| c.is_ascii_alphabetic() || *c == '_');
+    name.count() >= 2
+}
+
 /// The text of a configuration file, with line feeds as line ends. Invalid UTF-8 is read as ISO 8859-1,
 /// which is the encoding of Java properties.
 pub fn decode_config(bytes: &[u8]) -> Result<String, NotText> {
@@ -111,6 +145,38 @@ fn is_mostly_ascii(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn placeholders_are_told_from_passwords_with_punctuation() {
+        for text in [
+            "${ADMIN_PASSWORD}",
+            "\"${ADMIN_PASSWORD:-x}\"\r\n",
+            "prod-${SECRET}-2",
+            "{{ .Values.password }}",
+            "${{ secrets.KAFKA }}",
+            "$ADMIN_PASSWORD",
+            "$admin_password",
+            "$(cat /run/secret)",
+            "%PASSWORD%",
+            "<your password>",
+        ] {
+            assert!(is_placeholder(text.as_bytes()), "{text}");
+        }
+        for text in [
+            "",
+            "$",
+            "%",
+            "pa$$word",
+            "$ecret",
+            "x${7}",
+            "a{{",
+            "$2a$10$abc",
+            "<3>",
+            "50%off%",
+        ] {
+            assert!(!is_placeholder(text.as_bytes()), "{text}");
+        }
+    }
 
     /// A text in every encoding, with and without a byte order mark.
     pub(super) fn encoded(text: &str) -> Vec<Vec<u8>> {

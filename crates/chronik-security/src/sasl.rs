@@ -4,6 +4,7 @@
 //! metric. Out of scope: the order of a login's steps (see `broker::authentication`), framing (see
 //! `listener::kafka::login`), and Kerberos.
 
+pub mod credentials_file;
 pub mod download;
 pub mod failure;
 pub mod jwks;
@@ -21,11 +22,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
+use chronik_controller::{Credentials, ScramCredentials, ScramMechanism, SecretBytes};
 use chronik_http::Proxies;
+use chronik_io::fs::Disk;
 use chronik_io::sync::Mutex;
+use chronik_io::text::is_placeholder;
 use chronik_io::{Clock, Env};
 use chronik_settings::NodeConfig;
+use chronik_settings::sasl::{ADMIN_CREDENTIALS_FILE, SaslConfig};
 use chronik_types::{Instant, Principal, Timestamp};
 
 use self::jwks::Jwks;
@@ -36,13 +40,41 @@ use self::sessions::Sessions;
 /// All logins within this interval share one read barrier, so that a flood of logins does not overload the controller.
 const BARRIER_SPACING: Duration = Duration::from_millis(10);
 
+/// The secret of the first admin, as the settings give it.
+pub enum AdminSecret {
+    Password(SecretBytes),
+    Credentials(Box<ScramCredentials>),
+}
+
+impl AdminSecret {
+    /// Reads the settings and their file. Returns `None` also for a password that is an unexpanded placeholder, so that
+    /// no admin is created with it.
+    pub fn read(disk: &dyn Disk, config: &SaslConfig) -> Result<Option<Self>, String> {
+        if let Some(path) = &config.admin_credentials_file {
+            let credentials = read_credentials(disk, path);
+            let credentials = credentials
+                .map_err(|why| format!("{ADMIN_CREDENTIALS_FILE} {}: {why}", path.display()))?;
+            return Ok(Some(Self::Credentials(Box::new(credentials))));
+        }
+        let password = match &config.admin_password_file {
+            Some(path) => Some(read_password(disk, path).map_err(|problem| {
+                format!("chronik.admin.password.file {}: {problem}", path.display())
+            })?),
+            None => config.admin_password.clone(),
+        };
+        Ok(password
+            .filter(|password| !is_placeholder(&password.0))
+            .map(Self::Password))
+    }
+}
+
 /// What the logins of a node share.
 pub struct Sasl {
     pub passwords: PasswordChecker,
     pub sessions: Sessions,
     pub metrics: LoginMetrics,
-    /// `chronik.admin.password`, or the content of its file.
-    pub admin_password: Option<SecretBytes>,
+    /// The secret with which this node creates the first admin.
+    pub first_admin: Option<AdminSecret>,
     /// The signing keys for each listener with OAUTHBEARER.
     pub jwks: BTreeMap<String, Arc<Jwks>>,
     /// When the latest read barrier for logins began, or will begin.
@@ -64,12 +96,7 @@ impl Sasl {
                 jwks.insert(name.clone(), Arc::new(keys));
             }
         }
-        let admin_password = match &config.sasl.admin_password_file {
-            Some(path) => Some(read_password(env, path).map_err(|problem| {
-                format!("chronik.admin.password.file {}: {problem}", path.display())
-            })?),
-            None => config.sasl.admin_password.clone(),
-        };
+        let first_admin = AdminSecret::read(&*env.disk, &config.sasl)?;
         if config.sasl.is_unused {
             tracing::warn!(
                 target: "chronik_server::security::sasl",
@@ -78,7 +105,7 @@ impl Sasl {
             );
         }
         Ok(Self {
-            admin_password,
+            first_admin,
             passwords: PasswordChecker::new(env.clock.clone()),
             sessions: Sessions::default(),
             metrics: LoginMetrics::default(),
@@ -104,9 +131,14 @@ impl Sasl {
     }
 }
 
+fn read_credentials(disk: &dyn Disk, path: &Path) -> Result<ScramCredentials, String> {
+    let bytes = download::read_file(disk, path)?;
+    credentials_file::decode(&chronik_io::text::decode(&bytes).map_err(|error| error.to_string())?)
+}
+
 /// The file's content without its final line break.
-fn read_password(env: &Env, path: &Path) -> Result<SecretBytes, String> {
-    let bytes = download::read_file(&*env.disk, path)?;
+fn read_password(disk: &dyn Disk, path: &Path) -> Result<SecretBytes, String> {
+    let bytes = download::read_file(disk, path)?;
     let text = chronik_io::text::decode_secret(&bytes).map_err(|error| error.to_string())?;
     if chronik_io::text::has_stray_white_space(&text) {
         tracing::warn!(

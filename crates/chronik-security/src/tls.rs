@@ -74,13 +74,16 @@ pub fn unix_seconds(clock: &Clock) -> u64 {
     u64::try_from(clock.wall().as_millis() / 1000).unwrap_or(0)
 }
 
+/// The name of the trust store in reports.
+pub const TRUST_STORE: &str = "truststore";
+
 /// Returns the name of each non-empty store, with the certificate in it that expires first.
 pub fn first_to_expire(
     credentials: &Credentials,
 ) -> impl Iterator<Item = (&'static str, Certificate<'_>)> {
     let stores = [
         ("keystore", credentials.chain()),
-        ("truststore", credentials.trusted()),
+        (TRUST_STORE, credentials.trusted()),
     ];
     stores.into_iter().filter_map(|(store, certificates)| {
         let parsed = certificates

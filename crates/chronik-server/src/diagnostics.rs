@@ -8,6 +8,7 @@
 
 mod checks;
 mod groups;
+mod security;
 mod sender;
 mod store;
 mod watcher;
@@ -27,6 +28,7 @@ use chronik_io::sync::Mutex;
 use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
 
+pub(crate) use self::security::SecurityChecks;
 pub(crate) use self::sender::Receivers;
 pub use self::store::EventLog;
 use crate::broker::Broker;
@@ -44,6 +46,7 @@ pub(crate) struct Diagnostics {
     node: Arc<Broker>,
     registry: Arc<Registry>,
     pub(crate) events: Arc<EventLog>,
+    pub(crate) security: SecurityChecks,
     receivers: Receivers,
     evaluator: Mutex<GroupEvaluator>,
     forecast: Mutex<Forecast>,
@@ -70,6 +73,7 @@ impl Diagnostics {
         registry: Arc<Registry>,
         events: Arc<EventLog>,
         receivers: Receivers,
+        is_restart: bool,
     ) -> Self {
         let ledger = store::load(&node, &events);
         let filling = ledger.open().find(|entry| {
@@ -81,6 +85,7 @@ impl Diagnostics {
             filling.and_then(|entry| entry.finding.since_ms),
         );
         Self {
+            security: SecurityChecks::new(Arc::clone(&node), is_restart),
             node,
             registry,
             events,
@@ -114,6 +119,8 @@ impl Diagnostics {
             if self.node.health.stage() == Stage::Ready {
                 let of_groups = tokio::time::timeout(STEP_MAX, self.evaluate_groups(access)).await;
                 let of_node = tokio::time::timeout(STEP_MAX, self.check_node()).await;
+                // After a timeout, the findings of the previous security check stay.
+                let _ = tokio::time::timeout(STEP_MAX, Box::pin(self.security.run_round())).await;
                 let is_checked = of_node.is_ok();
                 let mut findings = of_node
                     .unwrap_or_else(|_| vec![self.not_checked("has not checked its logs in time")]);
@@ -138,6 +145,7 @@ impl Diagnostics {
         };
         let mut findings = self.node.clients.findings();
         findings.extend(self.check_now(&image));
+        findings.extend(self.security.findings());
         let evaluator = self.evaluator.lock();
         findings.extend(
             evaluator
@@ -180,6 +188,7 @@ impl Diagnostics {
             mutes: state.ledger.mutes(now.ms).cloned().collect(),
             has_url: self.receivers.has_url(),
             is_warm: state.rounds >= WARM_ROUNDS,
+            security: group.is_none().then(|| self.security.settings()),
         }
     }
 

@@ -46,6 +46,8 @@ pub struct NodeConfig {
     pub registry: Option<Endpoint>,
     /// `chronik.internal.listener`, which is opened only if there are other nodes.
     pub internal: Option<Endpoint>,
+    /// The address at which other nodes reach this node. With `None`, the node advertises the machine's name.
+    pub internal_advertised: Option<Endpoint>,
     /// `chronik.internal.tls`
     pub internal_tls: InternalTls,
     /// `chronik.http.tls`
@@ -308,6 +310,7 @@ impl NodeConfig {
             http,
             registry: read.endpoints("chronik.registry.listener")?.pop(),
             internal: Some(cluster.internal),
+            internal_advertised: cluster.internal_advertised,
             internal_tls: read.parsed("chronik.internal.tls")?,
             http_tls: read.parsed("chronik.http.tls")?,
             voters: cluster.voters,

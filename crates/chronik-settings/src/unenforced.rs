@@ -27,7 +27,8 @@ const SASL: [&str; 3] = [
     "sasl.oauthbearer.jwks.endpoint.url",
 ];
 /// The settings for users, who can log in only with SASL.
-pub(crate) const USERS: [&str; 3] = [
+pub(crate) const USERS: [&str; 4] = [
+    "chronik.admin.credentials.file",
     "chronik.admin.password",
     "chronik.admin.password.file",
     "delegation.token.secret.key",

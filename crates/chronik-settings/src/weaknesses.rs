@@ -1,5 +1,5 @@
 //! Finds the security weaknesses of a node's settings and their files. They are reported at startup, by `chronik config
-//! check` and by `chronik security check`.
+//! check`, by `chronik security check` and in the cluster's status.
 //!
 //! Out of scope: the problems that keep a node from starting (see `unenforced`), and the expiry of certificates, which
 //! the running node checks separately.
@@ -81,6 +81,9 @@ impl NodeConfig {
             }
         }
         self.examine_unused(&mut found);
+        for secret in self.placeholder_secrets() {
+            found.add("placeholder_secret", true, secret.warning());
+        }
         for path in self.secret_files() {
             if chronik_io::is_world_readable(path) {
                 let path = path.display();
@@ -344,6 +347,7 @@ impl NodeConfig {
             self.cluster_secret_file.as_deref(),
             self.previous_secret_file(),
             self.sasl.admin_password_file.as_deref(),
+            self.sasl.admin_credentials_file.as_deref(),
             self.file_with_secrets.as_deref(),
             self.console_registry_password_file(),
             self.is_set(oidc::SECRET_FILE)

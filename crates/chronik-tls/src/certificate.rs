@@ -4,6 +4,8 @@
 //! certificate stay encoded, because that crate would reorder the attributes of a name, which would change the
 //! principal.
 
+use std::net::IpAddr;
+
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc5280::{
     ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH,
@@ -76,6 +78,25 @@ impl<'a> Certificate<'a> {
     /// The subject's common name.
     pub fn common_name(&self) -> Option<String> {
         distinguished_name::common_name(self.subject)
+    }
+
+    /// The DNS names and IP addresses among the subject's alternative names.
+    pub fn hosts(&self) -> Vec<String> {
+        let names = self.alternative_names().unwrap_or_default();
+        let hosts = names.iter().filter_map(|name| match name {
+            GeneralName::DnsName(host) => Some(host.to_string()),
+            GeneralName::IpAddress(bytes) => {
+                ip_address(bytes.as_bytes()).map(|address| address.to_string())
+            }
+            _ => None,
+        });
+        hosts.collect()
+    }
+
+    /// The start and the end of its validity, in milliseconds since 1970.
+    pub fn validity_ms(&self) -> [i64; 2] {
+        [self.not_before, self.not_after]
+            .map(|seconds| i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX))
     }
 
     /// The start of its validity, in seconds since 1970.
@@ -212,6 +233,13 @@ impl<'a> Certificate<'a> {
 fn time(validity: &mut Der<'_>) -> der::Result<u64> {
     let time = Time::from_der(validity.any()?.encoded);
     Ok(time.map_or(0, |time| time.to_unix_duration().as_secs()))
+}
+
+/// Decodes the address in an alternative name.
+pub(crate) fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
 }
 
 #[cfg(test)]

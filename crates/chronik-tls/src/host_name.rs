@@ -8,7 +8,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error};
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, ip_address};
 
 /// Checks the host name with webpki, which uses only the subject alternative names. Unlike the common name, those names
 /// are covered by a CA's name constraints.
@@ -31,7 +31,7 @@ pub(crate) fn verify(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<
     for alternative in &alternatives {
         match alternative {
             GeneralName::DnsName(host) => hosts.push(host.to_string()),
-            GeneralName::IpAddress(bytes) => addresses.extend(address(bytes.as_bytes())),
+            GeneralName::IpAddress(bytes) => addresses.extend(ip_address(bytes.as_bytes())),
             _ => {}
         }
     }
@@ -51,12 +51,6 @@ pub(crate) fn verify(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<
         expected: name.to_owned(),
         presented: hosts,
     }))
-}
-
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
 }
 
 /// Whether `pattern` matches `host`. A leading `*` matches one label.

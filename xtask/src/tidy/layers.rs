@@ -234,6 +234,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-apply",
             "chronik-remote",
             "chronik-buckets",
+            "chronik-security",
         ],
     ),
     (

@@ -98,7 +98,7 @@ const CRATES: &[Layers] = &[
             "node_config",
             "access broker console internal_topics oidc",
             "connection_limits entry_points group_settings restrictions topic",
-            "in_force unenforced",
+            "first_admin in_force placeholders shared_security unenforced",
             "weaknesses",
         ],
         excluded: &[],

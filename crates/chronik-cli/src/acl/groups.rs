@@ -2,20 +2,11 @@
 
 use chronik_client::{Client, ClientError, ConfigTarget};
 use chronik_settings::oidc::ISSUER;
-use chronik_settings::sasl::GROUPS_CLAIM;
+use chronik_settings::sasl::{GROUPS_CLAIM, groups_requirement};
 use chronik_types::{ChronikVersion, NodeId};
 
 use crate::cluster;
 use crate::output::node_ids;
-
-/// Returns a message that names the configuration that ACLs of `Group:` principals need in order to match any client.
-pub(crate) fn requirement() -> String {
-    format!(
-        "groups need {GROUPS_CLAIM} and level {} of {}; only a single sign-on has groups without that setting",
-        ChronikVersion::GroupAcls as i16,
-        ChronikVersion::NAME
-    )
-}
 
 /// Returns the running nodes on which ACLs of `Group:` principals do not take effect. On such a node, either no client
 /// has groups, or a listener ignores the groups in its clients' tokens.
@@ -58,7 +49,7 @@ pub(crate) async fn warning(client: &Client) -> Option<String> {
         Ok(nodes) => Some(format!(
             "ACLs of groups match no client on node {}: {}",
             node_ids(nodes),
-            requirement()
+            groups_requirement()
         )),
         Err(error) => Some(format!(
             "cannot check whether the nodes apply ACLs of groups: {}",

@@ -8,7 +8,7 @@ use chronik_controller::acl::{
     ResourceType, Role, WILDCARD, WILDCARD_PRINCIPAL, allowing_wildcard,
 };
 use chronik_types::{Groups, Principal};
-use clap::builder::NonEmptyStringValueParser;
+use clap::builder::{NonEmptyStringValueParser, Resettable};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
 use super::super::{Failure, Outcome};
@@ -64,6 +64,47 @@ pub(super) fn with_options(command: Command) -> Command {
         ])
         .group(group("resource").args(RESOURCES.map(|(_, name, _)| name)).args(["cluster", "role"]))
         .group(group("operations").args(["operation", "producer", "consumer", "role"]))
+}
+
+/// Adds the options with which `user create` grants the usual rights.
+pub(crate) fn with_usual_rights(command: Command) -> Command {
+    const NAMES: [&str; 7] = [
+        "producer",
+        "consumer",
+        "role",
+        "topic",
+        "group",
+        "transactional-id",
+        "prefixed",
+    ];
+    let all = with_options(Command::new("add")).args(rule_options());
+    let options = NAMES.map(|name| {
+        let option = all.get_arguments().find(|option| option.get_id() == name);
+        let option = option.expect("`acl add` has this option").clone();
+        match name {
+            "role" => {
+                let alone = option
+                    .requires(Resettable::Reset)
+                    .conflicts_with(Resettable::Reset);
+                alone.conflicts_with_all(&NAMES[..2])
+            }
+            "producer" | "consumer" => option,
+            _ => option.requires("rights"),
+        }
+    });
+    command
+        .args(options)
+        .group(ArgGroup::new("rights").multiple(true).args(&NAMES[..3]))
+}
+
+/// Returns the ACLs that the options of [`with_usual_rights`] give to a user.
+pub(crate) fn usual_rights(args: &ArgMatches, user: &str) -> Result<Vec<Acl>, Failure> {
+    let principals = vec![Principal::user(user)];
+    Ok(Selection {
+        principals,
+        ..Selection::of(args)?
+    }
+    .acls())
 }
 
 /// The remaining options of an ACL: its pattern type, permission and hosts.

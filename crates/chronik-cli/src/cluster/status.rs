@@ -247,7 +247,7 @@ impl StatusPoller<'_> {
 }
 
 /// Client options with short timeouts, so that an unreachable node does not delay the status for long.
-fn short_timeouts() -> ClientOptions {
+pub(super) fn short_timeouts() -> ClientOptions {
     ClientOptions {
         connection: ConnectionOptions {
             connect_timeout: Duration::from_secs(2),

@@ -1,8 +1,8 @@
 //! `chronik cluster upgrade`: finalises the highest level of `chronik.version` that all registered nodes support. It
 //! also raises every other feature to the highest level that this `chronik.version` allows.
 
-use chronik_client::ClientOptions;
 use chronik_client::health::Levels;
+use chronik_client::{Client, ClientOptions};
 use chronik_io::ExitCode;
 use chronik_settings::features::SUPPORTED;
 use chronik_types::ChronikVersion;
@@ -41,27 +41,11 @@ pub(super) fn command() -> Command {
 
 pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     let client = connect_to(target, ClientOptions::default()).await?;
-    let operations = client.describe_operations(false).await;
-    let levels = Levels::of(&operations.map_err(operate::explain)?);
+    let dry_run = args.get_flag("dry-run");
+    let (levels, changes) = finalise(&client, dry_run).await?;
     let before = levels.finalised;
     let after = levels.possible;
-    let dry_run = args.get_flag("dry-run");
-    let mut changes = vec![(FEATURE, before, after)];
-    for feature in SUPPORTED.iter().filter(|feature| feature.name != FEATURE) {
-        let from = client.finalised_level(feature.name).await;
-        let to = feature.newest_at(after).unwrap_or(0);
-        changes.push((feature.name, from.map_err(operate::explain)?, to));
-    }
-    let raised: Vec<_> = changes
-        .iter()
-        .copied()
-        .filter(|(_, from, to)| to > from)
-        .collect();
-    if !raised.is_empty() {
-        let updates: Vec<_> = raised.iter().map(|&(name, _, to)| (name, to)).collect();
-        let finalised = client.finalise_levels(&updates, dry_run).await;
-        finalised.map_err(operate::explain)?;
-    }
+    let raised = changes.iter().filter(|(_, from, to)| to > from);
     let mut out = Output::new();
     if args.get_flag("json") {
         let held_back_by: Vec<_> = levels.held_back_by.iter().map(|id| id.get()).collect();
@@ -99,4 +83,35 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         Some(obstacle) => Err(Failure::new(ExitCode::Failure, obstacle)),
         None => Ok(()),
     }
+}
+
+/// A feature, with its level before and after the upgrade.
+type LevelChange = (&'static str, i16, i16);
+
+/// Raises every feature as far as all nodes allow. Returns the levels from before, and a change for each feature.
+pub(super) async fn finalise(
+    client: &Client,
+    dry_run: bool,
+) -> Result<(Levels, Vec<LevelChange>), Failure> {
+    let operations = client.describe_operations(false).await;
+    let levels = Levels::of(&operations.map_err(operate::explain)?);
+    let before = levels.finalised;
+    let after = levels.possible;
+    let mut changes = vec![(FEATURE, before, after)];
+    for feature in SUPPORTED.iter().filter(|feature| feature.name != FEATURE) {
+        let from = client.finalised_level(feature.name).await;
+        let to = feature.newest_at(after).unwrap_or(0);
+        changes.push((feature.name, from.map_err(operate::explain)?, to));
+    }
+    let raised: Vec<_> = changes
+        .iter()
+        .copied()
+        .filter(|(_, from, to)| to > from)
+        .collect();
+    if !raised.is_empty() {
+        let updates: Vec<_> = raised.iter().map(|&(name, _, to)| (name, to)).collect();
+        let finalised = client.finalise_levels(&updates, dry_run).await;
+        finalised.map_err(operate::explain)?;
+    }
+    Ok((levels, changes))
 }

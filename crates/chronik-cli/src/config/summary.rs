@@ -25,6 +25,18 @@ pub(super) fn of(config: &NodeConfig) -> String {
             format!("Client listener: {listener}{secured}, advertised as {advertised}.\n")
         };
     }
+    let scheme = if config.http_tls { "HTTPS" } else { "HTTP" };
+    if let Some(http) = &config.http {
+        let reach = if http.is_loopback() {
+            ", for this machine only"
+        } else {
+            ""
+        };
+        text += &format!("Console, probes and metrics: {scheme} on {http}{reach}.\n");
+    }
+    if let Some(registry) = &config.registry {
+        text += &format!("Schema registry: {scheme} on {registry}.\n");
+    }
     text += &cluster(config);
     text += match config.internal_tls {
         InternalTls::Off => "",
@@ -130,6 +142,7 @@ mod tests {
             &expect![[r#"
                 Node 1 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 It runs as a single-node cluster: chronik.voters lists no other node.
             "#]],
         );
@@ -138,6 +151,7 @@ mod tests {
             &expect![[r#"
                 Node 1 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 It runs as a single-node cluster: chronik.voters lists no other node.
                 It backs up to s3://backups/chronik every 5 min; `chronik remote check --url s3://backups/chronik` tries the store.
             "#]],
@@ -153,6 +167,7 @@ mod tests {
             &expect![[r#"
                 Node 2 stores its data in ./chronik-data.
                 Client listener: 0.0.0.0:9092, advertised as b:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 With an empty data directory it forms a cluster of 3 voters; the metadata quorum needs 2 of them:
                   1@a:9192
                   2@b:9192  this node, listening on [::]:9192
@@ -170,6 +185,7 @@ mod tests {
             &expect![[r#"
                 Node 4 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 With an empty data directory it joins the cluster at 127.0.0.1:9192, listening on 127.0.0.1:9195.
                 Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
             "#]],
@@ -184,6 +200,7 @@ mod tests {
             &expect![[r#"
                 Node 4 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 It restarts as a member of an existing cluster, listening on 127.0.0.1:9195. With an empty data directory it needs --join, because node 4 is not a voter.
                 Nodes do not authenticate each other: no cluster secret is set, and the internal listener is on loopback.
             "#]],
@@ -194,6 +211,7 @@ mod tests {
             &expect![[r#"
                 Node 1 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 With an empty data directory it forms a cluster of 2 voters; the metadata quorum needs all of them:
                   1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
                   2@127.0.0.1:9193
@@ -212,6 +230,7 @@ mod tests {
             &expect![[r#"
                 Node 1 stores its data in ./chronik-data.
                 Client listener: 127.0.0.1:9092.
+                Console, probes and metrics: HTTP on 127.0.0.1:9080, for this machine only.
                 With an empty data directory it forms a cluster of 3 voters; the metadata quorum needs 2 of them:
                   1@127.0.0.1:9192  this node, listening on 127.0.0.1:9192
                   2@127.0.0.1:9193

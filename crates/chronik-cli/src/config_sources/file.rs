@@ -59,6 +59,16 @@ impl ConfigFile {
     }
 }
 
+/// Returns the settings of a TOML text, without expanding their paths.
+pub(crate) fn parse_toml(text: &str) -> Result<RawSettings, String> {
+    let table = text
+        .parse::<toml::Table>()
+        .map_err(|error| error.message().to_owned())?;
+    let mut given = Vec::new();
+    flatten("", &table, &mut given)?;
+    Ok(given)
+}
+
 /// Whether a text that is not valid TOML is a Java properties file: it has unquoted string values, and no syntax that
 /// only TOML has.
 fn is_properties(text: &str) -> bool {

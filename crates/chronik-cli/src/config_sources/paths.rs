@@ -11,14 +11,42 @@ use chronik_types::CollectBTree;
 
 use super::RawSettings;
 
+const RELATIVE_TO_FILE: &str = "chronik.paths.relative.to.file";
+
+fn is_path(setting: &str) -> bool {
+    Setting::find(setting).is_some_and(|row| row.kind == Kind::Path)
+}
+
+/// Makes the relative paths among the settings of `file` start at its directory, if the file asks for that.
+pub(super) fn resolve_against_file(given: &mut RawSettings, file: &Path) -> Result<(), String> {
+    let is_wanted = |name: &str, value: &str| {
+        name == RELATIVE_TO_FILE && value.trim().eq_ignore_ascii_case("true")
+    };
+    if !given.iter().any(|(name, value, _)| is_wanted(name, value)) {
+        return Ok(());
+    }
+    let file = std::path::absolute(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    for (name, value, _) in given {
+        if is_path(name) && !value.trim().is_empty() && !value.trim().starts_with(['~', '$']) {
+            *value = file
+                .with_file_name(value.trim())
+                .to_string_lossy()
+                .into_owned();
+        }
+    }
+    Ok(())
+}
+
 /// Replaces the effective value of every path setting with its expanded path.
 pub(super) fn expand_all(
     given: &mut RawSettings,
     warnings: &mut Vec<String>,
 ) -> Result<(), String> {
-    let is_path = |name: &String| Setting::find(name).is_some_and(|row| row.kind == Kind::Path);
     let names = given.iter().map(|(name, ..)| name.clone());
-    for setting in names.filter(is_path).collect_btree::<BTreeSet<_>>() {
+    for setting in names
+        .filter(|name| is_path(name))
+        .collect_btree::<BTreeSet<_>>()
+    {
         let values = given.iter_mut().filter(|(name, ..)| *name == setting);
         let Some((name, value, source)) = values.max_by_key(|(.., source)| *source) else {
             continue;

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::moment::{moment, time_option, with_age};
 use super::store::{cluster_option, instance_flag, named_store, url_option};
-use super::{damage, list};
+use super::{damage, list, name_in_use};
 use crate::args::{flag, option};
 use crate::migrate::{self, Console, selection};
 use crate::output::{self, size, table};
@@ -125,7 +125,9 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
 fn explain(error: Error) -> Failure {
     match &error {
         Error::Ambiguous(topics) => failure(format!("{error}:\n{}", list::topic_table(topics))),
-        Error::Source(_) | Error::Target(_) | Error::Failed(_) => migrate::explain(error),
+        Error::Source(_) | Error::Target(_) | Error::NameTaken(..) | Error::Failed(_) => {
+            migrate::explain(error)
+        }
     }
 }
 
@@ -138,9 +140,27 @@ async fn restore(
     let client = cluster::connect_to(&cluster::target(args)?, ClientOptions::default()).await?;
     let (store, named) = named_store(args, Some(&client)).await?;
     source.cluster = named;
-    let opened = Restore::open(&store, &source, client, console).await;
+    let opened = Restore::open(&store, &source, client.clone(), console).await;
     let mut restore = opened.map_err(explain)?;
-    let plan = restore.plan(options).await.map_err(explain)?;
+    let plan = match restore.plan(options).await {
+        Ok(plan) => plan,
+        Err(error) => {
+            let is_own_backup = client.cluster().id == Some(restore.cluster());
+            let is_explained = is_own_backup && options.rename.is_none();
+            let advice = if is_explained {
+                name_in_use::advice(&client, &error).await
+            } else {
+                None
+            };
+            return Err(match (advice, &error) {
+                (Some(advice), Error::Ambiguous(_)) => {
+                    failure(format!("{}\n{advice}", explain(error).message))
+                }
+                (Some(advice), _) => failure(advice),
+                (None, _) => explain(error),
+            });
+        }
+    };
     // `--all` restores users, ACLs, quotas and settings only if no topic has been restored before. After an earlier
     // restore, any of them that are missing may have been removed on purpose.
     let is_first = plan

@@ -1,4 +1,4 @@
-//! The CA of `chronik tls init`. All keys are ECDSA P-256.
+//! The CA of `chronik tls init` and `chronik cluster init`. All keys are ECDSA P-256.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -20,14 +20,14 @@ const CA_DAYS: u64 = 3653;
 const BACKDATED_SECONDS: u64 = 3600;
 
 /// A CA's certificate and key.
-pub(super) struct Authority {
+pub(crate) struct Authority {
     der: Vec<u8>,
     issuer: Issuer<'static, KeyPair>,
     not_after: u64,
 }
 
 impl Authority {
-    pub(super) fn create() -> Result<Self, String> {
+    pub(crate) fn create() -> Result<Self, String> {
         let key = KeyPair::generate().map_err(failed)?;
         // Add a part of the public key to the name, because two CAs in one trust store must have different names.
         let unique = key.public_key_raw().iter().skip(1).take(4);
@@ -42,7 +42,7 @@ impl Authority {
     }
 
     /// Opens a CA that [`Self::create`] has made.
-    pub(super) fn open(certificate: &Path, key: &Path) -> Result<Self, String> {
+    pub(crate) fn open(certificate: &Path, key: &Path) -> Result<Self, String> {
         let settings = TlsSettings {
             keystore: Some(Store::File(certificate.into())),
             key: Some(Store::File(key.into())),
@@ -63,12 +63,11 @@ impl Authority {
             is_ours.then(|| (name, key, parsed.not_after()))
         });
         let shown = certificate.display();
-        let (name, key, not_after) = ours.ok_or_else(|| {
-            format!("{shown} was not created by this command; choose another --dir")
-        })?;
+        let (name, key, not_after) = ours
+            .ok_or_else(|| format!("{shown} was not created by Chronik; choose another --dir"))?;
         if not_after <= now() {
             return Err(format!(
-                "{shown} has expired; create a new CA in another --dir"
+                "{shown} has expired; create a new CA in another --dir (docs/security/tls.md, \"Replacing the CA\")"
             ));
         }
         Ok(Self {
@@ -78,18 +77,34 @@ impl Authority {
         })
     }
 
-    pub(super) fn certificate_pem(&self) -> String {
+    /// The time at which a certificate of `days` days would expire if it were issued now, in seconds since 1970. No
+    /// certificate outlasts its CA.
+    pub(crate) fn expiry_after(&self, days: u32) -> u64 {
+        self.not_after.min(now() + u64::from(days) * DAY_SECONDS)
+    }
+
+    /// Whether the CA's own expiry shortens a certificate of `days` days.
+    pub(crate) fn expires_within(&self, days: u32) -> bool {
+        self.expiry_after(days) == self.not_after
+    }
+
+    /// Whether this CA is the issuer that a certificate names.
+    pub(crate) fn is_issuer_of(&self, certificate: &Certificate<'_>) -> bool {
+        Certificate::parse(&self.der).is_some_and(|own| own.subject() == certificate.issuer())
+    }
+
+    pub(crate) fn certificate_pem(&self) -> String {
         pem("CERTIFICATE", &self.der)
     }
 
-    pub(super) fn key_pem(&self) -> String {
+    pub(crate) fn key_pem(&self) -> String {
         pem("PRIVATE KEY", self.issuer.key().serialized_der())
     }
 
     /// Returns a new key, its certificate and the CA's certificate, as PEM. With `hosts`, the certificate is for a
     /// node, which is both a server and a client of other nodes. Without `hosts`, it is for a client.
-    pub(super) fn issue(&self, name: &str, hosts: &[String], days: u32) -> Result<String, String> {
-        let not_after = self.not_after.min(now() + u64::from(days) * DAY_SECONDS);
+    pub(crate) fn issue(&self, name: &str, hosts: &[String], days: u32) -> Result<String, String> {
+        let not_after = self.expiry_after(days);
         let mut params = named(
             CertificateParams::new(hosts).map_err(failed)?,
             name,

@@ -98,6 +98,11 @@ impl Client {
         iterations: NonZeroU32,
     ) -> BoxFuture<'a, Result<(), ClientError>> {
         Box::pin(async move {
+            if chronik_io::text::is_placeholder(password.expose().as_bytes()) {
+                return Err(ClientError::Options(
+                    "the password is an unexpanded placeholder such as ${NAME}, so it was not set",
+                ));
+            }
             let salt = scram::random_text();
             let upsertion = ScramCredentialUpsertion {
                 name: user.into(),

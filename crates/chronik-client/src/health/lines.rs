@@ -1,6 +1,8 @@
 //! Renders the findings of the cluster status as lines of text.
 
-use chronik_findings::{Finding, Severity};
+use std::collections::BTreeSet;
+
+use chronik_findings::{Finding, Severity, code};
 
 use super::Health;
 
@@ -11,11 +13,11 @@ impl Health {
     /// Returns the lines of text for the findings of one severity. For a finding from this crate's health rules, only
     /// the cause is printed. For a finding that a node reported, the remedy and the finding code are printed too.
     pub fn lines(&self, severity: Severity) -> Vec<String> {
-        let findings: Vec<_> = self
+        let (weak_settings, findings): (Vec<_>, Vec<_>) = self
             .findings
             .iter()
             .filter(|finding| finding.severity == severity)
-            .collect();
+            .partition(|finding| is_weak_setting(finding));
         let is_reported = |finding: &Finding| finding.node.is_some();
         let mut lines = Vec::new();
         for alike in findings.chunk_by(|first, next| {
@@ -34,6 +36,23 @@ impl Health {
                 ));
             }
         }
+        if !weak_settings.is_empty() {
+            let codes: BTreeSet<_> = weak_settings
+                .iter()
+                .map(|finding| finding.code.as_str())
+                .collect();
+            lines.push(format!(
+                "`chronik security check` reports {}",
+                Vec::from_iter(codes).join(", ")
+            ));
+        }
         lines
     }
+}
+
+/// Whether the finding is a note about a security setting that may be intended. All such notes share one line.
+fn is_weak_setting(finding: &Finding) -> bool {
+    finding.severity == Severity::Note
+        && finding.is_about_security()
+        && !finding.is(code::SECURITY_SETTINGS_DIFFER)
 }

@@ -76,13 +76,20 @@ pub(super) fn stalled_drains(overview: &Overview) -> Vec<Finding> {
 pub(super) fn unregistered_nodes(overview: &Overview) -> Vec<Finding> {
     let nodes = overview.nodes.iter();
     let nodes = nodes.filter(|(_, node)| overview.only_follows(node));
-    let finding = |(id, _): (&NodeId, &Node)| {
-        cluster_finding(
-            code::NODE_UNREGISTERED,
-            format!(
-                "node {id} is not registered: it is joining, or was removed and will disappear from this list"
-            ),
-        )
+    let finding = |(id, node): (&NodeId, &Node)| {
+        let mut cause = format!(
+            "node {id} is not registered: it is joining, or was removed and will disappear from \
+                                 this list"
+        );
+        if node
+            .replica
+            .as_ref()
+            .is_some_and(|replica| replica.heard_ago.is_none())
+        {
+            cause += ". The controller has not reached it; if it is joining, check that the other nodes can \
+                      resolve and reach its chronik.internal.advertised.listener";
+        }
+        cluster_finding(code::NODE_UNREGISTERED, cause)
     };
     nodes.map(finding).collect()
 }

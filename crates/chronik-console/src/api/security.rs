@@ -41,6 +41,11 @@ pub(super) async fn set_user(call: &Call) -> Outcome {
     if body.password.is_empty() {
         return Err(ApiError::invalid("the password is empty"));
     }
+    if chronik_io::text::is_placeholder(body.password.as_bytes()) {
+        return Err(ApiError::invalid(
+            "the password is an unexpanded placeholder such as ${NAME}",
+        ));
+    }
     let password = Secret::new(&body.password);
     let client = &call.cluster.client;
     for mechanism in ScramMechanism::ALL {

@@ -350,7 +350,7 @@ impl Restore<'_> {
                 identity: self.prefix(original),
             };
             match self.begun(original, options, existing) {
-                None if existing.contains_key(&topic.name) => foreign.push(topic.name),
+                None if existing.contains_key(&topic.name) => foreign.push(topic),
                 None => wanted.push(Wanted { topic, pin: None }),
                 Some((_, pin, _)) if pin.asked != asked => {
                     return Err(Error::Failed(format!(
@@ -376,18 +376,25 @@ impl Restore<'_> {
         if foreign.is_empty() {
             return Ok(wanted);
         }
-        let registry = if foreign.iter().any(|name| name == registry_topic::TOPIC) {
+        let registry = if foreign
+            .iter()
+            .any(|topic| topic.name == registry_topic::TOPIC)
+        {
             ". The records need the backup's _schemas, so do not leave that out. To delete _schemas with its \
              schemas, first set chronik.registry.owned=false on it"
         } else {
             ""
         };
-        Err(Error::Failed(format!(
+        let text = format!(
             "already at the target, and never overwritten: {}. Restore a topic beside it with --as, leave it out \
              with --exclude, or stop its clients and delete it{registry}. If chronik.apply or chronik.create.topics \
              has created them, start the nodes on empty data directories without that setting",
-            some_of(foreign)
-        )))
+            some_of(foreign.iter().map(|topic| &topic.name))
+        );
+        Err(Error::NameTaken(
+            foreign.into_iter().map(|topic| topic.original).collect(),
+            text,
+        ))
     }
 
     async fn read_manifests(

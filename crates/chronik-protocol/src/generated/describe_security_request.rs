@@ -8,6 +8,8 @@ use crate::{ApiKey, DecodeError, Decoder, EncodeError, Encoder, Message, Request
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DescribeSecurityRequest {
     pub expiry_warning_ms: i64,
+    /// v0+, tag 0
+    pub use_default_warning: bool,
 }
 
 impl Wire for DescribeSecurityRequest {
@@ -17,14 +19,20 @@ impl Wire for DescribeSecurityRequest {
     fn read(d: &mut Decoder) -> Result<Self, DecodeError> {
         let mut m = Self::default();
         m.expiry_warning_ms = d.read()?;
-        d.skip_tags(true)?;
+        d.tags(true, |d, tag| match tag {
+            0 => d.tagged(&mut m.use_default_warning),
+            _ => Ok(false),
+        })?;
         Ok(m)
     }
 
     #[inline]
     fn write(&self, e: &mut Encoder) -> Result<(), EncodeError> {
         e.write(&self.expiry_warning_ms)?;
-        e.no_tags(true);
+        let tags = e.begin_tags(true);
+        if self.use_default_warning {
+            e.tagged(tags, 0, &self.use_default_warning)?;
+        }
         Ok(())
     }
 }

@@ -29,6 +29,17 @@ impl Oidc {
         tried.map_err(|_| format!("the provider has not responded within {REQUEST_MAX:?}"))?
     }
 
+    /// Like [`Self::probe`], but only fetches the provider's description. It does not try the client secret, because
+    /// the provider logs each such attempt as a failed login.
+    pub async fn reach(&self) -> Result<Provider, String> {
+        let tried = tokio::time::timeout(REQUEST_MAX, Box::pin(self.discover())).await;
+        let discovery =
+            tried.map_err(|_| format!("the provider has not responded within {REQUEST_MAX:?}"))?;
+        discovery
+            .map(|discovery| discovery.provider)
+            .map_err(|error| error.to_string())
+    }
+
     async fn try_provider(&self) -> Result<Provider, String> {
         let Discovery { provider, keys } =
             self.discover().await.map_err(|error| error.to_string())?;
@@ -103,9 +114,14 @@ impl Oidc {
         refreshed.is_err_and(|error| error.is_final())
     }
 
-    /// Returns the findings about single sign-on. `issuers` has the expected issuer of each listener with OAUTHBEARER.
-    pub async fn findings(&self, acls: &Acls, issuers: &[&str]) -> Vec<Finding> {
-        let probed = self.probe().await;
+    /// Returns the findings about single sign-on. `probed` is the result of [`Self::probe`] or [`Self::reach`], and
+    /// `issuers` has the expected issuer of each listener with OAUTHBEARER.
+    pub fn findings(
+        &self,
+        probed: Result<Provider, String>,
+        acls: &Acls,
+        issuers: &[&str],
+    ) -> Vec<Finding> {
         let dialect = probed.as_ref().ok().map(Provider::dialect);
         let mut found = match probed {
             Ok(provider) => {

@@ -7,6 +7,7 @@ use chronik_log::Appended;
 use chronik_protocol::BatchHeader;
 use chronik_types::{ErrorCode, PartitionId, TopicId};
 
+use super::access::TopicKey;
 use super::{ConnectionInfo, Context};
 use crate::replica::error_code::Failure;
 use crate::replica::validator::Rejected;
@@ -183,7 +184,17 @@ impl Context {
             "a client's request created a topic automatically"
         );
         let image = self.node.image();
-        if let Some(similar) = self
+        if let Some(deleted) = self.node.clients.take_deleted_topic(topic) {
+            let default = usize::try_from(self.node.config.num_partitions).unwrap_or(1);
+            let partitions = self
+                .visible_topic(&image, TopicKey::Name(topic))
+                .map_or(default, |created| created.partition_count());
+            activity.note_fault(
+                Fault::Recreated,
+                Subject::Topic(topic.to_owned()),
+                &deleted.difference(partitions),
+            );
+        } else if let Some(similar) = self
             .visible_topics(&image)
             .find(|known| is_typo(topic, known.name.as_str()))
         {

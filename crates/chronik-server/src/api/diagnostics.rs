@@ -1,10 +1,10 @@
 //! DescribeDiagnostics and AlterAlerts: v0, Chronik extensions. The request and response bodies are JSON, with the
 //! types in `chronik_findings::report`.
 //!
-//! Behaviour: to see a finding, alert or event, a user needs the Describe permission on every resource that the item
+//! Behaviour: a user sees a finding, alert or event only with the Describe permission on every resource that it
 //! concerns. Items that are not about a group also need Describe on the cluster. Free text could name any resource, so
-//! a user needs Alter on the cluster to see it. Alter is sufficient because a user with Alter can create any ACL
-//! anyway.
+//! seeing it needs Alter on the cluster. That is enough because a user with Alter can create any ACL anyway.
+//! Security settings and the findings about them need DescribeConfigs on the cluster.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use std::time::Duration;
 use chronik_controller::ApiError;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_findings::report::{
-    Change, Clients, Delivery, Findings, History, Query, decode, encode,
+    Change, Clients, Delivery, Findings, History, Query, RegistryListener, decode, encode,
 };
 use chronik_findings::{Finding, Subject, code};
 use chronik_protocol::generated::{
     AlterAlertsRequest, AlterAlertsResponse, DescribeDiagnosticsRequest,
     DescribeDiagnosticsResponse,
 };
+use chronik_settings::NodeConfig;
 use chronik_types::ErrorCode;
 
 use super::access::{Access, TopicKey};
@@ -142,6 +143,7 @@ async fn describe(context: &Context, body: &[u8]) -> Result<Vec<u8>, ApiError> {
             require(AclOperation::Describe)?;
             encode(&history(context, since_ms))
         }
+        Query::Registry => encode(&registry_listener(&context.node.config)),
         Query::Watch => {
             require(AclOperation::Alter)?;
             encode(&diagnostics.watch())
@@ -150,6 +152,19 @@ async fn describe(context: &Context, body: &[u8]) -> Result<Vec<u8>, ApiError> {
             require(AclOperation::Alter)?;
             encode(&diagnostics.logs(topics).await)
         }
+    })
+}
+
+fn registry_listener(config: &NodeConfig) -> Option<RegistryListener> {
+    let registry = config.registry.as_ref()?;
+    Some(RegistryListener {
+        address: registry.address(),
+        is_beside_kafka: registry.is_wildcard()
+            || config
+                .listeners
+                .iter()
+                .any(|kafka| kafka.host == registry.host),
+        is_https: config.http_tls,
     })
 }
 
@@ -168,6 +183,17 @@ fn may_see(context: &Context, subject: &Subject) -> bool {
 
 fn findings(context: &Context, group: Option<&str>) -> Findings {
     let mut report = context.node.diagnostics.findings(group);
+    if !context.may(AclOperation::DescribeConfigs, Resource::CLUSTER) {
+        report.security = None;
+        report
+            .findings
+            .retain(|finding| !finding.is_about_security());
+        let is_about_security =
+            |name: &str| code::by_name(name).is_some_and(code::Code::is_about_security);
+        report
+            .alerts
+            .retain(|alert| !is_about_security(&alert.code));
+    }
     let all = report.findings.len();
     report.findings.retain(|finding| {
         may_see(context, &finding.subject)

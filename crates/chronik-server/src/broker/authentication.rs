@@ -355,7 +355,7 @@ impl Broker {
     /// the user does not exist yet, and the cluster's feature level allows storing the user.
     pub(crate) fn is_admin_pending(&self, image: &MetadataImage) -> bool {
         let user = self.config.sasl.admin_user.as_ref();
-        self.security.sasl.admin_password.is_some()
+        self.security.sasl.first_admin.is_some()
             && image.has_level(ChronikVersion::Security)
             && user.is_some_and(|user| !image.credentials().was_admin_created(user))
     }

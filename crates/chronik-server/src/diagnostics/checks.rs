@@ -11,8 +11,7 @@ use chronik_findings::disk::TopicUsage;
 use chronik_findings::nodes::{self, Advertised};
 use chronik_findings::text::plain;
 use chronik_findings::{Finding, Subject, code};
-
-use chronik_tls::Certificate;
+use chronik_security::tls::TRUST_STORE;
 use chronik_types::{PartitionId, TopicId};
 use futures_util::future::join_all;
 
@@ -43,26 +42,11 @@ impl Diagnostics {
                 .filter_map(|listener| listener.duplicate(me)),
         );
         findings.extend(self.receivers.finding(now, me));
-        for listener in self.node.config.tls_listeners() {
-            let Some(credentials) = self
-                .node
-                .security
-                .tls
-                .context(listener)
-                .map(|context| context.credentials())
-            else {
-                continue;
-            };
-            let first = credentials
-                .chain()
-                .iter()
-                .filter_map(|der| Certificate::parse(der))
-                .min_by_key(Certificate::not_after);
-            findings.extend(first.and_then(|certificate| {
-                let validity = [certificate.not_before(), certificate.not_after()]
-                    .map(|seconds| i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX));
-                nodes::certificate(now, me, listener, &certificate.subject(), validity)
-            }));
+        for first in self.security.certificates() {
+            let finding =
+                nodes::certificate(now, me, first.listener, &first.subject, first.validity_ms);
+            // A trust store may hold expired CAs that no peer uses.
+            findings.extend(finding.map(|finding| finding.as_note_if(first.store == TRUST_STORE)));
         }
         findings
     }

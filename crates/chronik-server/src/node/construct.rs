@@ -102,6 +102,7 @@ pub(super) async fn node(
     let budgets = budgets::budgets(&setup.env, &setup.config);
     let schema_bytes = budgets.schemas;
     let validation_bytes = budgets.validation;
+    let is_restart = setup.is_restart;
     let broker = Arc::new(broker(setup, &storage, &cluster, published, budgets));
     let schemas = plugins.registry.map(|code| {
         let Broker { env, config, .. } = &*broker;
@@ -120,7 +121,7 @@ pub(super) async fn node(
         validation_bytes,
         plugins.store,
         plugins.tables,
-        (plugins.events, receivers),
+        (plugins.events, receivers, is_restart),
     ));
     let _ = pages.node.set(Arc::clone(&services));
     listeners::log_addresses(&broker.config, &cluster.kafka, http, registry);
@@ -128,10 +129,13 @@ pub(super) async fn node(
     let publisher = metadata_publisher::publish(
         cluster.raft.subscribe(),
         Arc::clone(&broker.replicas),
-        Arc::clone(&broker.groups),
-        Arc::clone(&broker.transactions),
-        schemas,
+        metadata_publisher::Coordinators {
+            groups: Arc::clone(&broker.groups),
+            transactions: Arc::clone(&broker.transactions),
+            registry: schemas,
+        },
         Arc::clone(&broker.peers),
+        broker.clients.clone(),
         image,
     );
     task::spawn_owner(&broker.env.exit, "publisher", publisher);
@@ -174,6 +178,8 @@ struct Setup {
     health: Health,
     security: Security,
     log_levels: Arc<dyn LogLevels>,
+    /// Whether the data directory belonged to a cluster before this start.
+    is_restart: bool,
 }
 
 impl Setup {
@@ -183,6 +189,10 @@ impl Setup {
         log_levels: Arc<dyn LogLevels>,
         proxies: &Proxies,
     ) -> Result<Self, StartError> {
+        let is_restart = DataDir::is_in_cluster(&*env.disk, &config.data_dir);
+        config
+            .check_new_secrets(is_restart)
+            .map_err(StartError::Sasl)?;
         let tls = NodeTls::load(&config).map_err(StartError::Tls)?;
         let health = Health::new();
         if !config
@@ -194,10 +204,7 @@ impl Setup {
         let oidc = config.oidc();
         // Only a new node refuses to start with invalid single sign-on files. A node that has data starts anyway, and
         // its single sign-on logins fail until the files are repaired.
-        if let Some(oidc) = oidc
-            .as_ref()
-            .filter(|_| !DataDir::is_in_cluster(&env, &config.data_dir))
-        {
+        if let Some(oidc) = oidc.as_ref().filter(|_| !is_restart) {
             oidc::check_files(&*env.disk, oidc).map_err(StartError::Sasl)?;
         }
         let security = Security {
@@ -214,6 +221,7 @@ impl Setup {
             health,
             security,
             log_levels,
+            is_restart,
         })
     }
 
@@ -270,7 +278,7 @@ impl Storage {
         let is_listed = voters.iter().any(|v| v.node_id == config.node_id);
         // A new node must be a listed voter or have an address to join. This is checked first, because opening the data
         // directory creates it and binds it to this node id.
-        if !is_listed && config.join.is_empty() && !DataDir::is_in_cluster(env, &config.data_dir) {
+        if !is_listed && config.join.is_empty() && !setup.is_restart {
             return Err(StartError::NotListed(config.node_id, voters));
         }
         // Bind each address once as a test. If an address is already in use, the start then fails before log recovery
@@ -511,7 +519,7 @@ fn services(
     validation_bytes: usize,
     store: Option<Store>,
     tables: Option<Arc<dyn TableEngine>>,
-    (events, receivers): (Arc<EventLog>, Receivers),
+    (events, receivers, is_restart): (Arc<EventLog>, Receivers, bool),
 ) -> Services {
     let registry = Arc::new(Registry::new(Arc::clone(broker), schemas, validation_bytes));
     let remote = Arc::new(Remote::new(Arc::clone(broker), store));
@@ -527,6 +535,7 @@ fn services(
             Arc::clone(&registry),
             events,
             receivers,
+            is_restart,
         )),
         cluster_health: Arc::new(ClusterHealth::new(Arc::clone(broker))),
         shares: Arc::new(shares),

@@ -1,4 +1,5 @@
-//! Checks a configuration's TLS and single sign-on files without a running node, for `chronik config check`.
+//! Checks a configuration's secrets, its first admin and its TLS and single sign-on files without a running node, for
+//! `chronik config check`.
 //!
 //! Out of scope: the trust stores of clients and of other nodes. The check assumes that the other nodes have the same
 //! trust store as this node.
@@ -7,13 +8,15 @@ use crate::diagnostics::Receivers;
 use chronik_io::Clock;
 use chronik_io::fs::Disk;
 use chronik_security::oidc;
+use chronik_security::sasl::AdminSecret;
 use chronik_security::tls::{NodeTls, TlsListener, unix_seconds};
 use chronik_settings::{INTERNAL_LISTENER, NodeConfig};
 
 use super::listeners::advertised_internal;
+use crate::resources::data_dir::DataDir;
 
 /// Loads all key stores and trust stores as at startup, and returns a warning for each certificate that is likely to be
-/// refused. Blocks on the file system.
+/// refused. Fails also if a new node would refuse a secret, or would lock everyone out. Blocks on the file system.
 pub fn check_files(
     config: &NodeConfig,
     disk: &dyn Disk,
@@ -31,7 +34,16 @@ pub fn check_files(
         Some(format!("the certificate of the listener {name} {why}"))
     };
     let listeners = tls.listeners().iter();
-    Ok(listeners.filter_map(|listener| warning(listener)).collect())
+    let mut warnings: Vec<_> = listeners.filter_map(|listener| warning(listener)).collect();
+    AdminSecret::read(disk, &config.sasl)?;
+    let is_in_cluster = DataDir::is_in_cluster(disk, &config.data_dir);
+    config.check_new_secrets(is_in_cluster)?;
+    match config.missing_admin().filter(|_| !is_in_cluster) {
+        Some(missing) if missing.is_admin_named => warnings.push(missing.message),
+        Some(missing) => return Err(missing.message),
+        None => {}
+    }
+    Ok(warnings)
 }
 
 fn check_certificate(config: &NodeConfig, listener: &TlsListener, now: u64) -> Result<(), String> {

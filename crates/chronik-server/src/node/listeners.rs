@@ -1,12 +1,19 @@
 //! Binds a node's listeners, and determines the addresses that it advertises to clients and other nodes.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use chronik_io::net::TcpListener;
 use chronik_settings::{Endpoint, NodeConfig};
 
 use super::StartError;
 use crate::net::bind::bind;
+
+/// The loopback addresses to which `/etc/hosts` commonly resolves a machine's own name. Debian uses 127.0.1.1.
+const OWN_NAME_ADDRESSES: [IpAddr; 3] = [
+    IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1)),
+    IpAddr::V4(Ipv4Addr::LOCALHOST),
+    IpAddr::V6(Ipv6Addr::LOCALHOST),
+];
 
 /// Binds the Kafka listeners, and returns them with their addresses in the order of the settings.
 pub(super) async fn bind_kafka(
@@ -42,7 +49,16 @@ pub(super) async fn bind_internal(
         let warning = NodeConfig::NO_CLUSTER_SECRET;
         tracing::warn!(event = "settings", "{warning}");
     }
-    let (listener, address) = bind(endpoint).await.map_err(StartError::Bind)?;
+    let (mut listener, mut address) = bind(endpoint).await.map_err(StartError::Bind)?;
+    // Other machines could not reach this address, so listen on all interfaces, as a voter with a host name does.
+    if OWN_NAME_ADDRESSES.contains(&address.ip()) && !endpoint.is_loopback() {
+        drop(listener);
+        let wildcard = Endpoint {
+            host: String::new(),
+            ..endpoint.clone()
+        };
+        (listener, address) = bind(&wildcard).await.map_err(StartError::Bind)?;
+    }
     Ok(Some((
         listener,
         internal_address(config, endpoint, address),
@@ -108,13 +124,22 @@ pub(super) fn log_addresses(
     }
 }
 
-/// The configured address at which other nodes reach this node. In order of preference, it is the advertised internal
-/// address, this node's entry in the list of voters, or the listener's own address.
+/// The configured address at which other nodes reach this one: the advertised address, or else its entry in the list of
+/// voters, or else the address that the settings imply for a wildcard listener, or else the listener's own address.
 pub(super) fn advertised_internal(config: &NodeConfig, listener: &Endpoint) -> Endpoint {
     let advertised = Endpoint::parse(config.text("chronik.internal.advertised.listener")).ok();
     let listed = config.voters.iter().find(|v| v.node_id == config.node_id);
     let listed = listed.and_then(|voter| Endpoint::parse(&voter.address).ok());
-    advertised.or(listed).unwrap_or_else(|| listener.clone())
+    let derived = || {
+        config
+            .internal_advertised
+            .clone()
+            .filter(|_| listener.is_wildcard())
+    };
+    advertised
+        .or(listed)
+        .or_else(derived)
+        .unwrap_or_else(|| listener.clone())
 }
 
 /// The address of [`advertised_internal`], with the bound port in place of port 0 and the host name in place of a

@@ -209,8 +209,8 @@ impl DataDir {
 
     /// Whether the directory at `path` already belongs to a cluster. This function does not modify the directory. It
     /// ignores errors, because [`Self::open`] reports them.
-    pub(crate) fn is_in_cluster(env: &Env, path: &Path) -> bool {
-        let file = env.disk.open(&path.join(FILE), OpenMode::Read);
+    pub(crate) fn is_in_cluster(disk: &dyn chronik_io::fs::Disk, path: &Path) -> bool {
+        let file = disk.open(&path.join(FILE), OpenMode::Read);
         let text = file.and_then(|file| read_up_to(file.as_ref(), 0, FILE_BYTES_MAX));
         text.is_ok_and(|text| {
             let mut lines = text.split(|byte| *byte == b'\n');

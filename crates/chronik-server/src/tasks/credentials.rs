@@ -7,7 +7,7 @@ use std::time::Duration;
 use chronik_controller::{
     AlterToken, ControllerRequest, ControllerResponse, CreateAdmin, Credentials, TokenChange,
 };
-use chronik_security::sasl::keys;
+use chronik_security::sasl::{AdminSecret, keys};
 use chronik_types::ChronikVersion;
 
 use crate::broker::Broker;
@@ -29,18 +29,14 @@ pub(crate) async fn run(node: Arc<Broker>) {
 }
 
 async fn create_admin(node: &Broker) {
-    let (Some(user), Some(password)) = (
-        &node.config.sasl.admin_user,
-        &node.security.sasl.admin_password,
-    ) else {
+    let sasl = &node.security.sasl;
+    let (Some(user), Some(secret)) = (&node.config.sasl.admin_user, &sasl.first_admin) else {
         return;
     };
-    let credentials = node
-        .security
-        .sasl
-        .passwords
-        .derive_new(password.0.clone())
-        .await;
+    let credentials = match secret {
+        AdminSecret::Password(password) => sasl.passwords.derive_new(password.0.clone()).await,
+        AdminSecret::Credentials(credentials) => (**credentials).clone(),
+    };
     let mut images = node.image.clone();
     let mut has_level = async || {
         let found = images.wait_for(|image| image.has_level(ChronikVersion::Security));

@@ -14,18 +14,25 @@ use crate::coordinator::registry::RegistryCoordinator;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::peer::Peers;
 use crate::replica::manager::ReplicaManager;
+use crate::telemetry::clients::Clients;
 
 /// The backoff after a failed attempt to apply a new durability setting to a log.
 const DURABILITY_RETRY: Duration = Duration::from_secs(1);
+
+/// The coordinators that follow the metadata.
+pub(crate) struct Coordinators {
+    pub(crate) groups: Arc<GroupCoordinator>,
+    pub(crate) transactions: Arc<TransactionCoordinator>,
+    pub(crate) registry: Option<Arc<RegistryCoordinator>>,
+}
 
 /// Runs until the metadata log ends.
 pub(crate) async fn publish(
     mut feed: MetadataFeed,
     replicas: Arc<ReplicaManager>,
-    groups: Arc<GroupCoordinator>,
-    transactions: Arc<TransactionCoordinator>,
-    registry: Option<Arc<RegistryCoordinator>>,
+    coordinators: Coordinators,
     peers: Arc<Peers>,
+    clients: Clients,
     image: watch::Sender<Arc<MetadataImage>>,
 ) {
     let mut retry = tokio::time::interval(DURABILITY_RETRY);
@@ -46,17 +53,20 @@ pub(crate) async fn publish(
             peers.set_addresses(&update.image);
         }
         replicas.apply(&update.image, &update.delta).await;
-        // Count ISR changes and elections only after this process has registered, because earlier changes are only
-        // being replayed.
+        // Count ISR changes, elections and deletions only after this process has registered, because earlier changes
+        // are only being replayed.
         if replicas.broker_epoch(&update.before).is_some() {
             let replication = replicas.replication();
             let images = [&*update.before, &*update.image];
             let changes = &replication.changes;
             changes.count(replication.node, images, &update.delta);
+            clients.note_deleted_topics(&update.before, &update.delta);
         }
-        groups.apply(&update.image, &update.delta);
-        transactions.apply(&update.image, &update.delta);
-        if let Some(registry) = &registry {
+        coordinators.groups.apply(&update.image, &update.delta);
+        coordinators
+            .transactions
+            .apply(&update.image, &update.delta);
+        if let Some(registry) = &coordinators.registry {
             registry.apply(&update.image);
         }
         tracing::trace!(

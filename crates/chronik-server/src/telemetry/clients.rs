@@ -13,7 +13,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage};
 use chronik_findings::clients::Identity;
+use chronik_findings::deleted_topics::{DeletedTopic, DeletedTopics};
 use chronik_findings::faults::{Fault, Faults};
 use chronik_findings::text::cut;
 use chronik_findings::{Finding, Now, Subject};
@@ -44,6 +46,7 @@ struct Shared {
     interval_ms: i64,
     table: Mutex<Table>,
     faults: Mutex<Faults>,
+    deleted_topics: Mutex<DeletedTopics>,
 }
 
 #[derive(Debug)]
@@ -103,7 +106,28 @@ impl Clients {
             interval_ms,
             table: Mutex::new(table),
             faults: Mutex::default(),
+            deleted_topics: Mutex::default(),
         }))
+    }
+
+    /// Remembers the topics that `delta` deletes from the image `before`.
+    pub(crate) fn note_deleted_topics(&self, before: &MetadataImage, delta: &MetadataDelta) {
+        let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
+        for topic in deleted.filter_map(|(id, _)| before.topic_by_id(*id)) {
+            let deleted = DeletedTopic {
+                name: topic.name.to_string(),
+                partitions: topic.partition_count(),
+                had_settings: before
+                    .configs(&ConfigResource::Topic(topic.name.clone()))
+                    .is_some_and(|own| !own.is_empty()),
+            };
+            self.0.deleted_topics.lock().insert(self.now(), deleted);
+        }
+    }
+
+    /// Returns the recently deleted topic of this name, and forgets it.
+    pub(crate) fn take_deleted_topic(&self, name: &str) -> Option<DeletedTopic> {
+        self.0.deleted_topics.lock().take(self.now(), name)
     }
 
     /// Adds a new connection to the table.

@@ -27,6 +27,8 @@ const ADVERTISED: &str = "chronik.internal.advertised.listener";
 const NO_SECRET: &[u8] = b"none";
 /// The default internal address of a node that is not in the voter list.
 const INTERNAL_DEFAULT: &str = "127.0.0.1:9192";
+/// The same for a node that joins a cluster on other machines.
+const INTERNAL_DEFAULT_TO_JOIN: &str = ":9192";
 
 /// A node's addresses for connections from other nodes.
 struct InternalAddresses {
@@ -42,6 +44,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) voters: Vec<Voter>,
     pub(crate) join: Vec<String>,
     pub(crate) internal: Endpoint,
+    pub(crate) internal_advertised: Option<Endpoint>,
     pub(crate) secret_file: Option<PathBuf>,
 }
 
@@ -122,7 +125,9 @@ impl Reader<'_> {
         let has_listener = !self.text(LISTENER).is_empty();
         let addresses = match listed.iter().find(|voter| voter.node_id == node_id) {
             Some(own) => self.listed_addresses(&own.endpoint)?,
-            None if listed.is_empty() || has_listener => self.own_addresses()?,
+            None if listed.is_empty() || has_listener || !join.is_empty() => {
+                self.own_addresses(&join)?
+            }
             None => return Err(self.not_listed(node_id, &listed)),
         };
         let opened_for = match (listed.len(), join.is_empty()) {
@@ -158,6 +163,7 @@ impl Reader<'_> {
                 .collect(),
             join: join.iter().map(Endpoint::address).collect(),
             internal: addresses.internal,
+            internal_advertised: addresses.reached_at,
             secret_file,
         })
     }
@@ -193,19 +199,37 @@ impl Reader<'_> {
         let ids: Vec<_> = listed.iter().map(|v| v.node_id.to_string()).collect();
         let text = format!(
             "node {node_id} is not among the voters ({}): pass one of these IDs with --node-id, or add this node to \
-             the list; to add a broker to an existing cluster, pass --internal-listen and --join",
+             the list; to add a broker to an existing cluster, pass --join",
             ids.join(", ")
         );
         self.invalid(VOTERS, &text)
     }
 
-    /// Returns the addresses of a node that is not in the voter list.
-    fn own_addresses(&self) -> Result<InternalAddresses, InvalidSetting> {
+    /// Returns the addresses of a node that is not in the voter list. `join` has the addresses of `chronik.join`.
+    fn own_addresses(&self, join: &[Endpoint]) -> Result<InternalAddresses, InvalidSetting> {
         let given = self.endpoints(LISTENER)?.pop();
-        let internal = given.map_or_else(|| Endpoint::parse(INTERNAL_DEFAULT), Ok);
+        let mut advertised = self.endpoints(ADVERTISED)?.pop();
+        let joins_other_machines = join.iter().any(|address| !address.is_loopback());
+        let default = if joins_other_machines {
+            INTERNAL_DEFAULT_TO_JOIN
+        } else {
+            INTERNAL_DEFAULT
+        };
+        let internal = given.map_or_else(|| Endpoint::parse(default), Ok);
         let internal = internal.map_err(|error| self.invalid(LISTENER, &error.to_string()))?;
-        let advertised = self.endpoints(ADVERTISED)?.pop();
-        let reached_at = advertised.or_else(|| Some(internal.clone()).filter(|i| !i.is_wildcard()));
+        if joins_other_machines && internal.is_wildcard() && advertised.is_none() {
+            // The machine's own name may be missing from DNS, so the host that clients use is the better guess.
+            let for_clients = self.endpoints("advertised.listeners")?;
+            let host = for_clients
+                .into_iter()
+                .find(|endpoint| !endpoint.is_loopback());
+            advertised = host.map(|endpoint| Endpoint {
+                host: endpoint.host,
+                ..internal.clone()
+            });
+        }
+        let reached_at =
+            advertised.or_else(|| Some(internal.clone()).filter(|address| !address.is_wildcard()));
         Ok(InternalAddresses {
             internal,
             reached_at,
@@ -371,8 +395,7 @@ mod tests {
             &voters("2@a:1,3@b:1"),
             &expect![
                 "chronik.voters (command line): node 1 is not among the voters (2, 3): pass one of these IDs with \
-                 --node-id, or add this node to the list; to add a broker to an existing cluster, pass \
-                 --internal-listen and --join"
+                 --node-id, or add this node to the list; to add a broker to an existing cluster, pass --join"
             ],
         );
     }
@@ -458,10 +481,15 @@ mod tests {
         let secret = ("chronik.cluster.secret.file", "f");
         let open = ("listeners", "0.0.0.0:9092");
         refused(
-            &[join, secret, open],
+            &[
+                join,
+                secret,
+                open,
+                ("chronik.internal.listener", "127.0.0.1:9192"),
+            ],
             &expect![
-                "chronik.internal.listener (default): a:9192 cannot reach the loopback address 127.0.0.1:9192; pass \
-                 --internal-listen with a routable address of this machine"
+                "chronik.internal.listener (command line): a:9192 cannot reach the loopback address 127.0.0.1:9192; \
+                 pass --internal-listen with a routable address of this machine"
             ],
         );
         let listener = ("chronik.internal.listener", "d:9192");
@@ -541,5 +569,28 @@ mod tests {
                  and clients must reach every broker; pass --listen 0.0.0.0:9092"
             ],
         );
+    }
+
+    #[test]
+    fn a_node_that_joins_other_machines_listens_on_all_interfaces_and_advertises_its_name() {
+        for listener in ["", "0.0.0.0:9192"] {
+            let given = [
+                ("node.id", "4"),
+                ("listeners", ":9092"),
+                ("advertised.listeners", "kafka-4:9092"),
+                (VOTERS, "1@kafka-1:9192"),
+                (JOIN, "kafka-1:9192"),
+                (LISTENER, listener),
+                ("chronik.cluster.secret", "0123456789abcdef"),
+            ];
+            let given =
+                given.map(|(name, value)| (name.to_owned(), value.to_owned(), crate::Source::File));
+            let config = NodeConfig::resolve(given).unwrap();
+            assert!(config.internal.unwrap().is_wildcard(), "{listener}");
+            assert_eq!(
+                config.internal_advertised.unwrap().address(),
+                "kafka-4:9192"
+            );
+        }
     }
 }

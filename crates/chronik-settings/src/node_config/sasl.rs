@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use chronik_controller::{Credentials, ScramMechanism, SecretBytes};
 use chronik_tls::{ClientAuth, TlsSettings};
-use chronik_types::{CollectBTree, Principal};
+use chronik_types::{ChronikVersion, CollectBTree, Principal};
 
 use crate::node_config::NodeConfig;
 use crate::node_config::listeners::prefixed;
@@ -24,6 +24,7 @@ const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub const GROUPS_CLAIM: &str = "chronik.sasl.oauthbearer.groups.claim";
 const JAAS: &str = "sasl.jaas.config";
 pub(crate) const ADMIN_USER: &str = "chronik.admin.user";
+pub const ADMIN_CREDENTIALS_FILE: &str = "chronik.admin.credentials.file";
 const KAFKA_SECURITY: &str = "org.apache.kafka.common.security.";
 /// The server callback handlers whose behaviour is built in, relative to the package [`KAFKA_SECURITY`].
 const HANDLERS: [&str; 4] = [
@@ -32,6 +33,15 @@ const HANDLERS: [&str; 4] = [
     "oauthbearer.OAuthBearerValidatorCallbackHandler",
     "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
 ];
+
+/// Returns a message that names the configuration that ACLs of `Group:` principals need in order to match any client.
+pub fn groups_requirement() -> String {
+    format!(
+        "groups need {GROUPS_CLAIM} and level {} of {}; only a single sign-on has groups without that setting",
+        ChronikVersion::GroupAcls as i16,
+        ChronikVersion::NAME
+    )
+}
 
 /// Whether the text has the syntax of `sasl.jaas.config`.
 pub fn is_jaas_entry(text: &str) -> bool {
@@ -86,6 +96,8 @@ pub struct SaslConfig {
     pub admin_user: Option<String>,
     pub admin_password: Option<SecretBytes>,
     pub admin_password_file: Option<PathBuf>,
+    /// The file with the first admin's SCRAM credentials, from which the password cannot be recovered.
+    pub admin_credentials_file: Option<PathBuf>,
     /// `None` if delegation tokens are disabled.
     pub tokens: Option<TokenConfig>,
     /// Whether HTTP clients must log in. They must if any client listener uses SASL or requires client certificates.
@@ -222,7 +234,13 @@ impl SaslConfig {
             let problem = "chronik.admin.password is set too; set only one of them";
             return Err(node.invalid("chronik.admin.password.file", problem));
         }
-        let default_user = (admin_password.is_some() || file.is_some()).then_some("admin");
+        let has_password = admin_password.is_some() || file.is_some();
+        let credentials_file = node.optional(ADMIN_CREDENTIALS_FILE);
+        if has_password && credentials_file.is_some() {
+            let problem = "chronik.admin.password or its file is set too; set only one of them";
+            return Err(node.invalid(ADMIN_CREDENTIALS_FILE, problem));
+        }
+        let default_user = (has_password || credentials_file.is_some()).then_some("admin");
         let admin_user = node.optional(ADMIN_USER).or(default_user);
         if admin_user == Some("ANONYMOUS") {
             let problem = "would make every unauthenticated client a super user";
@@ -237,6 +255,7 @@ impl SaslConfig {
             admin_user: admin_user.map(str::to_owned),
             admin_password,
             admin_password_file: file.map(PathBuf::from),
+            admin_credentials_file: credentials_file.map(PathBuf::from),
             tokens: secret.map(|secret| TokenConfig {
                 secret,
                 lifetime_ms_max: node.number("delegation.token.max.lifetime.ms"),

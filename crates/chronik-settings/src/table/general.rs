@@ -45,7 +45,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "",
         Kind::Endpoints,
         "Address to listen on for inter-broker and controller traffic; a single node opens it only if this is set. \
-         Default: this node's entry in chronik.voters, on all interfaces if that entry is a host name.",
+         Default: this node's entry in chronik.voters, on all interfaces if that entry is a host name; port 9192 \
+         on all interfaces for a node that joins other machines.",
     ),
     flag(
         "chronik.internal.advertised.listener",
@@ -634,6 +635,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         Kind::Text,
         "Store to which all topics and group offsets are backed up, as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
          az://CONTAINER/PREFIX, or file:///PATH of a directory that all nodes share. Default: no backup.",
+    ),
+    plain(
+        "chronik.paths.relative.to.file",
+        "false",
+        Kind::Bool,
+        "Whether the relative paths in the configuration file start at that file's directory, instead of the working \
+         directory.",
     ),
     plain(
         "chronik.remote.instance.credentials",

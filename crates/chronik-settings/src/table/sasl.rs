@@ -56,7 +56,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "chronik.admin.user",
         "",
         Kind::Text,
-        "Name of the first admin, which is a super user. Default: admin, if chronik.admin.password or its file is set.",
+        "Name of the first admin, which is a super user. Default: admin, if a password or credentials are set for it.",
     ),
     plain(
         "chronik.admin.password",
@@ -70,6 +70,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "",
         Kind::Path,
         "File that contains chronik.admin.password.",
+    ),
+    plain(
+        "chronik.admin.credentials.file",
+        "",
+        Kind::Path,
+        "File with the first admin's salted SCRAM keys, as `chronik cluster init` writes it. It replaces \
+         chronik.admin.password, so that no node has the password.",
     ),
     plain(
         "chronik.http.metrics.open",

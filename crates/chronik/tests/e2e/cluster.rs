@@ -21,6 +21,7 @@ mod moving;
 mod operations;
 mod page;
 mod pending_offsets;
+mod production;
 mod registry;
 mod scenarios;
 mod scripts;

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
+use chronik_client::each_node::Unavailable;
 use chronik_client::{ClientError, ConfigEntry, ConfigTarget};
+use chronik_findings::report::{Query, RegistryListener};
 use chronik_settings::Endpoint;
 
 use crate::connection::Target;
@@ -43,9 +45,22 @@ pub(super) async fn find(target: &Target) -> Result<(Option<String>, Vec<Found>)
     let mut found = Vec::new();
     let mut reason = None;
     for (id, broker) in &client.cluster().brokers {
-        match client.describe_configs(&ConfigTarget::Broker(*id)).await {
-            Ok(entries) => match locate(&entries, &broker.addr, path) {
-                Ok(one) => found.extend(one),
+        let listener = match client.describe_configs(&ConfigTarget::Broker(*id)).await {
+            Ok(entries) => Ok(listener_in(&entries)),
+            // An application's user may not read a broker's settings, but may request this one address.
+            Err(error) => {
+                let query = vec![(*id, Query::Registry)];
+                client
+                    .diagnose(query, &mut Unavailable::default())
+                    .await
+                    .remove(id)
+                    .ok_or(error)
+            }
+        };
+        match listener {
+            Ok(None) => {}
+            Ok(Some(listener)) => match locate(&listener, &broker.addr, path) {
+                Ok(registry) => found.extend(registry),
                 Err(why) => reason = Some(why),
             },
             Err(error) => {
@@ -74,17 +89,34 @@ pub(super) fn not_found(reason: &str) -> Failure {
     ))
 }
 
-/// Derives a broker's registry URL from its settings in `entries`. `advertised` is the broker's advertised address.
-/// Returns `None` if the broker runs no registry.
-fn locate(entries: &[ConfigEntry], advertised: &str, path: Path) -> Result<Option<Found>, String> {
+/// Finds the registry's listener among a broker's settings. Returns `None` if the broker runs no registry.
+fn listener_in(entries: &[ConfigEntry]) -> Option<RegistryListener> {
     let get = |name: &str| {
         let entry = entries.iter().find(|entry| entry.name == name);
         entry
             .and_then(|entry| entry.value.as_deref())
             .unwrap_or_default()
     };
+    let listener = Endpoint::parse(get("chronik.registry.listener")).ok()?;
+    let mut kafka = get("listeners")
+        .split(',')
+        .filter_map(|text| Endpoint::parse(text.trim()).ok());
+    Some(RegistryListener {
+        address: listener.address(),
+        is_beside_kafka: listener.is_wildcard() || kafka.any(|own| own.host == listener.host),
+        is_https: get("chronik.http.tls").eq_ignore_ascii_case("true"),
+    })
+}
+
+/// Derives the URL of a broker's registry. `advertised` is the broker's advertised address. Returns `None` if an
+/// address is invalid.
+fn locate(
+    registry: &RegistryListener,
+    advertised: &str,
+    path: Path,
+) -> Result<Option<Found>, String> {
     let (Ok(listener), Ok(broker)) = (
-        Endpoint::parse(get("chronik.registry.listener")),
+        Endpoint::parse(&registry.address),
         Endpoint::parse(advertised),
     ) else {
         return Ok(None);
@@ -99,19 +131,15 @@ fn locate(entries: &[ConfigEntry], advertised: &str, path: Path) -> Result<Optio
             "the schema registry of {advertised} listens only on loopback"
         ));
     }
-    let mut kafka = get("listeners")
-        .split(',')
-        .filter_map(|text| Endpoint::parse(text.trim()).ok());
-    let is_beside_kafka = listener.is_wildcard() || kafka.any(|own| own.host == listener.host);
     let endpoint = Endpoint {
-        host: if is_beside_kafka {
+        host: if registry.is_beside_kafka {
             broker.host
         } else {
             listener.host.clone()
         },
         ..listener.clone()
     };
-    let is_https = get("chronik.http.tls").eq_ignore_ascii_case("true");
+    let is_https = registry.is_https;
     let scheme = if is_https { "https" } else { "http" };
     Ok(Some(Found {
         url: format!("{scheme}://{}", endpoint.address()),
@@ -146,7 +174,9 @@ mod tests {
             is_loopback: advertised.starts_with("localhost"),
             has_tls,
         };
-        match locate(&entries.map(entry), advertised, path) {
+        match listener_in(&entries.map(entry))
+            .map_or(Ok(None), |registry| locate(&registry, advertised, path))
+        {
             Ok(Some(found)) => format!("{} {}", found.url, found.may_receive_login),
             Ok(None) => "none".to_owned(),
             Err(reason) => reason,

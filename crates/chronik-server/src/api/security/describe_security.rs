@@ -1,25 +1,22 @@
 //! DescribeSecurity: v0, a Chronik extension. Lists this node's network entry points, its certificates, and the
 //! weaknesses of its security configuration.
 //!
-//! Behaviour: a certificate is reported as a finding if it expires within the request's `expiry_warning_ms`. A node
-//! that runs Chronik 0.1.0 does not know this request, and closes the connection.
+//! Behaviour: a certificate is reported as a finding if it expires within the request's `expiry_warning_ms`, or
+//! with `use_default_warning` within the threshold of the cluster's status. A node that runs Chronik 0.1.0 does not
+//! know this request, and closes the connection.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use chronik_controller::acl::AclOperation;
-use chronik_io::task;
+use chronik_findings::nodes::expiry_notice_ms;
 use chronik_protocol::generated::DescribeSecurityRequest as Request;
 use chronik_protocol::generated::describe_security_response::{
     DescribeSecurityResponse as Response, DescribedCertificate, DescribedEntryPoint,
     DescribedFinding,
 };
-use chronik_security::oidc::check::escape_as_user;
-use chronik_security::tls::first_to_expire;
 use chronik_settings::EntryPoint;
 
 use super::super::{Access, Context, Handled, Handler, message};
-use crate::broker::Broker;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -37,20 +34,31 @@ impl Handler for DescribeSecurity {
 
     async fn handle(context: Context, request: Request) -> Handled<Response> {
         let node = &context.node;
-        let of_provider = Box::pin(single_sign_on(node)).await;
-        let config = Arc::clone(&node.config);
+        let checks = &node.diagnostics.security;
         let has_internal = node.addresses.internal.is_some();
-        let weaknesses = task::blocking(move || config.weaknesses(has_internal)).await;
+        let weaknesses = Box::pin(checks.check_now()).await;
         let weaknesses = weaknesses.into_iter().map(|weakness| DescribedFinding {
             code: weakness.code.into(),
             message: weakness.message.into(),
         });
-        let certificates = certificates(node);
+        let mut findings: Vec<_> = weaknesses.collect();
+        let mut certificates = Vec::new();
         let now = node.env.clock.wall().as_millis();
-        let expiring = certificates
-            .iter()
-            .filter_map(|certificate| expiry(certificate, now, request.expiry_warning_ms));
-        let findings = weaknesses.chain(expiring).chain(of_provider).collect();
+        for first in checks.certificates() {
+            let warning_ms = if request.use_default_warning {
+                expiry_notice_ms(first.validity_ms)
+            } else {
+                request.expiry_warning_ms
+            };
+            let certificate = DescribedCertificate {
+                listener: first.listener.into(),
+                store: first.store.into(),
+                subject: first.subject.into(),
+                expiry_ms: first.validity_ms[1],
+            };
+            findings.extend(expiry(&certificate, now, warning_ms));
+            certificates.push(certificate);
+        }
         let entry_points = node.config.entry_points(has_internal).into_iter();
         Response {
             node_id: node.config.node_id.get(),
@@ -63,45 +71,6 @@ impl Handler for DescribeSecurity {
     }
 }
 
-async fn single_sign_on(node: &Broker) -> Vec<DescribedFinding> {
-    let image = node.image();
-    let jwks = &node.security.sasl.jwks;
-    let sasl = &node.config.sasl;
-    let issuers = Vec::from_iter(
-        sasl.listeners
-            .values()
-            .filter_map(|listener| Some(listener.oauth.as_ref()?.issuer.as_str())),
-    );
-    let has_groups = sasl.has_groups;
-    let mut found = match (&node.security.oidc, node.check_single_sign_on_level()) {
-        (None, _) => Vec::new(),
-        (Some(oidc), Ok(())) => oidc.findings(image.acls(), &issuers).await,
-        (Some(_), Err(cause)) => vec![(
-            "oidc_unavailable",
-            format!("no single sign-on can succeed: {cause}"),
-        )],
-    };
-    if !jwks.is_empty() {
-        found.extend(task::blocking(move || escape_as_user(image.acls(), has_groups)).await);
-    }
-    for (listener, _) in jwks.iter().filter(|(_, keys)| keys.is_failing()) {
-        found.push((
-            "jwks_unavailable",
-            format!(
-                "the listener {listener} cannot fetch its signing keys; jwks_failed \
-            in the log says why"
-            ),
-        ));
-    }
-    let found = found.into_iter();
-    found
-        .map(|(code, message)| DescribedFinding {
-            code: code.into(),
-            message: message.into(),
-        })
-        .collect()
-}
-
 fn describe(entry: EntryPoint) -> DescribedEntryPoint {
     DescribedEntryPoint {
         kind: entry.kind.into(),
@@ -110,27 +79,6 @@ fn describe(entry: EntryPoint) -> DescribedEntryPoint {
         encrypted: entry.is_encrypted,
         requires: entry.requires.into(),
     }
-}
-
-/// Returns one certificate from each key store and trust store of the TLS listeners: the certificate that expires
-/// first.
-fn certificates(node: &Broker) -> Vec<DescribedCertificate> {
-    let mut described = Vec::new();
-    for listener in node.config.tls_listeners() {
-        let Some(context) = node.security.tls.context(listener) else {
-            continue;
-        };
-        for (store, first) in first_to_expire(&context.credentials()) {
-            described.push(DescribedCertificate {
-                listener: listener.into(),
-                store: store.into(),
-                subject: first.subject().into(),
-                expiry_ms: i64::try_from(first.not_after().saturating_mul(1000))
-                    .unwrap_or(i64::MAX),
-            });
-        }
-    }
-    described
 }
 
 fn expiry(

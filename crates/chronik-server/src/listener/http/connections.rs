@@ -6,12 +6,13 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::http::HeaderValue;
 use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, StatusCode};
 use axum::{Extension, Router};
 use chronik_io::net::real::TcpListener;
 use chronik_io::task;
@@ -29,6 +30,9 @@ use tokio::task::JoinHandle;
 use super::login::Client;
 
 const UNEXPECTED_TLS: &str = "the client uses HTTPS, and chronik.http.tls is false";
+const EXPECTED_TLS: &str = "the client uses plain HTTP, and chronik.http.tls is true";
+const USE_HTTPS: &str =
+    "this port uses HTTPS: write https:// in the address, or give `chronik health` --tls-ca FILE\n";
 const UNMAPPED_CERTIFICATE: &str =
     "no rule of ssl.principal.mapping.rules matches the client's certificate";
 const CONNECTIONS_MAX: usize = 128;
@@ -112,15 +116,18 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
             let _ = socket.set_nodelay(true);
             let (mut read, write) = socket.into_split();
             let mut first = [0];
-            let is_plain = match tls {
-                Tls::Required(_) => false,
-                Tls::Off | Tls::Optional(_) => {
-                    match tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await {
-                        Ok(Ok(_)) => !looks_like_tls(&first),
-                        Ok(Err(_)) | Err(_) => return,
-                    }
-                }
-            };
+            match tokio::time::timeout(REQUEST_TIMEOUT, read.peek(&mut first)).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(_)) | Err(_) => return,
+            }
+            let requires_tls = matches!(tls, Tls::Required(_));
+            // An HTTP request begins with its method, in upper case.
+            if requires_tls && first[0].is_ascii_uppercase() {
+                log_failed_handshake(peer, EXPECTED_TLS);
+                let refusal = Router::new().fallback(async || (StatusCode::BAD_REQUEST, USE_HTTPS));
+                return serve(tokio::io::join(read, write), refusal, flag, Reuse::Never).await;
+            }
+            let is_plain = !requires_tls && !looks_like_tls(&first);
             let Some(halves) = establish((read, write), tls, is_plain).await else {
                 return;
             };
@@ -129,15 +136,7 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
                     let router = router.layer(Extension(Client::new(peer, certificate)));
                     serve(tokio::io::join(read, write), router, flag, reuse).await;
                 }
-                Err(error) => {
-                    tracing::warn!(
-                        event = "tls_handshake_failed",
-                        %peer,
-                        listener = HTTP_LISTENER,
-                        error,
-                        "closing a connection: the TLS handshake failed"
-                    );
-                }
+                Err(error) => log_failed_handshake(peer, &error),
             }
         };
         open.push_back(Connection {
@@ -148,6 +147,16 @@ pub(super) async fn accept(listener: TcpListener, tls: Tls, router: Router, reus
         // could get it closed at the connection limit.
         tokio::task::yield_now().await;
     }
+}
+
+fn log_failed_handshake(peer: SocketAddr, error: &str) {
+    tracing::warn!(
+        event = "tls_handshake_failed",
+        %peer,
+        listener = HTTP_LISTENER,
+        error,
+        "closing a connection: the TLS handshake failed"
+    );
 }
 
 /// The read and write halves of a connection, with the principal and the expiry time from the client's certificate.

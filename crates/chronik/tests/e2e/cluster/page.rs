@@ -42,7 +42,8 @@ impl Drop for ProcessGroup {
 #[test]
 fn the_commands_about_a_cluster_work_as_written() {
     let printed = run(blocks(&PAGE, "sh"));
-    assert_eq!(printed.matches(": healthy").count(), 6, "{printed}");
+    assert_eq!(printed.matches(": healthy").count(), 3, "{printed}");
+    assert!(printed.contains("\nrestarted 3 nodes\n"), "{printed}");
 }
 
 #[test]
@@ -117,22 +118,17 @@ fn the_commands_about_the_schema_registry_work_as_written() {
     }
 }
 
+/// A script prefix for generated clusters, whose ports are fixed. It sets `net` to the first three numbers of loopback
+/// addresses that no other script uses.
+pub(super) const OWN_LOOPBACK_NETWORK: &str = "net=127.$(($$ / 250 % 250 + 1)).$(($$ % 250))\n";
+
 const RUNNING_CLUSTER: &str = "\n## Securing a running cluster";
 
-/// Counts the commands of a script that defines no function.
-fn count_commands(script: &str) -> usize {
-    let (before, rest) = script.split_once("<<END").unwrap();
-    let (_, after) = rest.split_once("\nEND").unwrap();
-    let script = format!("{before}{after}").replace("\\\n", "");
-    script.lines().count()
-}
-
 #[test]
-fn ten_commands_of_the_security_guide_lead_to_a_secured_cluster() {
+fn the_security_guide_leads_to_a_secured_cluster_on_one_machine() {
     let (new_cluster, _) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
-    let (setup, _) = new_cluster.split_once("### Try it").unwrap();
-    assert_eq!(count_commands(&blocks(setup, "sh")), 10);
-    let printed = run(blocks(new_cluster, "sh"));
+    let script = blocks(new_cluster, "sh").replace("127.0.0.", "$net.");
+    let printed = run(format!("{OWN_LOOPBACK_NETWORK}{script}"));
     for text in [
         ": healthy\n",
         "\nfirst order\n",
@@ -146,7 +142,16 @@ fn ten_commands_of_the_security_guide_lead_to_a_secured_cluster() {
 #[test]
 fn the_security_guide_secures_a_running_cluster_while_clients_run() {
     let (_, running_cluster) = SECURITY.split_once(RUNNING_CLUSTER).unwrap();
-    let script = blocks(running_cluster, "sh");
+    let (running_cluster, rotation) = running_cluster
+        .split_once("\n## The cluster secret")
+        .unwrap();
+    let check = "chronik security check\n";
+    let script = blocks(running_cluster, "sh")
+        .replace(
+            ". $CHECKOUT/tests/cluster/securing.sh",
+            &repository_file("tests/cluster/securing.sh"),
+        )
+        .replace(check, &(blocks(rotation, "sh") + check));
     let refused = "chronik topic list --profile open || true\n\
         chronik topic list --profile admin --security-protocol SSL || true\n";
     let script = script.replace("stop new\n", &format!("{refused}stop new\n"));
@@ -172,7 +177,7 @@ fn the_security_guide_secures_a_running_cluster_while_clients_run() {
 }
 
 /// Runs a script that must succeed, and returns its output.
-fn run(mut script: String) -> String {
+pub(super) fn run(mut script: String) -> String {
     let dir = data_dir();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_chronik"), dir.path().join("chronik")).unwrap();
     // The ports are first replaced with placeholders, because a new port number may contain one of the old ones.
@@ -233,4 +238,41 @@ fn the_configuration_file_of_the_cluster_guide_is_valid() {
             "{printed}"
         );
     }
+}
+
+#[test]
+fn every_toml_example_of_the_manual_is_valid_and_has_bare_keys() {
+    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let pages = [docs.clone(), docs.join("security")].map(|dir| dir.read_dir().unwrap());
+    let mut examples = 0;
+    for path in pages
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().path())
+    {
+        let page = std::fs::read_to_string(&path).unwrap_or_default();
+        for example in page
+            .split("```toml\n")
+            .skip(1)
+            .map(|rest| rest.split("```").next().unwrap())
+        {
+            assert!(
+                example.parse::<toml::Table>().is_ok(),
+                "{}: {example}",
+                path.display()
+            );
+            assert!(
+                !example.starts_with("\"chronik."),
+                "{}: {example}",
+                path.display()
+            );
+            examples += 1;
+        }
+        assert!(
+            !blocks(&page, "properties").contains("\nchronik."),
+            "{}",
+            path.display()
+        );
+    }
+    assert!(examples > 10);
 }

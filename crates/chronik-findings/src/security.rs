@@ -1,0 +1,161 @@
+//! The rule that compares the security settings of a cluster's nodes.
+
+use std::collections::BTreeMap;
+
+use chronik_types::NodeId;
+use chronik_types::words::some_of;
+use serde::{Deserialize, Serialize};
+
+use crate::text::plain;
+use crate::{Finding, Severity, Subject, code};
+
+/// For this many rounds after a node's restart, a difference may be part of a rolling change.
+pub const ROLLING_CHANGE_ROUNDS: i64 = 60;
+
+/// The security settings that one node reports.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeSecurity {
+    /// The values by the name of their setting. A setting that has no effect on the node is missing.
+    pub settings: BTreeMap<String, Value>,
+    /// How long ago the node restarted, if that is within [`ROLLING_CHANGE_ROUNDS`]. A node's first start is no
+    /// restart.
+    pub restarted_ms_ago: Option<i64>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Value {
+    /// Whether this value lets a client bypass the logins or the ACLs that another value would enforce.
+    pub is_open: bool,
+    pub text: String,
+}
+
+/// The nodes that have each value of one setting. Open values sort last.
+type NodesByValue<'a> = BTreeMap<&'a Value, Vec<NodeId>>;
+
+/// Returns one finding for all settings in which the nodes differ.
+pub fn differences(nodes: &BTreeMap<NodeId, NodeSecurity>) -> Option<Finding> {
+    let mut settings = BTreeMap::<&str, NodesByValue<'_>>::new();
+    for (id, node) in nodes {
+        for (name, value) in &node.settings {
+            settings
+                .entry(name)
+                .or_default()
+                .entry(value)
+                .or_default()
+                .push(*id);
+        }
+    }
+    settings.retain(|_, values| values.len() > 1);
+    // A node is open by mistake only if another node is closed for the same setting.
+    let open_nodes: Vec<_> = settings
+        .values()
+        .filter(|values| values.keys().any(|value| !value.is_open))
+        .flatten()
+        .filter(|(value, _)| value.is_open)
+        .flat_map(|(_, ids)| ids.iter().copied())
+        .collect();
+    let restarts = nodes
+        .iter()
+        .filter_map(|(id, node)| Some((node.restarted_ms_ago?, *id)));
+    let last_restarted = restarts.min().map(|(_, id)| id);
+    let severity = match last_restarted {
+        Some(id) if !open_nodes.contains(&id) => Severity::Note,
+        _ if open_nodes.is_empty() => Severity::Warning,
+        _ => Severity::Problem,
+    };
+    let least_common = settings
+        .values()
+        .flatten()
+        .min_by_key(|(_, ids)| ids.len())?
+        .1[0];
+    let lead = match severity {
+        Severity::Problem => "clients can bypass the cluster's security on some nodes",
+        Severity::Warning => "the nodes' security settings differ",
+        Severity::Note => "the nodes' security settings differ, as they do during a rolling change",
+    };
+    let details: Vec<_> = settings
+        .iter()
+        .map(|(name, values)| describe(name, values))
+        .collect();
+    let cause = format!("{lead}: {}", details.join("; "));
+    Some(Finding {
+        // The finding stays open while this node is down, because its settings cannot be compared then.
+        node: Some(open_nodes.first().unwrap_or(&least_common).get()),
+        ..Finding::new(code::SECURITY_SETTINGS_DIFFER, Subject::Cluster, cause)
+            .with_severity(severity)
+    })
+}
+
+fn describe(name: &str, values: &NodesByValue<'_>) -> String {
+    let parts = values.iter().rev().map(|(value, ids)| {
+        let noun = if ids.len() == 1 { "node" } else { "nodes" };
+        format!("{} on {noun} {}", plain(&value.text), some_of(ids))
+    });
+    format!(
+        "{} is {}",
+        plain(name),
+        parts.collect::<Vec<_>>().join(" but ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compares nodes that each have one value, and the time since their restart. The value `off` is open.
+    fn compare(nodes: &[(&str, Option<i64>)]) -> Option<Finding> {
+        let nodes = (1..).zip(nodes).map(|(id, (text, restarted_ms_ago))| {
+            let value = Value {
+                is_open: *text == "off",
+                text: (*text).to_owned(),
+            };
+            let settings = BTreeMap::from([("the authorizer".to_owned(), value)]);
+            (
+                NodeId::new(id),
+                NodeSecurity {
+                    settings,
+                    restarted_ms_ago: *restarted_ms_ago,
+                },
+            )
+        });
+        differences(&nodes.collect())
+    }
+
+    #[test]
+    fn an_open_node_among_closed_ones_is_a_problem_that_names_it() {
+        let finding = compare(&[("enabled", None), ("off", None), ("enabled", None)]).unwrap();
+        assert_eq!(finding.severity, Severity::Problem);
+        assert_eq!(finding.node, Some(2));
+        assert!(
+            finding
+                .cause
+                .ends_with("the authorizer is off on node 2 but enabled on nodes 1, 3"),
+            "{}",
+            finding.cause
+        );
+    }
+
+    #[test]
+    fn only_a_restart_that_opens_no_node_counts_as_a_rolling_change() {
+        for (nodes, severity) in [
+            ([("off", None), ("off", Some(5))], None),
+            ([("enabled", Some(5)), ("off", None)], Some(Severity::Note)),
+            (
+                [("enabled", Some(5)), ("off", Some(9))],
+                Some(Severity::Note),
+            ),
+            (
+                [("enabled", Some(9)), ("off", Some(5))],
+                Some(Severity::Problem),
+            ),
+            ([("a", Some(5)), ("b", None)], Some(Severity::Note)),
+            ([("a", None), ("b", None)], Some(Severity::Warning)),
+        ] {
+            assert_eq!(
+                compare(&nodes).map(|finding| finding.severity),
+                severity,
+                "{nodes:?}"
+            );
+        }
+    }
+}
