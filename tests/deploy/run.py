@@ -21,6 +21,7 @@ MODULES = [
     "test_release",
     "test_podman",
     "test_systemd",
+    "test_production",
     "test_kubernetes",
 ]
 
