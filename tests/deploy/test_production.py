@@ -218,6 +218,7 @@ class WithSystemd(Administrator, hosts.SystemdHosts):
         self.on("kafka-1", "chmod 600 /etc/chronik/node.pem")
         check = self.refusal("ssh kafka-1 chronik config check /etc/chronik/chronik.toml")
         self.assertIn("the service's user chronik cannot read /etc/chronik/node.pem", check)
+        self.on("kafka-1", check.split("`")[1])
 
         self.sh("chronik cluster add-host --dir prod kafka-3\n" + self.install_folder("prod/kafka-3", "kafka-3"))
         self.sh("chronik cluster status --wait-healthy 1m --nodes 2")

@@ -5,7 +5,7 @@
 //! prod/kafka-1/chronik.toml, node.pem         belong to one host
 //! prod/kafka-1/ca.pem, cluster.secret, admin.scram, environment     are the same for all hosts
 //! ```
-//! Out of scope: the running cluster. Nothing here connects to it.
+//! Out of scope: the running cluster.
 
 pub(crate) mod admin_profile;
 pub(crate) mod host;
@@ -43,7 +43,10 @@ impl HostFolder {
         } else {
             Vec::new()
         };
-        for path in paths.into_iter().filter(|path| path.join(CONFIG).exists()) {
+        for path in paths
+            .into_iter()
+            .filter(|path| path.join(CONFIG).exists() && !is_spare_copy(path))
+        {
             let config = NodeFile::read(&path.join(CONFIG))?;
             folders.push(Self { path, config });
         }
@@ -51,11 +54,13 @@ impl HostFolder {
         Ok(folders)
     }
 
-    /// Returns the name and the text of each file that all hosts share.
+    /// Returns the name and the text of each file that all hosts share: those that the configuration names.
     pub(crate) fn shared_files(&self) -> Result<Vec<(String, String)>, String> {
         let mut files = Vec::new();
         for (name, path) in files_in(&self.path)? {
-            if ![CONFIG, KEY_STORE].contains(&name.as_str()) {
+            if name != KEY_STORE
+                && (name == ENVIRONMENT || name == CA || self.config.names_file(&name))
+            {
                 files.push((name, text_file::read(&path, decode_config)?));
             }
         }
@@ -74,16 +79,24 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(paths)
 }
 
-/// Returns the name and the path of each file in a host's folder, without hidden files and editors' backups.
+/// Returns the name and the path of each file in a host's folder, without hidden files and spare copies.
 pub(crate) fn files_in(folder: &Path) -> Result<Vec<(String, PathBuf)>, String> {
     let files = entries(folder)?
         .into_iter()
         .filter(|path| path.is_file())
         .filter_map(|path| {
             let name = path.file_name()?.to_str()?.to_owned();
-            (!name.starts_with('.') && !name.ends_with('~')).then_some((name, path))
+            (!name.starts_with('.') && !is_spare_copy(&path)).then_some((name, path))
         });
     Ok(files.collect())
+}
+
+/// Whether the name is that of a copy that an editor or an operator has made before a change.
+fn is_spare_copy(path: &Path) -> bool {
+    let name = path.to_string_lossy();
+    ["~", ".bak", ".old", ".orig", ".save"]
+        .iter()
+        .any(|suffix| name.ends_with(suffix))
 }
 
 /// A file of this directory. Only the CA's certificate is public.

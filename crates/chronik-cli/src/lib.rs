@@ -45,6 +45,7 @@ mod quota;
 #[cfg(test)]
 mod reference;
 mod remote;
+mod repeated_options;
 mod schema;
 mod security;
 mod service_user;

@@ -18,7 +18,7 @@ use self::files::{Installation, Installed};
 use self::service::ServiceState;
 use crate::args::parsed;
 use crate::cluster_folder::node_file::{self, NodeFile};
-use crate::cluster_folder::{ADMIN_PASSWORD, CONFIG, KEY_STORE};
+use crate::cluster_folder::{ADMIN_PASSWORD, CONFIG, ENVIRONMENT, KEY_STORE};
 use crate::service_user::{self, CONFIG_DIR, USER};
 use crate::tls::{CA, CA_KEY};
 use crate::{Outcome, Server, config, config_sources, failure, output, usage};
@@ -82,6 +82,19 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     }
     let installed = Installed::find(&options.folder, &settings).map_err(usage)?;
     let data_dir = data_dir::choose(&options, &settings, installed.as_ref()).map_err(usage)?;
+    let ignored_dir = settings
+        .get(node_file::DATA_DIR)
+        .map(Path::new)
+        .filter(|dir| dir.is_absolute() && *dir != data_dir);
+    let ignored_dir = ignored_dir
+        .filter(|_| options.data_dir.is_none())
+        .map(|dir| {
+            format!(
+                "the data stays in {}, although the folder has log.dirs={}; --data-dir changes it",
+                data_dir.display(),
+                dir.display()
+            )
+        });
     settings
         .set(node_file::DATA_DIR, data_dir.to_string_lossy().as_ref())
         .map_err(usage)?;
@@ -108,6 +121,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         .iter()
         .map(|remark| without_staging(remark))
         .collect();
+    warnings.extend(ignored_dir);
     warnings.extend(other_host_warning(&settings));
     installation.commit(&staged).map_err(failure)?;
 
@@ -184,7 +198,14 @@ impl Report {
             .changed
             .iter()
             .any(|name| ![KEY_STORE, CA].contains(&name.as_str()));
-        let by_hand = format!("runuser -u {USER} -- chronik start --config {CONFIG_DIR}/{CONFIG}");
+        let environment = Path::new(CONFIG_DIR).join(ENVIRONMENT);
+        let variables = if environment.exists() {
+            format!("set -a; . {}; ", environment.display())
+        } else {
+            String::new()
+        };
+        let by_hand =
+            format!("{variables}runuser -u {USER} -- chronik start --config {CONFIG_DIR}/{CONFIG}");
         lines.push(match self.service {
             ServiceState::Started => "The service runs, and the node is ready.".to_owned(),
             ServiceState::Starting => "The service runs. The node becomes ready once it reaches the others.".to_owned(),

@@ -409,6 +409,7 @@ async fn delete(args: &ArgMatches) -> Outcome {
     let deleted = results.iter().filter(|(_, result)| *result == Ok(true));
     aftermath
         .report(
+            args,
             &client,
             &Vec::from_iter(deleted.map(|(name, _)| name.as_str())),
         )

@@ -3,10 +3,12 @@
 //! Out of scope: a flag with the password itself, because other users can read a command line.
 
 mod client_settings;
+mod secret_file;
 mod token;
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
+use std::path::PathBuf;
 
 use chronik_client::{Client, ClientOptions, ScramCredentials, ScramMechanism, Secret};
 use chronik_controller::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
@@ -16,6 +18,7 @@ use chronik_types::{ErrorCode, Principal};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use self::client_settings::{ClientSettings, Format};
+use self::secret_file::SecretFile;
 use super::cluster::{self, explain};
 use super::connection::secret;
 use super::output::{self, printable, table};
@@ -59,6 +62,12 @@ pub(crate) fn command() -> Command {
         )
         .ignore_case(true)
         .value_parser(value_parser!(Format)),
+        option(
+            "output",
+            "FILE",
+            "Write the settings or the generated password to this file, which only you can read, instead of printing them",
+        )
+        .value_parser(value_parser!(PathBuf)),
     ];
     let commands = [
         acl::with_usual_rights(Command::new("create"))
@@ -259,7 +268,13 @@ impl User {
 
     /// Prints the result of a command that has set the password. If the password was generated or `--print` is given,
     /// standard output gets only the password or the settings, so that it can be saved to a file.
-    fn report_password(&self, args: &ArgMatches, password: &NewPassword, text: &str) -> Outcome {
+    fn report_password(
+        &self,
+        args: &ArgMatches,
+        password: &NewPassword,
+        file: Option<SecretFile>,
+        text: &str,
+    ) -> Outcome {
         let settings = args.get_one::<Format>("print").map(|format| {
             let mechanisms = self.mechanisms();
             ClientSettings::of(
@@ -273,6 +288,20 @@ impl User {
         });
         let generated = password.is_generated.then(|| password.secret.expose());
         let printed = settings.as_deref().or(generated);
+        if let (Some(file), Some(content)) = (file, printed) {
+            match file.save(content) {
+                Ok(path) => {
+                    return self.report(
+                        args,
+                        true,
+                        &format!("{text}, and wrote {}", path.display()),
+                    );
+                }
+                Err(why) => output::note(&format!(
+                    "chronik: warning: {why}; printing its content instead"
+                )),
+            }
+        }
         if printed.is_some() && !args.get_flag("json") {
             output::note(text);
         }
@@ -342,6 +371,7 @@ impl User {
 
 async fn create(args: &ArgMatches) -> Outcome {
     let acls = acl::usual_rights(args, &value::<String>(args, "NAME"))?;
+    let file = SecretFile::prepare(args)?;
     let mut user = User::find(args).await?;
     let name = user.name.clone();
     if !user.credentials.is_empty() {
@@ -371,10 +401,16 @@ async fn create(args: &ArgMatches) -> Outcome {
     let rights = user.grant(&acls).await?;
     user.set_password(args, &password.secret, ScramMechanism::ALL.to_vec())
         .await?;
-    user.report_password(args, &password, &format!("created user {name}{rights}"))
+    user.report_password(
+        args,
+        &password,
+        file,
+        &format!("created user {name}{rights}"),
+    )
 }
 
 async fn set_password(args: &ArgMatches) -> Outcome {
+    let file = SecretFile::prepare(args)?;
     let mut user = User::find(args).await?;
     if user.credentials.is_empty() {
         return Err(user.missing());
@@ -394,6 +430,7 @@ async fn set_password(args: &ArgMatches) -> Outcome {
     user.report_password(
         args,
         &password,
+        file,
         &format!("changed the password of {}", user.name),
     )
 }

@@ -156,7 +156,7 @@ codes! {
         SECURITY_SETTINGS_DIFFER = "security_settings_differ", Problem, Some(4),
             "Nodes have different security settings. It is a problem if a node lets clients in that the others keep \
              out, and otherwise a warning. It is a note for 30 minutes after a restart, as in a rolling change, \
-             unless the restarted node is an open one.",
+             unless an open node was restarted later than a closed one, or a closed one not at all.",
             "give all nodes the same settings, and restart the changed ones";
         PLACEHOLDER_SECRET = "placeholder_secret", Warning, Some(4),
             "A password or secret in the settings is an unexpanded placeholder such as `${NAME}`. A new node refuses \
@@ -206,7 +206,8 @@ codes! {
             "A person can escape a DENY with another name, or with a token that has the rights of `User:*`.",
             "deny a group, or remove the broad grant";
         NO_AUTHORIZER = "no_authorizer", Note, Some(4),
-            "ACLs do not apply. It is a warning if `super.users` or `allow.everyone.if.no.acl.found=false` is set.",
+            "ACLs do not apply. It is a warning if `super.users`, `chronik.admin.credentials.file` or \
+             `allow.everyone.if.no.acl.found=false` is set.",
             "set authorizer.class.name";
         ANONYMOUS_SUPER_USER = "anonymous_super_user", Note, None,
             "Clients without authentication are super users.",

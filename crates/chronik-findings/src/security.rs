@@ -54,14 +54,27 @@ pub fn differences(nodes: &BTreeMap<NodeId, NodeSecurity>) -> Option<Finding> {
         .filter(|(value, _)| value.is_open)
         .flat_map(|(_, ids)| ids.iter().copied())
         .collect();
-    let restarts = nodes
-        .iter()
-        .filter_map(|(id, node)| Some((node.restarted_ms_ago?, *id)));
-    let last_restarted = restarts.min().map(|(_, id)| id);
-    let severity = match last_restarted {
-        Some(id) if !open_nodes.contains(&id) => Severity::Note,
-        _ if open_nodes.is_empty() => Severity::Warning,
-        _ => Severity::Problem,
+    let restarted_ms_ago = |id: &NodeId| nodes[id].restarted_ms_ago.unwrap_or(i64::MAX);
+    // A rolling change that closes a setting has restarted every closed node later than every open one.
+    let is_being_closed = |values: &NodesByValue<'_>| {
+        let ages = |is_open| {
+            let of_kind = values
+                .iter()
+                .filter(move |(value, _)| value.is_open == is_open);
+            of_kind.flat_map(|(_, ids)| ids).map(restarted_ms_ago)
+        };
+        ages(false)
+            .max()
+            .zip(ages(true).min())
+            .is_none_or(|(closed, open)| closed < open)
+    };
+    let has_restarts = nodes.values().any(|node| node.restarted_ms_ago.is_some());
+    let severity = if !settings.values().all(is_being_closed) {
+        Severity::Problem
+    } else if has_restarts {
+        Severity::Note
+    } else {
+        Severity::Warning
     };
     let least_common = settings
         .values()
@@ -133,6 +146,13 @@ mod tests {
             "{}",
             finding.cause
         );
+    }
+
+    #[test]
+    fn the_restart_of_another_node_does_not_excuse_an_open_one() {
+        let finding =
+            compare(&[("enabled", None), ("off", Some(9)), ("enabled", Some(5))]).unwrap();
+        assert_eq!(finding.severity, Severity::Problem);
     }
 
     #[test]

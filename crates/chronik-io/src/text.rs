@@ -73,7 +73,7 @@ pub fn has_stray_white_space(secret: &str) -> bool {
 }
 
 /// Whether a secret is a placeholder that a shell, a template engine or the reader of an example should have replaced:
-/// `${NAME}` or `{{ name }}` anywhere in it, or `$NAME`, `$(command)`, `%NAME%` or `<name>` as its whole text.
+/// `${NAME}` or `{{ name }}` anywhere in it, or a form such as `$NAME`, `$(command)`, `%NAME%` or `<name>` as its whole text.
 pub fn is_placeholder(secret: &[u8]) -> bool {
     let text = String::from_utf8_lossy(secret);
     let text = text.trim().trim_matches(['"', '\'']);
@@ -87,7 +87,12 @@ pub fn is_placeholder(secret: &[u8]) -> bool {
     contains("${", "}")
         || contains("{{", "}}")
         || enclosed("$", "").is_some_and(is_variable)
-        || enclosed("%", "%").is_some_and(is_variable)
+        || enclosed("${", "}")
+            .is_some_and(|name| name.starts_with(|c: char| c.is_ascii_alphabetic()))
+        || [("%", "%"), ("@", "@"), ("__", "__"), ("#{", "}#")]
+            .into_iter()
+            .any(|(open, close)| enclosed(open, close).is_some_and(is_variable))
+        || enclosed("<%=", "%>").is_some()
         || enclosed("$(", ")").is_some_and(is_expression)
         || enclosed("<", ">").is_some_and(is_expression)
 }
@@ -101,9 +106,11 @@ fn is_variable(text: &str) -> bool {
 
 /// Whether the text begins with a name, as the inside of a placeholder does. Random punctuation rarely does.
 fn is_expression(text: &str) -> bool {
-    let name = text.trim_start_matches([' ', '-', '.']).chars();
-    let name = name.take_while(|c| c.is_ascii_alphabetic() || *c == '_');
-    name.count() >= 2
+    let text = text.trim_start_matches([' ', '-', '.']);
+    let name = text
+        .chars()
+        .take_while(|c| c.is_ascii_alphanumeric() || *c == '_');
+    !text.starts_with(|c: char| c.is_ascii_digit()) && name.count() >= 2
 }
 
 /// The text of a configuration file, with line feeds as line ends. Invalid UTF-8 is read as ISO 8859-1,
@@ -158,6 +165,14 @@ mod tests {
             "$admin_password",
             "$(cat /run/secret)",
             "%PASSWORD%",
+            "${K8S_PASSWORD}",
+            "$S3_KEY",
+            "{{ k8s_password }}",
+            "${X}",
+            "__PASSWORD__",
+            "@PASSWORD@",
+            "#{PASSWORD}#",
+            "<%= @password %>",
             "<your password>",
         ] {
             assert!(is_placeholder(text.as_bytes()), "{text}");

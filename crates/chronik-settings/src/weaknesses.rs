@@ -160,8 +160,9 @@ impl NodeConfig {
 
     fn examine_authorizer(&self, found: &mut Findings) {
         let Some(authorizer) = &self.authorizer else {
-            let is_expected =
-                self.is_set(SUPER_USERS.name) || self.given(ALLOW_EVERYONE.name) == Some("false");
+            let is_expected = self.is_set(SUPER_USERS.name)
+                || self.sasl.admin_credentials_file.is_some()
+                || self.given(ALLOW_EVERYONE.name) == Some("false");
             return found.add(
                 "no_authorizer",
                 is_expected,

@@ -3,18 +3,22 @@
 //! The new host gets the settings and the shared files of the host with the lowest node id, including an operator's
 //! edits. Out of scope: moving replicas to the new node, which `cluster rebalance` does.
 
+use std::net::{TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{ArgMatches, Args as _, Command, ValueHint};
 use serde::Serialize;
 
 use crate::args::parsed;
 use crate::cluster_folder::host::{Host, KAFKA_PORT};
-use crate::cluster_folder::node_file::{RACK, VOTERS};
+use crate::cluster_folder::node_file::{JOIN, RACK, VOTERS};
 use crate::cluster_folder::{CONFIG, HostFolder, KEY_STORE, admin_profile, new_file};
 use crate::new_files::{self, NewFile};
 use crate::tls::{Authority, CA, CA_KEY};
 use crate::{Outcome, failure, output, usage};
+
+const CONNECT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(clap::Args)]
 struct Options {
@@ -74,13 +78,66 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     }
     let dir =
         std::path::absolute(&options.dir).map_err(|error| usage(format!("--dir: {error}")))?;
-    admin_profile::add_bootstrap_server(&dir, &options.host.address(KAFKA_PORT))?;
+    let port = first
+        .config
+        .kafka_endpoint()
+        .map_or(KAFKA_PORT, |endpoint| endpoint.port);
+    admin_profile::add_bootstrap_server(&dir, &options.host.address(port))?;
     let hosts = folders.len() + usize::from(added.created);
     let has_one_voter = first
         .config
         .get(VOTERS)
         .is_some_and(|voters| !voters.contains(','));
-    output::result(args, &added, &report(&added, hosts, has_one_voter))
+    let warning = if has_one_voter {
+        make_founder_join(&options.dir).map_err(failure)?
+    } else {
+        None
+    };
+    output::result_with_warnings(
+        args,
+        &added,
+        &report(&added, hosts, has_one_voter),
+        &Vec::from_iter(warning),
+    )
+}
+
+/// Makes the folder of a cluster's only initial voter join the other hosts. Otherwise that folder, installed on an empty
+/// machine, would form a second cluster. The change has to wait until the node has formed the first one, so it is only
+/// made if the node is running. Returns a warning if it is not.
+fn make_founder_join(dir: &Path) -> Result<Option<String>, String> {
+    let folders = HostFolder::all_in(dir)?;
+    let Some((founder, others)) = folders.split_first() else {
+        return Ok(None);
+    };
+    let file = founder.path.join(CONFIG);
+    let is_running = || {
+        let endpoint = founder.config.kafka_endpoint();
+        let addresses = endpoint.and_then(|endpoint| {
+            (endpoint.host.as_str(), endpoint.port)
+                .to_socket_addrs()
+                .ok()
+        });
+        addresses
+            .into_iter()
+            .flatten()
+            .any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
+    };
+    if founder.config.get(JOIN).is_none() && !is_running() {
+        return Ok(Some(format!(
+            "warning: the node of {} does not respond; repeat this command once it runs, or else that folder would \
+             form a second cluster if it were installed on a new machine",
+            founder.path.display()
+        )));
+    }
+    let join = others
+        .iter()
+        .filter_map(|folder| folder.config.internal_address());
+    let mut config = founder.config.clone();
+    config.set(JOIN, join.collect::<Vec<_>>())?;
+    if config.text() != founder.config.text() {
+        new_files::replace(&file, config.text())?;
+    }
+    Ok(None)
 }
 
 fn plan(

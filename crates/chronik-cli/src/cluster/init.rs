@@ -277,6 +277,16 @@ fn missing_files(
     let mut shared = BTreeMap::new();
     match existing {
         Some(folder) => shared.extend(folder.shared_files()?),
+        None if files.is_empty()
+            && dir.join(ADMIN_PASSWORD).exists()
+            && !hosts[0].folder.join(SECRET).exists() =>
+        {
+            return Err(format!(
+                "{} belongs to a cluster, but has no host's folder, and so lacks the cluster secret; put one of the \
+                 folders back, or use another --dir for a new cluster",
+                dir.display()
+            ));
+        }
         None => {
             let password = kept_or_new(&dir.join(ADMIN_PASSWORD), keys::random_text)?;
             // The secret is in a folder already if only the configuration files were deleted.
@@ -343,7 +353,7 @@ fn environment(text: &str) -> Result<String, String> {
             !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         };
         let assignment = line.strip_prefix("export ").unwrap_or(line).split_once('=');
-        match assignment.map(|(name, value)| (name.trim(), value.trim())) {
+        match assignment.map(|(name, value)| (name.trim(), without_comment(value).trim())) {
             Some((_, value)) if is_placeholder(value.as_bytes()) => {
                 return Err(format!(
                     "line {number} has an unexpanded placeholder, and systemd expands none"
@@ -354,6 +364,19 @@ fn environment(text: &str) -> Result<String, String> {
         }
     }
     Ok(converted)
+}
+
+/// Removes a comment after a value, as a shell does. systemd would take it as part of the value.
+fn without_comment(value: &str) -> &str {
+    let after_quotes = value
+        .trim_start()
+        .starts_with(['"', '\''])
+        .then(|| value.rfind(['"', '\'']))
+        .flatten()
+        .unwrap_or(0);
+    value[after_quotes..]
+        .find(" #")
+        .map_or(value, |start| &value[..after_quotes + start])
 }
 
 fn warnings(options: &Options, hosts: &[PlannedHost]) -> Vec<String> {
@@ -369,6 +392,17 @@ fn warnings(options: &Options, hosts: &[PlannedHost]) -> Vec<String> {
     let decisive_rack = racks.find(|rack| voters.len() > 1 && 2 * in_rack(rack) > voters.len());
     let has_credentials = options.instance_credentials || first.folder.join(ENVIRONMENT).exists();
     let mut warnings = Vec::new();
+    if let [host] = &options.hosts[..]
+        && !host.aliases.is_empty()
+    {
+        warnings.push(format!(
+            "this cluster has one host, {}, which is also known as {}; for several hosts, delete {} and separate \
+             them by spaces",
+            host.name,
+            host.aliases.join(", "),
+            options.dir.display()
+        ));
+    }
     if hosts.len() == 2 {
         warnings.push(format!(
             "two hosts have no failover: the cluster stops without {}",

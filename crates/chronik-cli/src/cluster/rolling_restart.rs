@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use chronik_client::health::{Levels, Status};
 use chronik_findings::Severity;
-use chronik_types::NodeId;
 use chronik_types::words::counted;
+use chronik_types::{ChronikVersion, NodeId};
 use clap::{ArgMatches, Args as _, Command};
 use serde::Serialize;
 
@@ -81,7 +81,23 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         allows_outage: options.allow_outage,
         signals: Signals::install()?,
     };
-    let commands = plan(&options, &steps.status().await?)?;
+    let before = steps.status().await?;
+    let commands = plan(&options, &before)?;
+    for problem in before.health.lines(Severity::Problem) {
+        note(&format!(
+            "warning: the cluster is not healthy before the restart: {problem}"
+        ));
+    }
+    if commands.len() > 1
+        && !options
+            .command
+            .iter()
+            .any(|word| word.contains("{host}") || word.contains("{id}"))
+    {
+        note(
+            "note: the command has neither {host} nor {id}, so it must read NODE_HOST or NODE_ID to find its node",
+        );
+    }
     let mut progress = Progress {
         dry_run: options.dry_run,
         remaining: commands.iter().map(|command| command.node.get()).collect(),
@@ -110,6 +126,12 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         let (levels, _) = upgrade::finalise(&steps.client, false).await?;
         if let Some(obstacle) = levels.obstacle() {
             return Err(failure(format!("{text}, but {obstacle}")));
+        }
+        if levels.possible == levels.finalised && levels.newest < ChronikVersion::NEWEST.level() {
+            return Err(failure(format!(
+                "{text}, but nothing was upgraded: the nodes still run an older release than this command; install \
+                 the new one on each host"
+            )));
         }
         text += &if levels.possible > levels.finalised {
             format!(
@@ -165,7 +187,7 @@ fn plan(options: &Options, status: &Status) -> Result<Vec<NodeCommand>, Failure>
 fn stop(args: &ArgMatches, mut progress: Progress, node: NodeId, cause: &Failure) -> Failure {
     let remaining: Vec<_> = progress.remaining.iter().map(i32::to_string).collect();
     let text = format!(
-        "stopped at node {node}: {}. To continue, repeat the command with --nodes {}",
+        "stopped at node {node}: {}. Correct that, then repeat the command with --nodes {}",
         cause.message,
         remaining.join(",")
     );

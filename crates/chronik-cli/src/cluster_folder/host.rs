@@ -8,14 +8,13 @@ use crate::tls::{self, Authority};
 pub(crate) const KAFKA_PORT: u16 = 9092;
 pub(crate) const INTERNAL_PORT: u16 = 9192;
 pub(crate) const HTTP_PORT: u16 = 9080;
-pub(crate) const REGISTRY_PORT: u16 = 8081;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     /// The host name or IP address that the node advertises.
     pub(crate) name: String,
     /// Further names and addresses for the node's certificate.
-    aliases: Vec<String>,
+    pub(crate) aliases: Vec<String>,
 }
 
 impl Host {

@@ -8,16 +8,22 @@ use chronik_io::text::decode_config;
 use chronik_settings::Endpoint;
 use toml::Value;
 
-use super::host::{HTTP_PORT, Host, INTERNAL_PORT, KAFKA_PORT, REGISTRY_PORT};
+use super::host::{Host, INTERNAL_PORT};
 use crate::{config_sources, text_file};
 
 pub(crate) const NODE_ID: &str = "node.id";
 pub(crate) const DATA_DIR: &str = "log.dirs";
 pub(crate) const RACK: &str = "broker.rack";
 pub(crate) const VOTERS: &str = "chronik.voters";
-const JOIN: &str = "chronik.join";
+pub(crate) const JOIN: &str = "chronik.join";
 const ADVERTISED: &str = "advertised.listeners";
 const INTERNAL_ADVERTISED: &str = "chronik.internal.advertised.listener";
+const LISTENERS: [&str; 4] = [
+    "listeners",
+    "chronik.internal.listener",
+    "chronik.http.listener",
+    "chronik.registry.listener",
+];
 
 const TEMPLATE: &str = include_str!("chronik.toml");
 
@@ -67,6 +73,15 @@ impl NodeFile {
         self.get(INTERNAL_ADVERTISED)
     }
 
+    /// Whether a setting has a file of this name as its value.
+    pub(crate) fn names_file(&self, name: &str) -> bool {
+        self.settings.values().any(|value| {
+            Path::new(value)
+                .file_name()
+                .is_some_and(|file| file == name)
+        })
+    }
+
     /// Returns the names of the settings whose values differ in `other`.
     pub(crate) fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
         let mut names: Vec<_> = self
@@ -102,7 +117,8 @@ impl NodeFile {
         Ok(())
     }
 
-    /// Sets the id, the rack and the addresses of a host. A node that is not a voter joins the nodes at `join`.
+    /// Sets the id, the rack and the addresses of a host. A node that is not a voter joins the nodes at `join`. The ports
+    /// stay, and so does a listener that is restricted to another address, such as loopback.
     pub(crate) fn assign(
         &mut self,
         id: i32,
@@ -117,24 +133,48 @@ impl NodeFile {
         if !join.is_empty() {
             self.set(JOIN, join.to_vec())?;
         }
-        self.set(
-            "listeners",
-            format!("SASL_SSL://{}", host.listen_address(KAFKA_PORT)),
-        )?;
-        self.set(
-            ADVERTISED,
-            format!("SASL_SSL://{}", host.address(KAFKA_PORT)),
-        )?;
-        self.set(
-            "chronik.internal.listener",
-            host.listen_address(INTERNAL_PORT),
-        )?;
-        self.set(INTERNAL_ADVERTISED, host.address(INTERNAL_PORT))?;
-        self.set("chronik.http.listener", host.listen_address(HTTP_PORT))?;
-        self.set(
-            "chronik.registry.listener",
-            host.listen_address(REGISTRY_PORT),
-        )
+        let old_host = self
+            .kafka_endpoint()
+            .map(|endpoint| endpoint.host)
+            .unwrap_or_default();
+        for name in LISTENERS
+            .into_iter()
+            .chain([ADVERTISED, INTERNAL_ADVERTISED])
+        {
+            let Some(listeners) = self.get(name) else {
+                continue;
+            };
+            let readdressed = listeners.split(',').map(|listener| {
+                let listener = listener.trim();
+                let (protocol, address) =
+                    listener.split_at(listener.find("://").map_or(0, |start| start + 3));
+                let own = address.rsplit_once(':').and_then(|(name, port)| {
+                    port.parse()
+                        .ok()
+                        .filter(|_| name.is_empty() || name.trim_matches(['[', ']']) == old_host)
+                });
+                match own {
+                    Some(port) if LISTENERS.contains(&name) => {
+                        format!("{protocol}{}", host.listen_address(port))
+                    }
+                    Some(port) => format!("{protocol}{}", host.address(port)),
+                    None => listener.to_owned(),
+                }
+            });
+            let readdressed = readdressed.collect::<Vec<_>>().join(",");
+            self.set(name, readdressed)?;
+        }
+        if self
+            .internal_address()
+            .is_none_or(|address| !address.contains(&host.name))
+        {
+            self.set(
+                "chronik.internal.listener",
+                host.listen_address(INTERNAL_PORT),
+            )?;
+            self.set(INTERNAL_ADVERTISED, host.address(INTERNAL_PORT))?;
+        }
+        Ok(())
     }
 
     /// Fails if a node would refuse these settings.

@@ -8,6 +8,7 @@
 //! | as recorded | changed | the file is replaced |
 //! | edited | as recorded | the edit stays |
 //! | edited | changed | an error, and nothing is installed |
+//! | as recorded | missing | the file is removed, unless the configuration still names it |
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -20,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use crate::cluster_folder::node_file::NodeFile;
-use crate::cluster_folder::{self, CONFIG, SECRET};
+use crate::cluster_folder::{self, CONFIG, ENVIRONMENT, SECRET};
 use crate::service_user::{CONFIG_DIR, ServiceUser};
 use crate::text_file;
 use crate::tls::CA;
@@ -79,6 +80,20 @@ fn is_packaged(text: &str) -> bool {
     settings.all(|setting| PACKAGED_CONFIG.lines().any(|line| line == setting))
 }
 
+fn is_same_text(one: &[u8], other: &[u8]) -> bool {
+    let trimmed = |bytes| decode_config(bytes).map(|text| text.trim().to_owned()).ok();
+    trimmed(one) == trimmed(other)
+}
+
+fn is_rotating(settings: &NodeFile) -> bool {
+    [
+        "chronik.cluster.previous.secret",
+        "chronik.cluster.previous.secret.file",
+    ]
+    .iter()
+    .any(|name| settings.get(name).is_some())
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Action {
     Write,
@@ -96,8 +111,12 @@ struct PlannedFile {
     action: Action,
 }
 
-/// The files to install, in the order in which they are put in place.
-pub(super) struct Installation(Vec<PlannedFile>);
+pub(super) struct Installation {
+    /// The files to install, in the order in which they are put in place.
+    files: Vec<PlannedFile>,
+    /// The files of an earlier installation that are no longer needed.
+    obsolete: Vec<String>,
+}
 
 impl Installation {
     /// Decides what happens to each file of the folder. `settings` replaces the folder's configuration file.
@@ -114,6 +133,8 @@ impl Installation {
         for (name, path) in cluster_folder::files_in(folder)? {
             let new = if name == CONFIG {
                 settings.text().as_bytes().to_vec()
+            } else if name == ENVIRONMENT {
+                text_file::read(&path, decode_config)?.into_bytes()
             } else {
                 read(&path)?
             };
@@ -125,6 +146,18 @@ impl Installation {
                 |content: &[u8]| name == CONFIG && is_packaged(&String::from_utf8_lossy(content));
             let new_hash = hash(&new);
             let (action, content) = match current {
+                Some(current)
+                    if name == SECRET
+                        && !is_same_text(&current, &new)
+                        && !is_recorded(&new)
+                        && !is_rotating(settings) =>
+                {
+                    return Err(format!(
+                        "{} has another cluster secret, with which the node could not reach the others; to rotate the \
+                         secret, set chronik.cluster.previous.secret.file too (docs/security.md)",
+                        path.display()
+                    ));
+                }
                 None => (Action::Write, new),
                 Some(current) if current == new => (Action::Same, new),
                 Some(current) if is_in_place || is_recorded(&current) || is_default(&current) => {
@@ -150,7 +183,20 @@ impl Installation {
         // A running node needs a new CA before a certificate from it. The configuration comes last, so that an
         // interrupted installation leaves none that names a missing file.
         files.sort_by_key(|file| (file.name != CA, file.name == CONFIG));
-        Ok(Self(files))
+        let config = files
+            .last()
+            .map(|file| String::from_utf8_lossy(&file.content))
+            .unwrap_or_default();
+        let obsolete = recorded.iter().filter(|(name, recorded_hash)| {
+            files.iter().all(|file| file.name != **name)
+                && !config
+                    .lines()
+                    .any(|line| !line.trim_start().starts_with('#') && line.contains(**name))
+                && !name.contains('/')
+                && read(&dir.join(name)).is_ok_and(|content| hash(&content) == **recorded_hash)
+        });
+        let obsolete = obsolete.map(|(name, _)| (*name).to_owned()).collect();
+        Ok(Self { files, obsolete })
     }
 
     /// Writes all files to a new directory in `/etc/chronik`, with their final owner and modes.
@@ -164,12 +210,12 @@ impl Installation {
                 .permissions(Permissions::from_mode(0o700))
                 .tempdir_in(CONFIG_DIR)?;
             let record: String = self
-                .0
+                .files
                 .iter()
                 .map(|file| format!("{}  {}\n", file.hash, file.name))
                 .collect();
             let files = self
-                .0
+                .files
                 .iter()
                 .map(|file| (file.name.as_str(), &file.content[..]));
             for (name, content) in files.chain([(RECORD, record.as_bytes())]) {
@@ -183,6 +229,14 @@ impl Installation {
                 file.write_all(content)?;
                 file.sync_all()?;
             }
+            // The configuration may name files that exist only on this host.
+            for entry in fs::read_dir(CONFIG_DIR)? {
+                let entry = entry?;
+                let link = staged.path().join(entry.file_name());
+                if !link.exists() && entry.path() != staged.path() {
+                    std::os::unix::fs::symlink(entry.path(), link)?;
+                }
+            }
             fs::set_permissions(staged.path(), Permissions::from_mode(0o755))?;
             Ok(staged)
         };
@@ -192,10 +246,18 @@ impl Installation {
     /// Moves the staged files into place.
     pub(super) fn commit(&self, staged: &TempDir) -> Result<(), String> {
         let dir = Path::new(CONFIG_DIR);
-        let written = self.0.iter().filter(|file| file.action != Action::KeepEdit);
+        let written = self
+            .files
+            .iter()
+            .filter(|file| file.action != Action::KeepEdit);
         let mut names = written.map(|file| file.name.as_str()).chain([RECORD]);
         names
             .try_for_each(|name| fs::rename(staged.path().join(name), dir.join(name)))
+            .and_then(|()| {
+                self.obsolete
+                    .iter()
+                    .try_for_each(|name| fs::remove_file(dir.join(name)))
+            })
             .and_then(|()| File::open(dir)?.sync_all())
             .map_err(|error| format!("cannot write to {CONFIG_DIR}: {error}"))
     }
@@ -209,7 +271,7 @@ impl Installation {
     }
 
     fn names_with(&self, action: Action) -> Vec<String> {
-        let files = self.0.iter().filter(|file| file.action == action);
+        let files = self.files.iter().filter(|file| file.action == action);
         files.map(|file| file.name.clone()).collect()
     }
 }

@@ -6,9 +6,12 @@
 use chronik_client::Client;
 use chronik_import::Error;
 use chronik_types::words::shell_word;
+use clap::ArgMatches;
+
+use crate::repeated_options;
 
 /// Returns the cause and the remedy, if the error is about the name of a single topic that the cluster has.
-pub(super) async fn advice(client: &Client, error: &Error) -> Option<String> {
+pub(super) async fn advice(args: &ArgMatches, client: &Client, error: &Error) -> Option<String> {
     let candidates: Vec<_> = match error {
         Error::Ambiguous(listed) => listed.iter().map(|listed| &listed.topic).collect(),
         Error::NameTaken(topics, _) if topics.len() == 1 && !topics[0].name.starts_with('_') => {
@@ -19,7 +22,8 @@ pub(super) async fn advice(client: &Client, error: &Error) -> Option<String> {
         }
     };
     let name = &candidates.first()?.name;
-    let new_id = client.all_topics().await.ok()?.get(name)?.id?;
+    let existing = client.all_topics().await.ok()?;
+    let new_id = existing.get(name)?.id?;
     let topic = shell_word(name);
     // A topic whose deletion the backup has not recorded yet is the one that was deleted last.
     let deleted = candidates.iter().filter(|candidate| candidate.id != new_id);
@@ -32,19 +36,28 @@ pub(super) async fn advice(client: &Client, error: &Error) -> Option<String> {
         ));
     };
     let old_id = old.id;
-    let newer = shell_word(format!("{name}-newer"));
+    let mut names = (1..).map(|number| {
+        if number == 1 {
+            format!("{name}-newer")
+        } else {
+            format!("{name}-newer-{number}")
+        }
+    });
+    let newer = shell_word(names.find(|newer| !existing.contains_key(newer))?);
+    let options = repeated_options::of_connection(args);
+    let store = repeated_options::of_store(args);
     Some(format!(
         "topic {name} was deleted and then created again, usually by a client that still uses it. The restore never \
          overwrites the new topic.\n\
          To get the deleted topic back under its name, with the newer records at its end, stop its producers and \
          consumers, and run:\n  \
-         chronik remote status --wait 5m\n  \
-         chronik remote restore --as {newer} --no-groups -- {new_id}\n  \
-         chronik topic delete {topic} --yes\n  \
-         chronik remote restore -- {old_id}\n  \
-         chronik consume {newer} --from-beginning --isolation-level read_committed --no-decode --json | chronik \
-         produce {topic} --json --ignore partition\n\
+         chronik remote status{options} --wait 5m &&\n  \
+         chronik remote restore{options}{store} --as {newer} --no-groups -- {new_id} &&\n  \
+         chronik topic delete{options} {topic} &&\n  \
+         chronik remote restore{options}{store} -- {old_id} &&\n  \
+         chronik consume{options} {newer} --from-beginning --isolation-level read_committed --no-decode --json | \
+         chronik produce{options} {topic} --json --ignore partition\n\
          Consumers then read the newer records again. Delete {newer} once you have checked the result.\n\
-         To only read the deleted records, run `chronik remote restore --as NAME -- {old_id}`"
+         To only read the deleted records, run `chronik remote restore{options}{store} --as NAME -- {old_id}`"
     ))
 }

@@ -148,7 +148,7 @@ async fn restore(
             let is_own_backup = client.cluster().id == Some(restore.cluster());
             let is_explained = is_own_backup && options.rename.is_none();
             let advice = if is_explained {
-                name_in_use::advice(&client, &error).await
+                name_in_use::advice(args, &client, &error).await
             } else {
                 None
             };

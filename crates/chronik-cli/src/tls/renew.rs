@@ -26,6 +26,9 @@ struct Options {
     /// Validity of the new certificates
     #[arg(long, value_name = "DAYS", default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
+    /// Also replace the certificates of another CA, after the CA in the directory has been replaced
+    #[arg(long)]
+    any_issuer: bool,
 }
 
 #[derive(Serialize)]
@@ -47,19 +50,23 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(args: &ArgMatches) -> Outcome {
-    let Options { dir, days } = parsed(args);
+    let Options {
+        dir,
+        days,
+        any_issuer,
+    } = parsed(args);
     let authority = Authority::open(&dir.join(CA), &dir.join(CA_KEY)).map_err(usage)?;
     let mut renewed = Vec::new();
     let mut skipped = Vec::new();
     for path in key_stores(&dir).map_err(usage)? {
-        match reissue(&authority, &path, days).map_err(usage)? {
+        match reissue(&authority, &path, days, any_issuer).map_err(usage)? {
             Some(text) => renewed.push((path, text)),
             None => skipped.push(path),
         }
     }
     if renewed.is_empty() {
         return Err(failure(format!(
-            "{} has no certificate that its CA has issued",
+            "{} has no certificate that its CA has issued; if all nodes and clients already trust that CA, pass --any-issuer",
             dir.display()
         )));
     }
@@ -103,7 +110,12 @@ fn key_stores(dir: &Path) -> Result<Vec<PathBuf>, String> {
 }
 
 /// Returns the new content of a key store, or `None` if another CA has issued its certificate.
-fn reissue(authority: &Authority, path: &Path, days: u32) -> Result<Option<String>, String> {
+fn reissue(
+    authority: &Authority,
+    path: &Path,
+    days: u32,
+    any_issuer: bool,
+) -> Result<Option<String>, String> {
     let text = text_file::read(path, chronik_io::text::decode_config)?;
     let damaged = || {
         format!(
@@ -113,7 +125,7 @@ fn reissue(authority: &Authority, path: &Path, days: u32) -> Result<Option<Strin
     };
     let der = CertificateDer::from_pem_slice(text.as_bytes()).map_err(|_| damaged())?;
     let old = Certificate::parse(&der).ok_or_else(damaged)?;
-    if !authority.is_issuer_of(&old) {
+    if !any_issuer && !authority.is_issuer_of(&old) {
         return Ok(None);
     }
     let name = old.common_name().ok_or_else(damaged)?;

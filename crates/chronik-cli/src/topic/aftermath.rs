@@ -8,9 +8,11 @@ use chronik_client::{Client, ConfigTarget};
 use chronik_controller::backup;
 use chronik_controller::registry_topic::is_true;
 use chronik_types::words::{counted, shell_word, some_of};
+use clap::ArgMatches;
 use tokio::time::{sleep, timeout};
 
 use crate::output::note;
+use crate::repeated_options;
 
 /// How long a deleted topic with connected clients is watched. A busy producer creates it again within 100 ms.
 const WATCHED: Duration = Duration::from_secs(1);
@@ -67,15 +69,16 @@ impl Aftermath {
         known
     }
 
-    pub(super) async fn report(&self, client: &Client, deleted: &[&str]) {
+    pub(super) async fn report(&self, args: &ArgMatches, client: &Client, deleted: &[&str]) {
         let restorable = deleted
             .iter()
             .filter(|name| self.in_backup.contains(**name));
         let restorable: Vec<_> = restorable.map(shell_word).collect();
         if !restorable.is_empty() {
             let names = restorable.join(" ");
+            let options = repeated_options::of_connection(args);
             note(&format!(
-                "to undo this within the backup's restore window, run `chronik remote restore {names}`"
+                "to undo this within the backup's restore window, run `chronik remote restore {names}{options}`"
             ));
         } else if self.has_backup && deleted.len() > TOPICS_MAX {
             note(

@@ -161,8 +161,8 @@ fn a_kafka_file_is_read_directly_and_means_the_same_as_its_import() {
     std::fs::write(&file, text).unwrap();
     let (code, toml, err) = chronik(&["config", "import", file.to_str().unwrap()], &[]);
     assert_eq!(code, Some(0), "{err}");
-    let summary =
-        "Node 5 stores its data in /data.\nClient listener: [::]:9092.\nIt runs as a single";
+    let summary = "Node 5 stores its data in /data.\nClient listener: [::]:9092.\nConsole, probes and metrics: HTTP on \
+         127.0.0.1:9080, for this machine only.\nIt runs as a single";
     for (name, text) in [
         ("server.properties", text),
         ("broker.conf", text),

@@ -320,13 +320,7 @@ async fn https_has_its_own_key_store_whose_expiry_is_logged_and_whose_password_i
         page.starts_with("HTTP/1.1 200") && page.ends_with("# EOF\n"),
         "{page}"
     );
-    assert!(
-        node.0
-            .get("/livez")
-            .ok()
-            .and_then(|response| response.status())
-            .is_none()
-    );
+    assert_eq!(node.0.get("/livez").unwrap().status(), Some(400));
 }
 
 #[tokio::test]

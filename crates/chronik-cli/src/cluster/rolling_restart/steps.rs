@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use chronik_client::health::{Health, Overview, Status};
 use chronik_client::{Client, NodeState, Operation};
-use chronik_findings::{Finding, Severity};
+use chronik_findings::{Finding, Severity, code};
 use chronik_protocol::generated::MetadataRequest;
-use chronik_types::NodeId;
 use chronik_types::words::{counted, span};
+use chronik_types::{ErrorCode, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node_command::NodeCommand;
@@ -53,6 +53,14 @@ impl Steps {
         }
         let uses_maintenance =
             !before.maintenance && !before.fenced && self.client.cluster().brokers.len() > 1;
+        if let Err(error) = self
+            .client
+            .operate(&Operation::Maintenance(id, true), true)
+            .await
+            && error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
+        {
+            return Err(operate::explain(error));
+        }
         let restart = self
             .signals
             .unless(
@@ -134,8 +142,9 @@ impl Steps {
         }
         let is_back = async || {
             let status = self.status().await.map_err(|failure| failure.message)?;
-            let new_problem =
-                problems(&status).find(|problem| !known_problems.contains(&problem.key()));
+            let new_problem = problems(&status).find(|problem| {
+                !known_problems.contains(&problem.key()) || is_left_open(problem, id)
+            });
             new_problem.map_or_else(
                 || check_node(&status, id, before),
                 |problem| Err(problem.summary()),
@@ -218,6 +227,12 @@ fn problems(status: &Status) -> impl Iterator<Item = &Finding> {
         .findings
         .iter()
         .filter(|finding| finding.severity == Severity::Problem)
+}
+
+/// Whether the problem is that this node lacks the security of the others. Going on would open the next node too, so
+/// it stops a repeated run as it stopped the first one.
+fn is_left_open(problem: &Finding, id: NodeId) -> bool {
+    problem.is(code::SECURITY_SETTINGS_DIFFER) && problem.node == Some(id.get())
 }
 
 /// Checks that the node serves clients and has caught up. A node that was down before need not catch up, because its

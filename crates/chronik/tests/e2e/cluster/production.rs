@@ -93,7 +93,7 @@ kill $load && wait $load
         &[
             "for node 4",
             "Renewed 4 certificates",
-            "the node's old process still runs. To continue, repeat the command with --nodes 3",
+            "the node's old process still runs. Correct that, then repeat the command with --nodes 3",
             "sh has failed (exit status: 3)",
             "node 3 (1 of 4)",
             "restarted 4 nodes; chronik.version stays",
@@ -225,7 +225,7 @@ chronik consume orders --from-beginning -f '%p %k %v\n' | sort -s -n
     check(
         script,
         &[
-            "run `chronik remote restore orders`",
+            "run `chronik remote restore orders --bootstrap 127.0.0.1:",
             "created it again with 1 partition instead of 6",
             "[topic_recreated]",
             "topic orders was deleted and then created again",
