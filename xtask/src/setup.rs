@@ -72,6 +72,7 @@ const SYSTEM_DEPLOY: &[(&str, &[&str])] = &[
     ("buildah", &["buildah"]),
     ("docker-registry", &["docker-registry"]),
     ("prometheus", &["prometheus"]),
+    ("prometheus-alertmanager", &["prometheus-alertmanager"]),
     ("certutil", &["libnss3-tools"]),
 ];
 

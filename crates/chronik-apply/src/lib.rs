@@ -27,6 +27,6 @@ pub use cluster::{Cluster, Error, PasswordCheck, Purpose};
 pub use export::{Export, Part};
 pub use json_schema::json_schema;
 pub use plan::{Plan, opening_risk};
-pub use read::{Reader, client_operations};
+pub use read::Reader;
 pub use spec::{DevelopmentNode, PasswordSource, Spec};
 pub use state::Caller;

@@ -14,7 +14,6 @@ use chronik_settings::{quota_value, without_unit};
 use chronik_types::TopicName;
 
 pub(crate) use self::acls::RESOURCES;
-pub use self::acls::client_operations;
 use crate::spec::{Account, Listed, PasswordSource, REGISTRY, Settings, Spec, Subject, Topic};
 use crate::yaml::{self, Fields, Node};
 

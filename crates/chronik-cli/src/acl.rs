@@ -139,7 +139,33 @@ async fn add(args: &ArgMatches, selection: &Selection) -> Outcome {
     {
         output::note(&format!("chronik: warning: {warning}"));
     }
+    note_unknown_users(&client, &acls).await;
     print(args, Some("added"), &acls)
+}
+
+/// Names the users of new ACLs that have no password, because the name may be mistyped. Nothing is said if the cluster
+/// has no users with passwords, or does not list them.
+async fn note_unknown_users(client: &Client, acls: &[Acl]) {
+    let Ok(Ok(users)) = timeout(SETTINGS_WAIT, client.users()).await else {
+        return;
+    };
+    let names = acls
+        .iter()
+        .filter_map(|acl| acl.principal.as_str().strip_prefix("User:"));
+    // A name with `=` is the subject of a certificate.
+    let names = names.filter(|name| !["*", "ANONYMOUS"].contains(name) && !name.contains('='));
+    for name in
+        BTreeSet::from_iter(names.filter(|name| !users.is_empty() && !users.contains_key(*name)))
+    {
+        let advice = chronik_settings::nearest(name, users.keys().map(String::as_str)).map_or_else(
+            || "that is right only if it logs in otherwise, or is created later".to_owned(),
+            |near| format!("did you mean {near}?"),
+        );
+        output::note(&format!(
+            "note: no user with a password is named {}; {advice}",
+            output::printable(name)
+        ));
+    }
 }
 
 async fn remove(args: &ArgMatches, selection: &Selection) -> Outcome {

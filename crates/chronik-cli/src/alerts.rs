@@ -6,14 +6,13 @@ use chronik_client::Client;
 use chronik_client::diagnostics::Reported;
 use chronik_client::each_node::Unavailable;
 use chronik_client::health::{Health, Overview};
-use chronik_findings::ledger::{ALL_CODES, MUTE_MS_MAX, Mute};
+use chronik_findings::ledger::{ALL_CODES, MUTE_MS_MAX, Mute, is_mutable};
 use chronik_findings::report::Change;
-use chronik_findings::{Finding, Severity, code};
+use chronik_findings::{Finding, code};
 use chronik_records::time::{parse_duration, rfc3339};
 use chronik_settings::alerts::URL;
 use chronik_types::ErrorCode;
 use chronik_types::words::{shell_word, some_of};
-use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command};
 use serde::Serialize;
 use serde_json::json;
@@ -24,13 +23,16 @@ use crate::output::{self, note, printable};
 use crate::{Failure, Outcome, failure};
 
 pub(crate) fn command() -> Command {
-    let codes =
-        PossibleValuesParser::new(code::ALL.iter().map(|code| code.name).chain([ALL_CODES]));
     let selection = [
-Arg::new("CODE").required(true).value_parser(codes).hide_possible_values(true).help("Code of a finding, such as \
-    group_stopped, or all"),
-Arg::new("SUBJECT").help("Name of one group, topic or other subject, or the id of a node [default: every subject]"),
-];
+        Arg::new("CODE")
+            .required(true)
+            .value_parser(mutable_code)
+            .help("Code of a finding, such as group_stopped; a pattern, such as 'records_*'; or all"),
+        Arg::new("SUBJECT").help(
+            "Name of a group, topic or other subject, the id of a node, or a pattern, such as 'test-*' \
+             [default: every subject]",
+        ),
+    ];
     let commands = [
         Command::new("list")
             .about("List all findings with their remedies, whether each was sent, and the mutes"),
@@ -52,6 +54,20 @@ Arg::new("SUBJECT").help("Name of one group, topic or other subject, or the id o
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands(commands.map(cluster::with_json_and_bootstrap))
+}
+
+fn mutable_code(text: &str) -> Result<String, String> {
+    if is_mutable(text) {
+        return Ok(text.to_owned());
+    }
+    let similar = code::ALL
+        .iter()
+        .map(|code| code.name)
+        .find(|name| strsim::osa_distance(name, text) <= 2);
+    Err(similar.map_or_else(
+        || "no finding has such a code; `chronik alerts list` shows the codes of the current findings".to_owned(),
+        |name| format!("no finding has such a code; did you mean {name}?"),
+    ))
 }
 
 fn mute_ms(text: &str) -> Result<i64, String> {
@@ -97,27 +113,8 @@ async fn findings(client: &Client) -> Result<(Vec<Finding>, Reported), Failure> 
 struct Listed<'a> {
     #[serde(flatten)]
     finding: &'a Finding,
-    /// The state of the finding's alert: `none`, `sent`, `muted`, `off` or `pending`.
+    /// The state of the finding's alert: `none`, `sent`, `muted`, `held`, `off` or `pending`.
     alert: &'static str,
-}
-
-fn alert_state(finding: &Finding, reported: &Reported) -> &'static str {
-    if finding.severity == Severity::Note
-        || code::by_name(&finding.code).is_some_and(|code| code.delay.is_none())
-    {
-        "none"
-    } else if reported.mutes.iter().any(|mute| mute.matches(finding)) {
-        "muted"
-    } else if reported
-        .alert_of(finding)
-        .is_some_and(|alert| alert.is_sent)
-    {
-        "sent"
-    } else if reported.has_url.values().any(|has_url| *has_url) {
-        "pending"
-    } else {
-        "off"
-    }
 }
 
 async fn list(args: &ArgMatches, client: &Client) -> Outcome {
@@ -126,7 +123,7 @@ async fn list(args: &ArgMatches, client: &Client) -> Outcome {
         .iter()
         .map(|finding| Listed {
             finding,
-            alert: alert_state(finding, &reported),
+            alert: reported.alert_state(finding),
         })
         .collect();
     let mut lines = Vec::from_iter(listed.is_empty().then(|| "no findings".to_owned()));
@@ -282,7 +279,9 @@ async fn mute(args: &ArgMatches, client: &Client, duration_ms: i64) -> Outcome {
 
 /// Formats a mute's code and subject as arguments for `unmute`.
 fn selection(mute: &Mute) -> String {
-    mute.subject.iter().fold(mute.code.clone(), |code, name| {
-        format!("{code} {}", shell_word(printable(name)))
-    })
+    mute.subject
+        .iter()
+        .fold(shell_word(&mute.code), |code, name| {
+            format!("{code} {}", shell_word(printable(name)))
+        })
 }

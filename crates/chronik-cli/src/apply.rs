@@ -83,7 +83,7 @@ pub(crate) fn run(name: &str, args: &ArgMatches) -> Outcome {
     match name {
         "apply" if args.get_flag("json-schema") => {
             let schema = chronik_apply::json_schema();
-            output::result(args, &schema, &format!("{schema:#}"))
+            output::document(args, &schema, &format!("{schema:#}"))
         }
         "apply" => cluster::run(apply(args)),
         "diff" => cluster::run(diff(args)),
@@ -238,7 +238,7 @@ async fn export(args: &ArgMatches) -> Outcome {
         .map_err(with_advice)?;
     print_notes("note", &export.notes);
     cluster::note_hidden(&cluster.client);
-    output::result(args, &export.document, &export.to_yaml())
+    output::document(args, &export.document, &export.to_yaml())
 }
 
 /// Reads the files and their passwords. Also returns a message for each password that could not be read.

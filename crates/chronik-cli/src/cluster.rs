@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use chronik_client::each_node::Unavailable;
 use chronik_client::{Client, ClientError, ClientOptions};
+use chronik_controller::topic_config::TOPIC_CONFIGS;
 use chronik_io::ExitCode;
 use chronik_settings::nearest;
 use chronik_types::ErrorCode;
@@ -259,6 +260,26 @@ pub(crate) fn words(error: &ClientError) -> String {
         ),
         ClientError::Refused { subject, code, .. } if *code == ErrorCode::TopicAlreadyExists => {
             format!("topic {subject} already exists; pass --if-not-exists to ignore this")
+        }
+        ClientError::Refused {
+            code: code @ ErrorCode::InvalidConfig,
+            message: Some(message),
+            ..
+        } => {
+            // Kafka's message ends with the unknown name.
+            let name = message.rsplit(' ').next().unwrap_or_default();
+            let names = TOPIC_CONFIGS.iter().map(|config| config.name);
+            let with_unit: Vec<_> = names
+                .filter(|known| {
+                    known
+                        .rsplit_once('.')
+                        .is_some_and(|(start, _)| start == name)
+                })
+                .collect();
+            match &with_unit[..] {
+                [] => format!("{message} ({code})"),
+                names => format!("{message} ({code}); did you mean {}?", names.join(" or ")),
+            }
         }
         // The server's own message explains best what is wrong with the request.
         ClientError::Refused {

@@ -57,7 +57,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
     match args.subcommand() {
         Some(("reference", args)) => {
-            output::result(args, &reference_json(), reference().trim_end())
+            output::document(args, &reference_json(), reference().trim_end())
         }
         Some(("check", args)) => {
             let path: &String = args.get_one("FILE").expect("clap requires the file");

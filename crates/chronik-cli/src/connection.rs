@@ -101,6 +101,7 @@ impl Target {
     /// Connects through the first address that responds.
     pub(crate) async fn connect(&self, mut options: ClientOptions) -> Result<Client, ClientError> {
         options.connection.security = self.security.clone();
+        advice::note_login(self.security.sasl.as_ref());
         let connection = options.connection.clone();
         match Client::connect_with(&self.addresses, options).await {
             Ok(client) => Ok(client),

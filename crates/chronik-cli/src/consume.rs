@@ -5,9 +5,11 @@
 //! printed: `--count` records, or all records up to the end. Out of scope: order between partitions, except with
 //! `--last`.
 
+mod key;
 mod last;
 mod member;
 mod printer;
+mod search_progress;
 mod selection;
 mod share;
 
@@ -164,7 +166,10 @@ pub(crate) fn command() -> Command {
                 .long("format")
                 .short('f')
                 .value_name("TEXT")
-                .value_parser(Format::parse)
+                .value_parser(|text: &str| match text {
+                    "json" => Err("this would print the word json for each record; pass --json".to_owned()),
+                    _ => Format::parse(text),
+                })
                 .conflicts_with("fields")
                 .help("Output format of each record; see the placeholders below"),
         )
@@ -215,6 +220,7 @@ fn parse_offset(text: &str) -> Result<Position, String> {
             Ok(Position::BeforeEnd(number.saturating_neg()))
         }
         (_, Ok(offset)) => Ok(Position::At(Start::Offset(Offset::new(offset)))),
+        ("json", _) => Err("-o is the offset; for JSON, pass --json".to_owned()),
         (_, Err(_)) => Err("expected an offset, -N, earliest or latest".to_owned()),
     }
 }
@@ -348,7 +354,7 @@ async fn consume(args: &ArgMatches, plan: Plan) -> Outcome {
         None => Ok(()),
     };
     flushed.and(closed)?;
-    printer.selection.note_missing_fields();
+    printer.selection.finish();
     let printed = printer.printed;
     match in_time {
         Some(Err(failure)) => Err(failure),
@@ -423,7 +429,19 @@ async fn read(
     Box::pin(printer.selection.connect(args, target)).await?;
     let mut selected = Vec::new();
     for topic in &topics {
-        let ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
+        let mut ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
+        if let Some(key) = args
+            .get_one::<String>("key")
+            .filter(|_| ids.len() > 1 && !args.contains_id("partition"))
+        {
+            ids = key::partitions(key.as_bytes(), ids.len());
+            let names: Vec<_> = ids.iter().map(|id| format!("{topic}-{id}")).collect();
+            output::note(&format!(
+                "note: reading only {}, where the clients' default partitioners put this key; if the topic has grown \
+                 or has another partitioner, search it all with --filter '$key = ...'",
+                names.join(", ")
+            ));
+        }
         selected.push((topic.clone(), ids));
     }
     let options = FetcherOptions {

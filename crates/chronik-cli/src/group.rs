@@ -5,6 +5,7 @@
 mod delete_offsets;
 mod describe;
 mod list;
+mod offsets_file;
 mod reset;
 
 use std::time::Duration;

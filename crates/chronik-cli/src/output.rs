@@ -1,7 +1,11 @@
 //! Buffered standard output that ends the command quietly when the reader closes the pipe.
 //!
 //! Invariants: a closed pipe (`| head`) is not a failure and prints no message; every other write error is reported.
-//! Lines and tables never pass a client's control characters to the terminal. Out of scope: colours.
+//! Lines and tables never pass a client's control characters to the terminal. Only a terminal gets wrapped lines and
+//! colours.
+
+mod table;
+mod terminal;
 
 use std::borrow::Cow;
 use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
@@ -9,9 +13,10 @@ use std::io::{self, BufWriter, ErrorKind, Stdout, Write};
 use chronik_io::ExitCode;
 use chronik_types::NodeId;
 use clap::{Arg, ArgAction, ArgMatches};
-use comfy_table::{CellAlignment, Table, presets};
 use serde_json::json;
 
+pub(crate) use self::table::table;
+use self::terminal::Terminal;
 use super::{Failure, Outcome};
 
 /// Standard output.
@@ -43,10 +48,15 @@ impl Output {
         check(self.writer.write_all(bytes), self.exits_when_closed)
     }
 
-    /// Writes one or more lines. Control characters other than line feeds and tabs are escaped.
+    /// Writes one or more lines, fitted to the terminal if there is one. Control characters other than line feeds and
+    /// tabs are escaped.
     pub(crate) fn line(&mut self, line: &str) -> Result<(), Failure> {
-        self.bytes(escape(line, &['\n', '\t']).as_bytes())?;
-        self.bytes(b"\n")
+        self.bytes(for_people(line, Terminal::of_stdout()).as_bytes())
+    }
+
+    /// Like [`Self::line`], but for text that the user may copy into a file, and that is therefore never wrapped.
+    pub(crate) fn document(&mut self, text: &str) -> Result<(), Failure> {
+        self.bytes(for_people(text, None).as_bytes())
     }
 
     /// Writes a line of JSON.
@@ -58,6 +68,11 @@ impl Output {
     pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         check(self.writer.flush(), self.exits_when_closed)
     }
+}
+
+fn for_people(text: &str, terminal: Option<Terminal>) -> String {
+    let text = escape(text, &['\n', '\t']);
+    terminal.map_or_else(|| text.to_string(), |terminal| terminal.render(&text)) + "\n"
 }
 
 /// Serialises a value as one line of JSON, including the line feed.
@@ -120,6 +135,17 @@ pub(crate) fn result(args: &ArgMatches, json: &impl serde::Serialize, text: &str
     out.flush()
 }
 
+/// Like [`result`], but for a text such as a schema or a file of settings, whose lines must stay as they are.
+pub(crate) fn document(args: &ArgMatches, json: &impl serde::Serialize, text: &str) -> Outcome {
+    let mut out = Output::new();
+    if args.get_flag("json") {
+        out.json(json)?
+    } else {
+        out.document(text)?
+    }
+    out.flush()
+}
+
 /// Like [`result`], but adds the warnings: one line each in text, or the key `warnings` in JSON.
 pub(crate) fn result_with_warnings(
     args: &ArgMatches,
@@ -137,7 +163,7 @@ pub(crate) fn result_with_warnings(
 
 /// Writes a line to standard error. Write errors are ignored, because there is nowhere left to report them.
 pub(crate) fn note(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", escape(line, &['\n', '\t']));
+    let _ = io::stderr().write_all(for_people(line, Terminal::of_stderr()).as_bytes());
 }
 
 /// Escapes untrusted text, such as a name that a client chose, so that it is safe to print within a line.
@@ -181,27 +207,6 @@ fn check(written: io::Result<()>, exits_when_closed: bool) -> Result<(), Failure
             format!("cannot write to standard output: {error}"),
         )),
     }
-}
-
-/// Formats a table without borders. The columns in `right` hold numbers and are right-aligned.
-pub(crate) fn table(
-    header: &[&str],
-    right: &[usize],
-    rows: impl IntoIterator<Item = Vec<String>>,
-) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(header);
-    for row in rows {
-        table.add_row(row.iter().map(|cell| printable(cell)));
-    }
-    for (index, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((0, 2));
-        if right.contains(&index) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.trim_fmt()
 }
 
 /// Formats a byte count in a readable unit, such as `1.5 KiB`.

@@ -18,6 +18,7 @@ use chronik_client::{
 use chronik_io::{Clock, ExitCode};
 use chronik_protocol::{Codec, RecordHeader};
 use chronik_settings::nearest;
+use chronik_types::words::counted;
 use chronik_types::{PartitionId, Timestamp};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use tokio::sync::{mpsc, watch};
@@ -485,13 +486,19 @@ fn report(summary: Summary) -> Outcome {
     match first {
         None => {
             if std::io::stderr().is_terminal() {
-                super::output::note(&format!("{acknowledged} records produced"));
+                super::output::note(&format!(
+                    "{} produced",
+                    counted(acknowledged as usize, "record")
+                ));
             }
             Ok(())
         }
         Some((location, reason)) => Err(Failure::new(
             ExitCode::Failure,
-            format!("{location}: {reason} ({acknowledged} records acknowledged, {failed} failed)"),
+            format!(
+                "{location}: {reason} ({} acknowledged, {failed} failed)",
+                counted(acknowledged as usize, "record")
+            ),
         )),
     }
 }

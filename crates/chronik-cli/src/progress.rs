@@ -20,8 +20,12 @@ impl ProgressLine {
     const ERASE: &str = "\r\x1b[K";
 
     pub(crate) fn new(args: &ArgMatches) -> Self {
+        Self::unless(args.get_flag("quiet"))
+    }
+
+    pub(crate) fn unless(is_quiet: bool) -> Self {
         Self {
-            is_quiet: args.get_flag("quiet"),
+            is_quiet,
             is_terminal: std::io::stderr().is_terminal(),
             last: Cell::new(None),
         }

@@ -9,13 +9,13 @@ use crate::{config_sources, connection};
 
 /// The options that choose the cluster and the login, each with a leading space.
 pub(crate) fn of_connection(args: &ArgMatches) -> String {
-    let options: Vec<_> = connection::options()
+    let options: Vec<_> = connection::settings::options()
         .chain([config_sources::file_option()])
         .collect();
     let ids = options
         .iter()
         .filter_map(|option| Some((option.get_id().as_str(), option.get_long()?)));
-    ids.chain([("bootstrap", "bootstrap")])
+    ids.chain([("profile", "profile"), ("bootstrap", "bootstrap")])
         .map(|(id, long)| repeat(args, id, long))
         .collect()
 }

@@ -1,6 +1,7 @@
 //! Handles command lines that are written in the style of other Kafka tools.
 //!
-//! Two foreign forms are accepted: a name given as an option (`consume --topic orders`), and `topic produce|consume`.
+//! Three foreign forms are accepted: options before the command, a name given as an option (`consume --topic orders`),
+//! and `topic produce|consume`.
 //! Other forms fail with an error that suggests the correct form. Command lines that are already valid are not
 //! affected.
 
@@ -25,7 +26,7 @@ const NAME_OPTIONS: [(&str, &str, &[&str]); 9] = [
 ];
 
 /// Options of other tools, each with its replacement. A replacement is suggested only if the command has that option.
-const OTHER_OPTIONS: [(&str, &str); 24] = [
+const OTHER_OPTIONS: [(&str, &str); 32] = [
     ("--registry", "--registry-url"),
     ("--schema-registry-url", "--registry-url"),
     ("--bootstrap-servers", "--bootstrap"),
@@ -50,6 +51,32 @@ const OTHER_OPTIONS: [(&str, &str); 24] = [
     ("--start", "--from"),
     ("--until", "--to"),
     ("--tail", "--last"),
+    ("--from-file", "--file PATH"),
+    ("--to-current", "--to current"),
+    ("-X", "--bootstrap HOST:PORT, or --command-config FILE"),
+    ("--format", "--json"),
+    ("--output", "--json"),
+    ("-o", "--json"),
+    ("--output-format", "--json"),
+    ("--partition-count", "--partitions"),
+];
+
+/// Commands of other tools whose equivalent cannot be guessed from their words.
+const OTHER_COMMANDS: [(&[&str], &str); 8] = [
+    (&["cluster", "health"], "cluster status"),
+    (&["cluster", "info"], "cluster status"),
+    (&["cluster", "config"], "config describe --cluster"),
+    (&["config", "get"], "config describe"),
+    (
+        &["topic", "add-partitions"],
+        "topic alter NAME --partitions TOTAL",
+    ),
+    (
+        &["topic", "alter-config"],
+        "topic alter NAME --config NAME=VALUE",
+    ),
+    (&["registry"], "schema"),
+    (&["schema-registry"], "schema"),
 ];
 
 /// Subcommand names of other tools, each with Chronik's equivalent.
@@ -72,6 +99,7 @@ const OTHER_WORDS: [(&str, &str); 14] = [
 
 /// Parses a command line, including the program's name.
 pub(crate) fn parse(mut root: Command, mut args: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
+    move_leading_options(&root, &mut args);
     if matches!(&args[..], [_, topic, verb, ..] if topic == "topic" && (verb == "produce" || verb == "consume"))
     {
         args.remove(1);
@@ -111,6 +139,58 @@ fn has_option(command: &Command, option: &str) -> bool {
                 .get_short()
                 .is_some_and(|short| option == format!("-{short}"))
     })
+}
+
+/// Whether any command has this option, and if so, whether it takes a value.
+fn takes_value(command: &Command, option: &str) -> Option<bool> {
+    let is_option = |arg: &&clap::Arg| {
+        let longs = arg
+            .get_long()
+            .into_iter()
+            .chain(arg.get_all_aliases().unwrap_or_default());
+        longs
+            .map(|long| format!("--{long}"))
+            .chain(arg.get_short().map(|short| format!("-{short}")))
+            .any(|name| name == option)
+    };
+    let own = command
+        .get_arguments()
+        .find(is_option)
+        .map(|arg| arg.get_action().takes_values());
+    own.or_else(|| {
+        command
+            .get_subcommands()
+            .find_map(|child| takes_value(child, option))
+    })
+}
+
+/// Moves the options that precede the command, as in `chronik --profile prod topic list`, behind it.
+fn move_leading_options(root: &Command, args: &mut Vec<OsString>) {
+    let mut end = 1;
+    while let Some(word) = args
+        .get(end)
+        .and_then(|word| word.to_str())
+        .filter(|word| word.starts_with('-'))
+    {
+        let option = word.split('=').next().unwrap_or(word);
+        let Some(takes_value) =
+            takes_value(root, option).filter(|_| !["--version", "--help"].contains(&option))
+        else {
+            return;
+        };
+        end += if takes_value && option == word { 2 } else { 1 };
+    }
+    if end > 1
+        && args
+            .get(end)
+            .is_some_and(|word| root.find_subcommand(word).is_some())
+    {
+        let options: Vec<_> = args.drain(1..end).collect();
+        let (command, mut index) = selected(root, args);
+        // In `topic consume`, the second word is the command.
+        index += usize::from(command.has_subcommands() && index < args.len());
+        args.splice(index..index, options);
+    }
 }
 
 /// Turns `--topic NAME` and the like into the command's first positional arguments.
@@ -153,6 +233,13 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
         return None;
     }
     if command.has_subcommands() {
+        let is_written = |words: &[&str]| {
+            args.get(1..=words.len())
+                .is_some_and(|written| written == words)
+        };
+        if let Some((_, own)) = OTHER_COMMANDS.iter().find(|(words, _)| is_written(words)) {
+            return Some(format!("write `chronik {own}`, then its options"));
+        }
         return Some(format!(
             "write `chronik {}`, then its options",
             guess_command(root, args)?
@@ -175,7 +262,7 @@ fn tip(root: &Command, args: &[OsString], error: &clap::Error) -> Option<String>
     let (_, right) = OTHER_OPTIONS.iter().find(|(other, right)| {
         *other == unknown && has_option(command, right.split(' ').next().unwrap_or_default())
     })?;
-    Some(format!("use `{right}`"))
+    Some(format!("use `{}`", right.replace(", or ", "` or `")))
 }
 
 /// Guesses the intended command. A command matches if all its words appear among the arguments, in any order. A word

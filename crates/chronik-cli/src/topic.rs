@@ -76,11 +76,11 @@ pub(crate) fn command() -> Command {
 
 fn create_command() -> Command {
     Command::new("create")
-        .about("Create a topic")
+        .about("Create one or more topics")
         .after_help(
             "Example: chronik topic create orders --partitions 6 --config retention.ms=86400000",
         )
-        .arg(Arg::new("NAME").required(true).help("Topic name"))
+        .arg(Arg::new("NAME").required(true).num_args(1..).help("Topic names; --json prints one line for each"))
         .arg(partitions_arg(
             "Number of partitions [default: the broker's num.partitions]",
         ))
@@ -131,7 +131,7 @@ fn alter_command() -> Command {
                 .help("New number of replicas of each partition; --wait and --timeout apply only to this change"),
         )
         .args([backup::wait_option(), yes_flag()])
-        .arg(dry_run.conflicts_with("partitions").help("Show what the settings would delete, or the moves and the \
+        .arg(dry_run.help("Show what the settings would delete, the new partitions, or the moves and the \
             load of each node, and change nothing"))
         .args(waits.map(|option| option.conflicts_with_all(OTHER_CHANGES)))
         .arg(output::json_flag())
@@ -202,13 +202,39 @@ fn configs(args: &ArgMatches) -> Vec<(String, String)> {
 }
 
 async fn create(args: &ArgMatches) -> Outcome {
-    let topic = NewTopic {
-        name: name(args),
-        partitions: args.get_one("partitions").copied(),
-        replication_factor: args.get_one("replication-factor").copied(),
-        configs: configs(args),
-    };
+    let names: Vec<_> = args
+        .get_many::<String>("NAME")
+        .into_iter()
+        .flatten()
+        .collect();
+    // `topic create orders 6` more likely means six partitions than a topic named 6.
+    if let Some(number) = names
+        .iter()
+        .skip(1)
+        .find(|name| name.parse::<u32>().is_ok())
+    {
+        return Err(crate::usage(format!(
+            "for {number} partitions, pass --partitions {number}; create a topic of that name alone"
+        )));
+    }
     let client = cluster::connect(args).await?;
+    for name in names {
+        let topic = NewTopic {
+            name: name.clone(),
+            partitions: args.get_one("partitions").copied(),
+            replication_factor: args.get_one("replication-factor").copied(),
+            configs: configs(args),
+        };
+        create_one(args, &client, topic).await?;
+    }
+    Ok(())
+}
+
+async fn create_one(
+    args: &ArgMatches,
+    client: &chronik_client::Client,
+    topic: NewTopic,
+) -> Outcome {
     let name = &topic.name;
     let created = match client.create_topic(&topic).await {
         Ok(created) => created,
@@ -323,6 +349,29 @@ async fn alter(args: &ArgMatches) -> Outcome {
     }
     let target = ConfigTarget::Topic(topic.clone());
     if args.get_flag("dry-run") {
+        if let Some(count) = args
+            .get_one::<i32>("partitions")
+            .map(|count| count.unsigned_abs() as usize)
+        {
+            let current = partitions.len();
+            if count <= current {
+                return Err(crate::failure(format!(
+                    "topic {topic} has {current} partitions already, and partitions cannot be removed"
+                )));
+            }
+            let text = format!(
+                "dry run: {topic} would grow from {current} to {count} partitions; keys then move to other partitions, \
+                 which breaks their order"
+            );
+            if changes.is_empty() {
+                return output::result(
+                    args,
+                    &json!({ "topic": topic, "altered": false, "partitions": count }),
+                    &text,
+                );
+            }
+            output::note(&text);
+        }
         return super::config::dry_run(args, &client, &target, &changes).await;
     }
     if args
@@ -472,10 +521,10 @@ mod tests {
     }
 
     #[test]
-    fn a_dry_run_is_refused_for_changes_that_have_none() {
+    fn each_change_has_a_dry_run_and_the_replication_factor_changes_alone() {
         let parse = |line: &str| command().try_get_matches_from(line.split(' '));
         assert!(parse("topic alter t --replication-factor 2 --dry-run").is_ok());
-        assert!(parse("topic alter t --partitions 2 --dry-run").is_err());
+        assert!(parse("topic alter t --partitions 2 --dry-run").is_ok());
         assert!(parse("topic alter t --replication-factor 2 --config a=b").is_err());
     }
 

@@ -313,7 +313,7 @@ impl User {
             password: generated,
             settings: settings.as_deref(),
         };
-        output::result(args, &result, printed.unwrap_or(text))
+        output::document(args, &result, printed.unwrap_or(text))
     }
 
     /// Creates the ACLs, and warns of topics that do not exist. Returns the text that reports the rights.

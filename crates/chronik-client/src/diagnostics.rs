@@ -6,12 +6,12 @@ mod group;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_findings::Finding;
 use chronik_findings::clients::{self, ClientUse};
 use chronik_findings::events::Event;
 use chronik_findings::groups::Loss;
 use chronik_findings::ledger::{AlertStatus, Mute};
 use chronik_findings::report::{self, Change, Delivery, Query};
+use chronik_findings::{Finding, Severity, code};
 use chronik_protocol::ApiKey;
 use chronik_protocol::generated::{AlterAlertsRequest, DescribeDiagnosticsRequest};
 use chronik_types::NodeId;
@@ -48,6 +48,25 @@ pub struct Reported {
 }
 
 impl Reported {
+    /// The state of a finding's alert: `none`, `sent`, `muted`, `held`, `off` or `pending`.
+    pub fn alert_state(&self, finding: &Finding) -> &'static str {
+        if finding.severity == Severity::Note
+            || code::by_name(&finding.code).is_some_and(|code| code.delay.is_none())
+        {
+            "none"
+        } else if self.mutes.iter().any(|mute| mute.matches(finding)) {
+            "muted"
+        } else if self.alert_of(finding).is_some_and(|alert| alert.is_sent) {
+            "sent"
+        } else if self.alert_of(finding).is_some_and(|alert| alert.is_held) {
+            "held"
+        } else if self.has_url.values().any(|has_url| *has_url) {
+            "pending"
+        } else {
+            "off"
+        }
+    }
+
     /// The alert state that the nodes keep for a finding.
     pub fn alert_of(&self, finding: &Finding) -> Option<&AlertStatus> {
         self.alerts
@@ -109,6 +128,7 @@ impl Client {
         let mut all = Reported::default();
         let mut round = None;
         let mut security = BTreeMap::new();
+        let mut suspicions = Vec::new();
         let queries = nodes
             .into_iter()
             .map(|node| {
@@ -125,6 +145,7 @@ impl Client {
             .await
         {
             all.findings.extend(report.findings);
+            suspicions.extend(report.suspicions);
             all.losses.extend(report.losses);
             security.extend(report.security.map(|settings| (node, settings)));
             all.has_url.insert(node, report.has_url);
@@ -137,6 +158,8 @@ impl Client {
         }
         all.findings
             .extend(chronik_findings::security::differences(&security));
+        all.findings
+            .extend(chronik_findings::faults::confirm(suspicions));
         all.findings = chronik_findings::combine(all.findings);
         all
     }

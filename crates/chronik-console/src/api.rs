@@ -3,6 +3,7 @@
 //! `web/src/openapi.ts` describes each route, and a test compares it with [`ROUTES`]. Upholds invariant I14: the size
 //! of request bodies, the number of concurrent requests and their duration are limited.
 
+mod alerts;
 mod backup;
 mod bodies;
 mod client_metrics;
@@ -14,6 +15,7 @@ mod rebalances;
 mod records;
 mod rights;
 mod security;
+mod security_check;
 mod settings;
 mod single_sign_on;
 mod subjects;
@@ -42,7 +44,7 @@ use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::error::ApiError;
-use crate::guard::Options;
+use crate::guard::{ListenerSecurity, Options};
 use crate::limits::Limits;
 use crate::node::{LoginError, Node, User};
 use crate::registry::{RegistryAccess, Right};
@@ -115,6 +117,10 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("GET" "/session" Read overview::session),
     route!("GET" "/rights" Read rights::list),
     route!("GET" "/cluster" Read overview::cluster),
+    route!("GET" "/connection" Read overview::connection),
+    route!("GET" "/alerts" Read alerts::list),
+    route!("POST" "/alerts/test" Change alerts::test),
+    route!("PUT" "/alerts/mutes" Change alerts::mute),
     route!("POST" "/operations/preview" Read operations::preview),
     route!("POST" "/operations" Change operations::submit),
     route!("GET" "/traffic" Read overview::traffic),
@@ -170,7 +176,9 @@ const ROUTES: &[(&str, &str, Action)] = &[
     route!("DELETE" "/users" Change security::delete_user),
     route!("GET" "/acls" Read security::acls),
     route!("POST" "/acls" Change security::create_acls),
+    route!("POST" "/acls/preset" Change security::create_preset),
     route!("DELETE" "/acls" Change security::delete_acls),
+    route!("GET" "/security-check" Read security_check::run),
     route!("GET" "/quotas" Read security::quotas),
     route!("PUT" "/quotas" Change security::set_quota),
 ];
@@ -191,6 +199,7 @@ struct Call {
     registry_access: Option<RegistryAccess>,
     clock: Clock,
     read_only_reason: Option<&'static str>,
+    listener: ListenerSecurity,
     /// The `{topic}` of the path; empty if the route has none.
     topic: String,
     query: String,
@@ -259,6 +268,7 @@ impl Api {
                 user,
                 clock: self.clock.clone(),
                 read_only_reason,
+                listener: self.options.listener.clone(),
                 topic,
                 query: head.uri.query().unwrap_or_default().to_owned(),
                 body,

@@ -30,6 +30,19 @@ pub struct Options {
     pub registry: Option<ExternalRegistry>,
     /// `None` if single sign-on is not configured.
     pub provider: Option<IdentityProvider>,
+    /// Whether a Kafka listener, and so the console's login, accepts OAuth tokens.
+    pub accepts_tokens: bool,
+    /// The security of the node's first Kafka listener.
+    pub listener: ListenerSecurity,
+}
+
+/// What a client needs to know about a Kafka listener.
+#[derive(Clone, Default, Serialize)]
+pub struct ListenerSecurity {
+    /// The value of the client's `security.protocol`.
+    pub protocol: String,
+    /// The enabled SASL mechanisms.
+    pub mechanisms: Vec<String>,
 }
 
 /// What the login page needs for single sign-on.

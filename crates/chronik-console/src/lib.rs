@@ -25,7 +25,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 
 use self::api::Api;
-pub use self::guard::{IdentityProvider, Mode, Options};
+pub use self::guard::{IdentityProvider, ListenerSecurity, Mode, Options};
 pub use self::node::{LoginError, Node, NodeRequest, Report, User};
 pub use self::registry::external_registry;
 /// The request line and the headers of an HTTP request.

@@ -63,6 +63,6 @@ pub use placement::partition_of;
 pub use shard::{FollowUp, GroupShard, Request, ShardCounts};
 pub use share::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
-    DeliverySettings, ReleaseBackoff,
+    DeliverySettings, Finished, ReleaseBackoff,
 };
 pub use streams::StreamsHeartbeat;

@@ -26,7 +26,7 @@ use chronik_variants::BrokenVariant;
 
 pub use self::delivery::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
-    DeliverySettings, ReleaseBackoff,
+    DeliverySettings, Finished, ReleaseBackoff,
 };
 pub(crate) use self::member_record::read as read_member_record;
 pub(crate) use self::record::read as read_record;

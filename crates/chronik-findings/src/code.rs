@@ -57,6 +57,10 @@ codes! {
         NODE_UNHEALTHY = "node_unhealthy", Problem, Some(4),
             "A node is not ready, is behind, has stepped aside, or has a full or faulty disk.",
             "run `chronik cluster status`, and `chronik cluster events` for the node's warnings";
+        NODE_CRASHING = "node_crashing", Problem, Some(0),
+            "A node has started three times within 15 minutes without having been shut down. Three times within a day \
+             are a warning. It ends when the node has run half again as long as between its crashes.",
+            "look for the cause in the node's log and the system's, such as a memory limit or a failing liveness probe";
         OTHER_CLUSTER = "other_cluster", Problem, Some(2),
             "An address leads to a node of another cluster.",
             "correct the address in --bootstrap, or advertised.listeners of that node";
@@ -256,7 +260,7 @@ codes! {
             "raise the topic's retention, and start or add consumers";
         GROUP_STUCK = "group_stuck", Warning, Some(0),
             "A running group has committed nothing on a partition with unread records for 5 minutes, or for three \
-             times its usual pause.",
+             times its usual pause there.",
             "fix the consumer, or skip the record";
         GROUP_BLOCKED = "group_blocked", Warning, Some(0),
             "An open transaction has held a group back for that long.",
@@ -284,6 +288,10 @@ codes! {
         OFFSETS_EXPIRED = "offsets_expired", Warning, Some(0),
             "The offsets of a group expired in the last hour.",
             "set the offsets before the consumers start";
+        JOBS_DISCARDED = "jobs_discarded", Warning, Some(1),
+            "A share group without a dead-letter topic has given up on records after their last delivery, or rejects \
+             every record. It lasts for an hour.",
+            "read the workers' logs, and give the group a dead-letter topic";
         DEAD_LETTERS_DROPPED = "dead_letters_dropped", Problem, Some(0),
             "A share group drops its dead letters.",
             "create its dead-letter topic, or correct errors.deadletterqueue.topic.name";
@@ -320,11 +328,15 @@ codes! {
             "give the client the listener's security.protocol, and one of its sasl.enabled.mechanisms as \
              sasl.mechanism";
         LOGINS_FAILING = "logins_failing", Warning, Some(2),
-            "Five logins from one address have failed.",
+            "Five logins from one address have failed within half an hour, on any nodes.",
             "correct the client's user name and password, or its token; `chronik user list` shows the users";
         REQUESTS_DENIED = "requests_denied", Warning, Some(2),
             "ACLs denied ten requests of a producer or consumer.",
             "grant it all that it needs with `chronik acl add`, which has --producer and --consumer for that";
+        TOPIC_MISSING = "topic_missing", Warning, Some(2),
+            "A producer has been asking for a topic that does not exist for a minute. It is a note for consumers, and \
+             for clients that do not ask for automatic creation.",
+            "correct the name in the client, or create the topic";
         TOPIC_TYPO = "topic_typo", Warning, Some(0),
             "A client automatically created a topic whose name is one typo from another's. It lasts for an hour.",
             "correct the name in the client, and delete the topic";

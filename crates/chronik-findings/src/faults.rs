@@ -1,7 +1,9 @@
 //! Tracks the client errors that one node sees. Each kind has its own entry limit, so a flood of one kind does not hide
 //! the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
 
 use crate::clients::{Identity, pattern};
 use crate::code::{self, Code};
@@ -14,6 +16,14 @@ const ENTRIES_PER_KIND: usize = 200;
 const WINDOW: i64 = 10;
 /// A fault that recurs within this many rounds continues the same finding.
 const REMEMBERED_ROUNDS: i64 = 120;
+/// The failed connections of a client to all nodes are added up over this many rounds. A client in a crash loop fails
+/// only once in several minutes, and on another node each time.
+const SLOW_WINDOW: i64 = 60;
+/// The highest threshold of the faults that are added up over all nodes.
+const SLOW_COUNT_MAX: usize = 10;
+/// Requests for a missing topic count only once they have gone on for this many rounds, because the topic may be about
+/// to be created.
+const MISSING_TOPIC_ROUNDS: i64 = 2;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// What a client did wrong.
@@ -35,6 +45,10 @@ pub enum Fault {
     /// A topic was auto-created soon after its deletion. The fault's detail says what the new topic lacks, and is empty
     /// if it lacks only the records.
     Recreated,
+    /// A client that looks like a producer asked for the metadata of a topic that does not exist.
+    MissingTopicWritten,
+    /// Any other client did so. It may be a consumer or a tool that waits for the topic.
+    MissingTopicAwaited,
     ShortLivedProducer,
     CommitStorm,
 }
@@ -58,8 +72,25 @@ impl Fault {
             Self::Denied => (code::REQUESTS_DENIED, 10, 20),
             Self::Typo => (code::TOPIC_TYPO, 1, 120),
             Self::Recreated => (code::TOPIC_RECREATED, 1, 120),
+            Self::MissingTopicWritten | Self::MissingTopicAwaited => (code::TOPIC_MISSING, 5, 20),
             Self::ShortLivedProducer => (code::PRODUCER_CHURN, 30, 20),
             Self::CommitStorm => (code::COMMIT_STORM, 2, 20),
+        }
+    }
+
+    /// Whether the fault keeps a client from connecting or working at all, so that it may crash and try another node.
+    const fn is_counted_across_nodes(self) -> bool {
+        matches!(
+            self,
+            Self::TlsFailed | Self::SaslMismatch | Self::LoginFailed | Self::Denied
+        )
+    }
+
+    /// For how many rounds the fault must have recurred before it is a finding.
+    const fn rounds_min(self) -> i64 {
+        match self {
+            Self::MissingTopicWritten | Self::MissingTopicAwaited => MISSING_TOPIC_ROUNDS,
+            _ => 0,
         }
     }
 
@@ -114,6 +145,11 @@ impl Fault {
                                       a backup, run `chronik remote restore {name}`; \
                                       auto.create.topics.enable=false prevents this"))
                 .as_note_if(detail.is_empty()),
+            Self::MissingTopicWritten | Self::MissingTopicAwaited => {
+                finding(format!("{subject} does not exist, and clients keep asking for it"))
+                    .with_remedy(format!("correct the name in the client, or run `chronik topic create {name}`"))
+                    .as_note_if(self == Self::MissingTopicAwaited)
+            }
             Self::ShortLivedProducer => finding("a new producer is opened for every one or two writes".to_owned()),
             Self::CommitStorm => finding(format!("{subject} gets {detail} commits a second on one connection")),
         }
@@ -135,6 +171,59 @@ struct Entry {
     longest_pause_ms: i64,
     /// The occurrences in the window that contains `last_ms`, and in the previous window.
     recent: [u64; 2],
+    /// The times of the last occurrences, the latest first.
+    times_ms: VecDeque<i64>,
+}
+
+impl Entry {
+    fn finding(&self, fault: Fault, subject: &Subject, client: &Identity) -> Finding {
+        let mut finding = fault.describe(subject, &self.detail).since(self.first_ms);
+        finding.count = Some(self.count).filter(|_| fault != Fault::CommitStorm);
+        finding.clients.extend(self.client_ids.iter().map(|id| {
+            Identity {
+                client_id: id.clone(),
+                ..client.clone()
+            }
+            .to_string()
+        }));
+        finding
+    }
+}
+
+/// A fault that is too rare on one node to be a finding, but may be one together with those on the other nodes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Suspicion {
+    pub finding: Finding,
+    /// The client's IP address.
+    address: String,
+    /// The number of recent occurrences on this node, and the number that a finding needs.
+    recent: u64,
+    needed: u64,
+    /// Whether the last occurrence was so recent that the fault has not ended.
+    is_current: bool,
+}
+
+/// Returns the findings of the suspicions that, added up over all nodes, reach their threshold.
+pub fn confirm(suspicions: Vec<Suspicion>) -> Vec<Finding> {
+    let mut of_clients = BTreeMap::<_, Vec<_>>::new();
+    for suspicion in suspicions {
+        of_clients
+            .entry((suspicion.finding.key(), suspicion.address.clone()))
+            .or_default()
+            .push(suspicion);
+    }
+    let confirmed = of_clients.into_values().filter(|alike| {
+        let recent = alike
+            .iter()
+            .fold(0_u64, |sum, suspicion| sum.saturating_add(suspicion.recent));
+        alike
+            .iter()
+            .any(|suspicion| suspicion.is_current && recent >= suspicion.needed)
+    });
+    confirmed
+        .flatten()
+        .map(|suspicion| suspicion.finding)
+        .collect()
 }
 
 impl Faults {
@@ -179,15 +268,18 @@ impl Faults {
             entry.client_ids.truncate(1);
             entry.client_ids.insert(0, client_id);
         }
+        entry.times_ms.truncate(SLOW_COUNT_MAX - 1);
+        entry.times_ms.push_front(now.ms);
         entry.last_ms = now.ms;
         entry.detail = plain(detail.trim_end_matches('.'));
         entry.count += 1;
         entry.recent[0] == 1 && !is_full
     }
 
-    /// Returns the current findings, and removes the faults that have expired.
-    pub fn findings(&mut self, now: Now) -> Vec<Finding> {
+    /// Returns the current findings and suspicions, and removes the faults that have expired.
+    pub fn evaluate(&mut self, now: Now) -> (Vec<Finding>, Vec<Suspicion>) {
         let mut findings = Vec::new();
+        let mut suspicions = Vec::new();
         for (fault, entries) in &mut self.0 {
             let (_, needed, lasts) = fault.rule();
             entries.retain(|_, entry| {
@@ -206,23 +298,30 @@ impl Faults {
                 } else {
                     entry.recent.iter().sum()
                 };
-                if recent >= needed
-                    && now.since(entry.last_ms) < now.rounds(lasts).max(2 * entry.longest_pause_ms)
+                let is_current =
+                    now.since(entry.last_ms) < now.rounds(lasts).max(2 * entry.longest_pause_ms);
+                let has_lasted =
+                    (entry.last_ms - entry.first_ms).max(0) >= now.rounds(fault.rounds_min());
+                if recent >= needed && is_current && has_lasted {
+                    findings.push(entry.finding(*fault, subject, client));
+                } else if fault.is_counted_across_nodes()
+                    && now.is_within(SLOW_WINDOW, entry.last_ms)
                 {
-                    let mut finding = fault.describe(subject, &entry.detail).since(entry.first_ms);
-                    finding.count = Some(entry.count).filter(|_| *fault != Fault::CommitStorm);
-                    finding.clients.extend(entry.client_ids.iter().map(|id| {
-                        Identity {
-                            client_id: id.clone(),
-                            ..client.clone()
-                        }
-                        .to_string()
-                    }));
-                    findings.push(finding);
+                    suspicions.push(Suspicion {
+                        finding: entry.finding(*fault, subject, client),
+                        address: client.address.clone(),
+                        recent: entry
+                            .times_ms
+                            .iter()
+                            .filter(|at_ms| now.is_within(SLOW_WINDOW, **at_ms))
+                            .count() as u64,
+                        needed,
+                        is_current: now.is_within(lasts, entry.last_ms),
+                    });
                 }
             }
         }
-        combine(findings)
+        (combine(findings), suspicions)
     }
 }
 
@@ -280,7 +379,7 @@ mod tests {
         let logged = (0..5000)
             .filter(|n| record(Fault::TooLarge, &n.to_string()))
             .count();
-        let found = faults.findings(at(9));
+        let found = faults.evaluate(at(9)).0;
         assert_eq!(
             (logged, found.len()),
             (ENTRIES_PER_KIND - 1, ENTRIES_PER_KIND + 1)
@@ -290,7 +389,7 @@ mod tests {
                 .iter()
                 .any(|finding| finding.subject.parts().1 == *name)
         }));
-        assert_eq!(faults.findings(at(10)), []);
+        assert_eq!(faults.evaluate(at(10)).0, []);
     }
 
     #[test]
@@ -310,7 +409,7 @@ mod tests {
                     "",
                 );
             }
-            assert_eq!(faults.findings(at(200 / per_minute)).len(), expected);
+            assert_eq!(faults.evaluate(at(200 / per_minute)).0.len(), expected);
         }
     }
 
@@ -334,5 +433,40 @@ mod tests {
         ] {
             assert!(!is_typo(new, old), "{new}");
         }
+    }
+
+    #[test]
+    fn a_crash_loop_over_three_nodes_is_found_and_a_single_typo_is_not() {
+        let mut nodes: [Faults; 3] = Default::default();
+        let mut fail = |minute: i64| {
+            let now = Now {
+                ms: minute * 60_000,
+                interval_ms: 30_000,
+            };
+            let subject = Subject::Client("User:shop".to_owned());
+            nodes[minute as usize / 5 % 3].record(
+                now,
+                Fault::LoginFailed,
+                subject,
+                Identity::default(),
+                "",
+            );
+            let reports: Vec<_> = nodes
+                .iter_mut()
+                .map(|faults| faults.evaluate(now))
+                .collect();
+            assert!(reports.iter().all(|(findings, _)| findings.is_empty()));
+            combine(confirm(
+                reports
+                    .into_iter()
+                    .flat_map(|(_, suspicions)| suspicions)
+                    .collect(),
+            ))
+            .len()
+        };
+        assert_eq!(
+            [5, 10, 15, 20, 25, 30, 500].map(&mut fail),
+            [0, 0, 0, 0, 1, 1, 0]
+        );
     }
 }

@@ -209,11 +209,11 @@ pub fn combine(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     findings
 }
 
-/// Keeps the most severe and oldest findings of each code, and returns how many were dropped.
+/// Keeps the most severe and newest findings of each code, and returns how many were dropped.
 pub fn limit_per_code(findings: &mut Vec<Finding>) -> usize {
     let before = findings.len();
     let mut counts = BTreeMap::<String, usize>::new();
-    findings.sort_by_key(|finding| (finding.severity, finding.since_ms));
+    findings.sort_by_key(|finding| (finding.severity, std::cmp::Reverse(finding.since_ms)));
     findings.retain(|finding| {
         let count = counts.entry(finding.code.clone()).or_default();
         *count += 1;

@@ -1,9 +1,13 @@
 //! Evaluates the groups of one coordinator, comparing each group with its own history.
 //!
 //! The `track` module accumulates samples into a history, from which the `rules` and `rebalances` modules derive
-//! findings. The `causes` module explains a lag without any history.
+//! findings. The `profiles` module passes what was learned on to the next coordinator. The `causes` module explains a
+//! lag without any history.
 
 pub mod causes;
+mod pace;
+mod partition;
+mod profiles;
 mod rebalances;
 mod rules;
 mod track;
@@ -12,11 +16,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::profiles::Profiles;
 use self::track::Track;
 use crate::{Finding, Now, Subject};
 
 /// A finding about lost records or expired offsets stays open for this many evaluation rounds after the event.
 const LINGER_ROUNDS: i64 = 120;
+/// For this many rounds, a new coordinator waits for a group's latest profile to arrive from the other nodes.
+const HANDOVER_ROUNDS: i64 = 3;
 
 /// A group at one moment.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +40,7 @@ pub struct GroupSample {
     pub offsets_retention_ms: i64,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Member {
     pub client_id: String,
     pub host: String,
@@ -76,14 +83,27 @@ pub struct LogInfo {
     /// Records below this offset were deleted explicitly, or before this node became the leader. They are not counted
     /// as lost to retention.
     pub trimmed: i64,
-    /// Whether the last offset may be a transaction marker. Some consumers never commit past a final marker, so they
-    /// show a lag of 1.
+    /// Whether the cluster uses transactions, so that the last offset may be a marker.
     pub has_markers: bool,
+    /// From this offset up to the last stable offset, the log has only transaction markers and aborted records. `None`
+    /// if the leader has not checked that, or runs an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub readable_end: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expiry>,
     /// The recent fetches that asked for deleted records.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub misses: Vec<Miss>,
+}
+
+impl LogInfo {
+    /// The number of offsets in a range, without the markers and aborted records at the end of the log.
+    fn records(&self, from: i64, upto: i64) -> i64 {
+        let unreadable = upto
+            .min(self.stable)
+            .saturating_sub(from.max(self.readable_end.unwrap_or(i64::MAX)));
+        (upto.saturating_sub(from) - unreadable.max(0)).max(0)
+    }
 }
 
 /// How close the record at a position is to being deleted by retention.
@@ -144,9 +164,21 @@ pub struct Loss {
 pub struct GroupEvaluator {
     tracks: BTreeMap<String, Track>,
     expired: Vec<Finding>,
+    profiles: Profiles,
+    have_profiles_changed: bool,
 }
 
 impl GroupEvaluator {
+    /// The profiles of all groups, including those of other coordinators.
+    pub const fn profiles(&self) -> &Profiles {
+        &self.profiles
+    }
+
+    /// Adds the profiles of another node, or those that this node has stored.
+    pub fn merge_profiles(&mut self, profiles: Profiles) {
+        self.profiles.merge(profiles);
+    }
+
     /// Returns the position to query the partition leader about: the first offset that the group has never read. After
     /// a reset to an earlier offset, this is beyond the committed offset, because the records in between were already
     /// read once.
@@ -158,7 +190,7 @@ impl GroupEvaluator {
         (
             partition.partition,
             known
-                .map(|known| known.read_upto)
+                .map(|known| known.read_upto.max(known.next_unread))
                 .max(partition.committed)
                 .unwrap_or(i64::MAX),
         )
@@ -177,13 +209,20 @@ impl GroupEvaluator {
             .tracks
             .entry(sample.name.clone())
             .or_insert_with(|| Track::new(now, open(&subject)));
+        let is_in_handover = now.is_within(HANDOVER_ROUNDS, track.first_ms);
+        if is_in_handover && let Some(profile) = self.profiles.get(&sample.name) {
+            track.adopt(profile);
+        }
         track.update(now, sample);
         track.findings = rules::evaluate(now, sample, track);
+        if !is_in_handover {
+            self.have_profiles_changed |= self.profiles.set(now, &sample.name, track.profile(now));
+        }
         self.expired.retain(|finding| finding.subject != subject);
     }
 
-    /// Removes the groups that were not observed in this round.
-    pub fn end_round(&mut self, now: Now) {
+    /// Removes the groups that were not observed in this round. Returns whether the profile of a group has changed.
+    pub fn end_round(&mut self, now: Now) -> bool {
         self.tracks.retain(|name, track| {
             let is_gone = track.sampled_ms != now.ms;
             self.expired
@@ -196,6 +235,8 @@ impl GroupEvaluator {
                 .is_some_and(|since| now.is_within(LINGER_ROUNDS, since))
         });
         crate::limit_per_code(&mut self.expired);
+        self.profiles.forget_old(now);
+        std::mem::take(&mut self.have_profiles_changed)
     }
 
     pub fn findings(&self) -> impl Iterator<Item = &Finding> {

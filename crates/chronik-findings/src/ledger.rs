@@ -1,21 +1,27 @@
 //! Tracks the open findings, and which of them have been sent to the alert receiver.
 //!
 //! ```text
-//! pending ── lasts for its delay ──► confirmed ── sent ──► announced ── absent for four rounds ──► ended ── sent ──►
-//! closed
+//! pending ─► confirmed ─► announced ─► ended ─► closed
 //! ```
+//! A finding is confirmed once it has lasted for its delay, and has ended once it has been absent for four rounds. It is
+//! announced when its start has been sent, and closed when its end has been sent. The `noise` module holds back messages
+//! that would only repeat earlier ones.
+//!
 //! One node updates the ledger, and the nodes fetch it from each other, so any node can take over without a controller.
-//! Of two
-//! versions of an entry, the one from the later round wins. While nodes cannot reach each other, each of them sends
-//! alerts,
-//! because a duplicate alert is better than a missing one.
+//! Of two versions of an entry, the one from the later round wins. While nodes cannot reach each other, each of them
+//! sends alerts, because a duplicate alert is better than a missing one.
 
-use std::collections::BTreeMap;
+mod noise;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use self::noise::History;
 use crate::finding::PER_CODE_MAX;
-use crate::{Finding, Severity, Subject, code, combine};
+use crate::text::matches_pattern;
+use crate::{Finding, Now, Severity, Subject, code, combine};
 
 /// A finding ends after it has been absent for this many rounds. A shorter absence is ignored, because another node may
 /// be about to report the same finding.
@@ -42,6 +48,7 @@ pub struct Rank {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Mute {
+    /// The muted code. Here and in `subject`, `*` stands for any text.
     pub code: String,
     /// The name of the muted subject; `None` mutes all subjects.
     pub subject: Option<String>,
@@ -52,11 +59,19 @@ pub struct Mute {
 impl Mute {
     pub fn matches(&self, finding: &Finding) -> bool {
         let is_subject = |name: &String| {
-            name == finding.subject.parts().1 || *name == finding.subject.to_string()
+            matches_pattern(name, finding.subject.parts().1) || *name == finding.subject.to_string()
         };
-        (self.code == ALL_CODES || self.code == finding.code)
+        (self.code == ALL_CODES || matches_pattern(&self.code, &finding.code))
             && self.subject.as_ref().is_none_or(is_subject)
     }
+}
+
+/// Whether the code of a mute matches at least one code.
+pub fn is_mutable(pattern: &str) -> bool {
+    pattern == ALL_CODES
+        || code::ALL
+            .iter()
+            .any(|code| matches_pattern(pattern, code.name))
 }
 
 /// The alert status of an open finding. It omits the finding's texts, because they may contain names that the user is
@@ -67,6 +82,9 @@ pub struct AlertStatus {
     pub subject: Subject,
     pub since_ms: Option<i64>,
     pub is_sent: bool,
+    /// Whether the alert is held back because it would repeat an earlier one.
+    #[serde(default)]
+    pub is_held: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -80,8 +98,17 @@ pub struct Entry {
     /// mentions it.
     #[serde(skip)]
     pub still_open: Option<String>,
+    /// For an ended finding that keeps returning: how long its next alert will be held back.
+    #[serde(skip)]
+    pub quiet_ms: Option<i64>,
+    /// The key of the receiver's incident that this finding belongs to, if the receiver keeps incidents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incident: Option<String>,
+    /// Whether the finding's start is not sent, because it would repeat an earlier alert.
+    #[serde(default)]
+    pub is_held: bool,
     /// The worst severity that has lasted long enough to be confirmed. The finding's code defines the required delay.
-    confirmed: Option<Severity>,
+    pub(crate) confirmed: Option<Severity>,
     is_closed: bool,
     seen: u32,
     missed: u32,
@@ -125,6 +152,8 @@ pub struct Ledger {
     mutes: Vec<Mute>,
     /// The time until which the receiver has requested a pause in sending.
     pub paused_until_ms: i64,
+    #[serde(default)]
+    history: History,
 }
 
 impl Ledger {
@@ -132,10 +161,11 @@ impl Ledger {
     /// returns true for it.
     pub fn update(
         &mut self,
-        now_ms: i64,
+        now: Now,
         findings: Vec<Finding>,
         was_checked: impl Fn(&Finding) -> bool,
     ) -> Changes {
+        let now_ms = now.ms;
         self.round += 1;
         let has_unhealthy_node = findings.iter().any(|finding| {
             finding.is(code::NODE_DOWN)
@@ -180,6 +210,7 @@ impl Ledger {
                     entry.missed += 1;
                     if entry.missed >= END_AFTER_ROUNDS {
                         entry.ended_ms = Some(now_ms);
+                        self.history.note_end(now, entry);
                         changes
                             .ended
                             .extend(entry.confirmed.map(|_| entry.finding.clone()));
@@ -189,7 +220,7 @@ impl Ledger {
             let is_muted = is_muted(&self.mutes, now_ms, &entry.finding);
             entry.is_closed = entry.ended_ms.is_some()
                 && entry.announced.is_none()
-                && (!entry.is_alert() || is_muted);
+                && (!entry.is_alert() || is_muted || entry.is_held);
         }
         // When a node goes down, the findings that this causes may appear one round later. In the round that confirms
         // `NODE_DOWN`, other findings are therefore confirmed one round early, so that all are sent in the same
@@ -206,41 +237,83 @@ impl Ledger {
             entry.confirmed = Some(entry.finding.severity);
             changes.started.push(entry.finding.clone());
         }
+        self.hold_back_repetitions(now);
+        self.history.forget_old(now);
         self.forget_old(now_ms);
         changes
     }
 
+    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are closed without a message,
+    /// so that old findings never keep a new one from being sent.
     fn add_entries(&mut self, now_ms: i64, found: &BTreeMap<(String, Subject), Finding>) {
-        self.entries
-            .retain(|entry| !(entry.is_closed && found.contains_key(&entry.finding.key())));
-        let mut new = found.clone();
+        let open = self.entries.iter().filter(|entry| !entry.is_closed);
+        let mut candidates: Vec<_> = open.map(|entry| (&entry.finding, false)).collect();
+        let known: BTreeSet<_> = candidates
+            .iter()
+            .map(|(finding, _)| finding.key())
+            .collect();
+        candidates.extend(
+            found
+                .iter()
+                .filter(|(key, _)| !known.contains(key))
+                .map(|(_, finding)| (finding, true)),
+        );
+        // A finding without a start time sorts last. Otherwise it would seem new each time that it had been left out.
+        candidates.sort_by_key(|(finding, _)| Reverse(finding.since_ms));
         let mut counts = BTreeMap::<_, usize>::new();
-        let mut count = |finding: &Finding| {
-            *counts
-                .entry((finding.code.clone(), finding.severity))
-                .and_modify(|count| *count += 1)
-                .or_insert(1)
-        };
-        for entry in self.entries.iter().filter(|entry| !entry.is_closed) {
-            new.remove(&entry.finding.key());
-            count(&entry.finding);
+        let mut added = BTreeMap::new();
+        let mut displaced = BTreeSet::new();
+        for (finding, is_new) in candidates {
+            let count = counts.entry((&finding.code, finding.severity)).or_default();
+            *count += 1;
+            if is_new && *count <= PER_CODE_MAX {
+                added.insert(finding.key(), finding.clone());
+            } else if !is_new && *count > PER_CODE_MAX {
+                displaced.insert(finding.key());
+            }
         }
-        for mut finding in new
-            .into_values()
-            .filter(|finding| count(finding) <= PER_CODE_MAX)
+        self.entries
+            .retain(|entry| !added.contains_key(&entry.finding.key()));
+        for entry in self
+            .entries
+            .iter_mut()
+            .filter(|entry| displaced.contains(&entry.finding.key()))
         {
-            finding.since_ms.get_or_insert(now_ms);
-            self.entries.push(Entry {
-                finding,
+            entry.ended_ms = Some(now_ms);
+            entry.announced = None;
+            entry.is_closed = true;
+            entry.round = self.round;
+        }
+        self.entries
+            .extend(added.into_values().map(|finding| Entry {
+                finding: Finding {
+                    since_ms: finding.since_ms.or(Some(now_ms)),
+                    ..finding
+                },
                 ended_ms: None,
                 announced: None,
                 still_open: None,
+                quiet_ms: None,
+                incident: None,
+                is_held: false,
                 confirmed: None,
                 is_closed: false,
                 seen: 0,
                 missed: 0,
                 round: self.round,
-            });
+            }));
+    }
+
+    fn hold_back_repetitions(&mut self, now: Now) {
+        let told = noise::groups_told_enough(now, self.announced());
+        for entry in self
+            .entries
+            .iter_mut()
+            .filter(|entry| entry.ended_ms.is_none())
+        {
+            entry.is_held = entry.announced.is_none()
+                && (self.history.is_repetition(now, entry)
+                    || (noise::is_decay(&entry.finding) && told.contains(&entry.finding.subject)));
         }
     }
 
@@ -249,8 +322,7 @@ impl Ledger {
             .retain(|entry| entry.round + CLOSED_KEPT_ROUNDS >= self.round);
         self.mutes
             .retain(|mute| now_ms.saturating_sub(mute.set_ms) <= MUTE_MS_MAX);
-        self.mutes
-            .sort_by_key(|mute| std::cmp::Reverse(mute.until_ms));
+        self.mutes.sort_by_key(|mute| Reverse(mute.until_ms));
         self.mutes.truncate(MUTES_MAX);
     }
 
@@ -269,6 +341,7 @@ impl Ledger {
         self.entries.extend(entries.into_values());
         self.round = self.round.max(other.round);
         self.paused_until_ms = self.paused_until_ms.max(other.paused_until_ms);
+        self.history.merge(other.history);
         self.mutes.extend(other.mutes);
         self.mutes.sort_by(|mute, other| {
             (&mute.code, &mute.subject, other.set_ms).cmp(&(
@@ -291,7 +364,7 @@ impl Ledger {
         subject: Option<String>,
         duration_ms: i64,
     ) -> Result<(), String> {
-        if code != ALL_CODES && code::by_name(&code).is_none() {
+        if code.len() > 64 || !is_mutable(&code) {
             return Err("There is no such code.".to_owned());
         }
         if !(0..=MUTE_MS_MAX).contains(&duration_ms)
@@ -334,31 +407,41 @@ impl Ledger {
         self.mutes.iter().filter(move |mute| mute.until_ms > now_ms)
     }
 
-    /// Returns the entries whose start or end has yet to be sent to the receiver.
-    pub fn unsent(&self, now_ms: i64) -> Vec<Entry> {
+    /// Returns the entries whose start or end should be sent to the receiver now.
+    pub fn unsent(&self, now: Now) -> Vec<Entry> {
+        let idle_groups = noise::idle_groups(self.open());
         let is_unsent = |entry: &&Entry| {
-            let has_changed = entry.announced != entry.confirmed
-                && !is_muted(&self.mutes, now_ms, &entry.finding);
-            !entry.is_closed && entry.is_alert() && (entry.ended_ms.is_some() || has_changed)
+            let is_due = if entry.ended_ms.is_some() {
+                !(noise::is_decay(&entry.finding) && idle_groups.contains(&entry.finding.subject))
+            } else {
+                entry.announced != entry.confirmed
+                    && !entry.is_held
+                    && !is_muted(&self.mutes, now.ms, &entry.finding)
+            };
+            !entry.is_closed && entry.is_alert() && is_due
         };
-        let with_others = |entry: &Entry| {
+        let unsent: Vec<_> = self.entries.iter().filter(is_unsent).collect();
+        if unsent
+            .iter()
+            .all(|entry| self.history.waits_for_similar(now, entry))
+        {
+            return Vec::new();
+        }
+        let with_context = |entry: &Entry| {
             let other = self
                 .open()
                 .find(|other| other.is_alert() && other.finding.subject == entry.finding.subject);
             Entry {
                 still_open: other.map(|other| other.finding.code.clone()),
+                quiet_ms: self.history.quiet_ms(now, &entry.finding),
                 ..entry.clone()
             }
         };
-        self.entries
-            .iter()
-            .filter(is_unsent)
-            .map(with_others)
-            .collect()
+        unsent.into_iter().map(with_context).collect()
     }
 
-    /// Records that the receiver has accepted `sent`, the entries that [`Self::unsent`] returned.
-    pub fn mark_sent(&mut self, sent: &[Entry]) {
+    /// Records that the receiver has accepted `sent`, entries that [`Self::unsent`] returned.
+    pub fn mark_sent(&mut self, now: Now, sent: &[Entry]) {
         self.round += 1;
         let sent: BTreeMap<_, _> = sent
             .iter()
@@ -366,11 +449,20 @@ impl Ledger {
             .collect();
         for entry in &mut self.entries {
             if let Some(sent) = sent.get(&entry.finding.key()) {
+                self.history.note_message(now, sent);
                 entry.announced = sent.confirmed.filter(|_| sent.ended_ms.is_none());
+                entry.incident = sent.incident.clone().filter(|_| sent.ended_ms.is_none());
                 entry.is_closed = sent.ended_ms.is_some() && entry.ended_ms.is_some();
                 entry.round = self.round;
             }
         }
+    }
+
+    /// The entries whose start has been sent, and whose end has not.
+    pub fn announced(&self) -> impl Iterator<Item = &Entry> {
+        self.entries
+            .iter()
+            .filter(|entry| entry.announced.is_some())
     }
 
     /// Closes the ended entries without sending a message, for a node that has no receiver.

@@ -11,6 +11,7 @@
 pub mod clients;
 pub mod code;
 pub mod deleted_topics;
+pub mod discards;
 pub mod disk;
 pub mod events;
 pub mod faults;

@@ -1,13 +1,17 @@
-//! The body of a request to `chronik.alerts.url`.
+//! The requests to `chronik.alerts.url`. This file has the formats that carry a text for people, and its modules have
+//! those of receivers that keep track of alerts.
+
+mod alertmanager;
+mod pagerduty;
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::ledger::Entry;
 use crate::text::span;
-use crate::{Finding, Severity};
+use crate::{Finding, Now, Severity};
 
 /// The body format that the receiver expects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,24 +22,72 @@ pub enum Format {
     Slack,
     /// Plain text.
     Ntfy,
+    /// An Adaptive Card for a workflow of Microsoft Teams.
+    Teams,
+    Discord,
+    /// PagerDuty's Events API v2.
+    PagerDuty,
+    /// Alertmanager's API v2.
+    Alertmanager,
 }
 
 impl Format {
     /// Chooses the format from `chronik.alerts.format`, or else from the URL.
     pub fn of(setting: &str, host: &str, url: &str) -> Self {
+        let host = host.to_ascii_lowercase();
+        let is_in = |domains: &[&str]| {
+            domains.iter().any(|domain| {
+                host.strip_suffix(domain)
+                    .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+            })
+        };
+        let path = url.split('?').next().unwrap_or(url).trim_end_matches('/');
         match setting {
             "json" => Self::Json,
             "slack" => Self::Slack,
             "ntfy" => Self::Ntfy,
+            "teams" => Self::Teams,
+            "discord" => Self::Discord,
+            "pagerduty" => Self::PagerDuty,
+            "alertmanager" => Self::Alertmanager,
+            _ if path.ends_with(alertmanager::PATH) => Self::Alertmanager,
             _ if host.contains("ntfy") => Self::Ntfy,
-            _ if ["hooks.slack.com", "chat.googleapis.com"].contains(&host)
-                || url.ends_with("/slack") =>
-            {
+            _ if is_in(&["hooks.slack.com", "chat.googleapis.com"]) || path.ends_with("/slack") => {
                 Self::Slack
+            }
+            _ if is_in(&["discord.com", "discordapp.com"]) => Self::Discord,
+            _ if is_in(&["pagerduty.com"]) => Self::PagerDuty,
+            _ if is_in(&[
+                "logic.azure.com",
+                "api.powerplatform.com",
+                "webhook.office.com",
+            ]) =>
+            {
+                Self::Teams
             }
             _ => Self::Json,
         }
     }
+
+    /// Returns the URL to post to, and PagerDuty's integration key, given the configured URL.
+    pub fn destination(self, url: &str) -> (String, Option<String>) {
+        match self {
+            Self::PagerDuty => pagerduty::destination(url),
+            Self::Alertmanager if !url.contains(alertmanager::PATH) => (
+                format!("{}{}", url.trim_end_matches('/'), alertmanager::PATH),
+                None,
+            ),
+            _ => (url.to_owned(), None),
+        }
+    }
+}
+
+/// Entries of the ledger, and the message that reports them. They count as sent once the receiver has accepted it.
+#[derive(Debug)]
+pub struct Request {
+    /// `None` if the receiver needs no message for these entries.
+    pub message: Option<Message>,
+    pub entries: Vec<Entry>,
 }
 
 /// A POST request.
@@ -43,6 +95,20 @@ impl Format {
 pub struct Message {
     pub headers: Vec<(&'static str, &'static str)>,
     pub body: String,
+}
+
+impl Message {
+    fn json(body: &Value) -> Self {
+        // Escape `<` and `@`, so that they trigger no mentions if the receiver posts the raw body to a chat. The
+        // decoded JSON value is unchanged.
+        Self {
+            headers: vec![("Content-Type", "application/json")],
+            body: body
+                .to_string()
+                .replace('<', "\\u003c")
+                .replace('@', "\\u0040"),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -60,33 +126,55 @@ pub struct Sender<'a> {
     pub node: i32,
     /// The maximum size of a message's text.
     pub bytes_max: usize,
+    /// PagerDuty's integration key.
+    pub routing_key: &'a str,
+    pub now: Now,
 }
 
 /// The longest text that a receiver shows: Discord takes 2,000 characters, and ntfy and Google Chat 4,096 bytes.
+/// Teams takes 28 KB, including the JSON around each line.
 pub fn text_bytes_max(format: Format, host: &str) -> usize {
     match format {
         _ if host.contains("discord") => 1900,
+        Format::Discord => 1900,
         Format::Ntfy | Format::Slack => 3900,
-        Format::Json => 15_000,
+        Format::Teams => 6000,
+        Format::Json | Format::PagerDuty | Format::Alertmanager => 15_000,
     }
 }
 
 impl Sender<'_> {
-    pub fn test(&self) -> Message {
-        self.wrap(
-            &self.escape(&format!(
-                "Chronik {}: this is a test of alerts from node {}",
-                self.cluster, self.node
-            )),
-            "test",
-            &[],
-        )
+    /// The messages of a test. A receiver that keeps track of alerts gets one that ends by itself or at once.
+    pub fn test(&self) -> Vec<Message> {
+        let text = format!(
+            "Chronik {}: this is a test of alerts from node {}",
+            self.cluster, self.node
+        );
+        match self.format {
+            Format::PagerDuty => pagerduty::test(self, &text),
+            Format::Alertmanager => vec![alertmanager::test(self, &text)],
+            _ => vec![self.wrap(&self.escape(&text), "test", &[])],
+        }
+    }
+
+    /// Builds the requests of one round. `announced` has the entries that the receiver regards as open. Entries of
+    /// `unsent` that are in no request are left for the next round.
+    pub fn requests(&self, mut unsent: Vec<Entry>, announced: &[Entry]) -> Vec<Request> {
+        match self.format {
+            Format::PagerDuty => pagerduty::requests(self, unsent, announced),
+            Format::Alertmanager => Vec::from_iter(alertmanager::request(self, unsent, announced)),
+            _ if unsent.is_empty() => Vec::new(),
+            _ => vec![Request {
+                message: Some(self.message(&mut unsent)),
+                entries: unsent,
+            }],
+        }
     }
 
     /// Builds one alert message from `entries`. The first finding of each code is written in full. Further findings are
     /// written if they fit, and are otherwise only counted. If even the first finding of a code does not fit, that
     /// code's entries are removed from `entries`, to be sent in the next message.
-    pub fn message(&self, entries: &mut Vec<Entry>) -> Message {
+    fn message(&self, entries: &mut Vec<Entry>) -> Message {
         const FRAME_BYTES: usize = 250;
         entries.sort_by_key(|entry| (entry.ended_ms.is_some(), entry.finding.severity));
         let mut bytes_left = self.bytes_max - FRAME_BYTES;
@@ -126,14 +214,17 @@ impl Sender<'_> {
     /// Escapes mentions and links. Slack interprets `<…>` as a mention or a link. Mattermost and Discord interpret
     /// `@name` and `[…](…)`, which an inserted zero-width space prevents.
     fn escape(&self, text: &str) -> String {
-        if self.format == Format::Ntfy {
-            return text.to_owned();
-        }
-        text.replace('&', "&amp;")
-            .replace('<', "&lt;")
-            .replace('>', "&gt;")
-            .replace('@', "@\u{200b}")
-            .replace("](", "]\u{200b}(")
+        let text = match self.format {
+            Format::Ntfy | Format::Teams | Format::PagerDuty | Format::Alertmanager => {
+                return text.to_owned();
+            }
+            Format::Discord => text.to_owned(),
+            Format::Json | Format::Slack => text
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;"),
+        };
+        text.replace('@', "@\u{200b}").replace("](", "]\u{200b}(")
     }
 
     fn wrap(&self, text: &str, overall: &str, entries: &[Entry]) -> Message {
@@ -153,7 +244,9 @@ impl Sender<'_> {
                 };
             }
             Format::Slack => json!({ "text": text }),
-            Format::Json => {
+            Format::Discord => json!({ "content": text, "allowed_mentions": { "parse": [] } }),
+            Format::Teams => adaptive_card(text),
+            Format::Json | Format::PagerDuty | Format::Alertmanager => {
                 let alerts = entries.iter().map(|entry| Alert {
                     status: status(entry.ended_ms.is_none()),
                     ended_ms: entry.ended_ms,
@@ -169,16 +262,38 @@ impl Sender<'_> {
                 })
             }
         };
-        // Escape `<` and `@`, so that they trigger no mentions if the receiver posts the raw body to a chat. The
-        // decoded JSON value is unchanged.
-        let body = body
-            .to_string()
-            .replace('<', "\\u003c")
-            .replace('@', "\\u0040");
-        Message {
-            headers: vec![("Content-Type", "application/json")],
-            body,
-        }
+        Message::json(&body)
+    }
+}
+
+/// A message with one card, which has a paragraph for each line. Teams does not interpret Markdown in a `TextRun`.
+fn adaptive_card(text: &str) -> Value {
+    let paragraphs = text.lines().enumerate().map(|(index, line)| {
+        let weight = if index == 0 { "Bolder" } else { "Default" };
+        json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line, "weight": weight }] })
+    });
+    json!({
+        "type": "message",
+        "attachments": [{
+            "contentType": "application/vnd.microsoft.card.adaptive",
+            "contentUrl": null,
+            "content": {
+                "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+                "type": "AdaptiveCard",
+                "version": "1.2",
+                "body": paragraphs.collect::<Vec<_>>(),
+                "msteams": { "width": "Full" }
+            }
+        }]
+    })
+}
+
+/// The name of a severity in PagerDuty, and by convention in Alertmanager.
+const fn paging_severity(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Problem => "critical",
+        Severity::Warning => "warning",
+        Severity::Note => "info",
     }
 }
 
@@ -192,6 +307,7 @@ fn line(
         ended_ms,
         announced,
         still_open,
+        quiet_ms,
         ..
     }: &Entry,
 ) -> String {
@@ -203,7 +319,7 @@ fn line(
         );
     };
     let lasted = span(ended_ms.saturating_sub(finding.since_ms.unwrap_or(*ended_ms)));
-    match (announced, still_open) {
+    let mut line = match (announced, still_open) {
         (Some(_), Some(other)) => format!(
             "ENDED after {lasted}: {} [{}], but it still has [{other}]",
             finding.subject, finding.code
@@ -216,5 +332,15 @@ fn line(
             "RESOLVED after {lasted}, before it could be sent: {}",
             finding.line()
         ),
+    };
+    if let Some(quiet_ms) = quiet_ms {
+        line += &format!(
+            "; it keeps returning, so for {} it is only sent again if it lasts longer or is worse",
+            span(*quiet_ms)
+        );
     }
+    line
 }
+
+#[cfg(test)]
+mod tests;

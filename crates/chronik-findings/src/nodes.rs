@@ -1,4 +1,4 @@
-//! The rules for a node's certificates, addresses, elections and partitions.
+//! The rules for a node's certificates, addresses, crashes, elections and partitions.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,15 @@ use chronik_types::words::{shell_word, some_of};
 
 use crate::events::Events;
 use crate::text::{and_others, plain, span};
-use crate::{Finding, Now, Subject, code};
+use crate::{Finding, Now, Severity, Subject, code};
 
 const DAY_MS: i64 = 86_400_000;
+const DAY_ROUNDS: i64 = 2880;
+/// This many crashes within a day are a warning, and within [`CRASH_LOOP_ROUNDS`] a problem.
+const CRASHES_MIN: usize = 3;
+const CRASH_LOOP_ROUNDS: i64 = 30;
+/// Crashes within a shorter time count as one outage, such as a failover test.
+const CRASH_SERIES_ROUNDS_MIN: i64 = 4;
 /// The longest time before its expiry at which a certificate is reported.
 pub const EXPIRY_NOTICE_MS_MAX: i64 = 30 * DAY_MS;
 
@@ -121,7 +127,7 @@ impl Advertised<'_> {
 pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
     let recent = events
         .of_kind("unclean_leader")
-        .filter(|event| now.is_within(2880, event.at_ms));
+        .filter(|event| now.is_within(DAY_ROUNDS, event.at_ms));
     let mut elections: Vec<_> = recent
         .filter_map(|event| {
             Some((
@@ -143,6 +149,43 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
         Finding::new(code::UNCLEAN_ELECTION, Subject::Topic(topic.to_owned()), cause).since(at_ms)
     });
     findings.collect()
+}
+
+/// Returns a finding if the node keeps ending without a shutdown. It lasts until the node has run for clearly longer than
+/// between its crashes.
+pub fn crashes(now: Now, node: NodeId, events: &Events) -> Option<Finding> {
+    let starts_ms: Vec<_> = events
+        .of_kind("recovered")
+        .map(|event| event.at_ms)
+        .collect();
+    let last_ms = *starts_ms.last()?;
+    let series = |rounds| {
+        let series =
+            &starts_ms[starts_ms.partition_point(|at_ms| last_ms - at_ms > now.rounds(rounds))..];
+        let longest_run_ms = series.windows(2).map(|pair| pair[1] - pair[0]).max()?;
+        (series.len() >= CRASHES_MIN && last_ms - series[0] >= now.rounds(CRASH_SERIES_ROUNDS_MIN))
+            .then_some((series, longest_run_ms))
+    };
+    let lasts =
+        |(_, longest_run_ms): &(_, i64)| now.since(last_ms) < longest_run_ms + longest_run_ms / 2;
+    let crash_loop = series(CRASH_LOOP_ROUNDS).filter(lasts);
+    let (series, _) = crash_loop.or_else(|| series(DAY_ROUNDS).filter(lasts))?;
+    let cause = format!(
+        "node {node} has crashed or been killed {} times in {}, last {} ago",
+        series.len(),
+        span(last_ms - series[0]),
+        span(now.since(last_ms))
+    );
+    let severity = if crash_loop.is_some() {
+        Severity::Problem
+    } else {
+        Severity::Warning
+    };
+    Some(
+        Finding::new(code::NODE_CRASHING, Subject::node(node), cause)
+            .with_severity(severity)
+            .since(series[0]),
+    )
 }
 
 /// Whether a partition with `records` records holds too large a share of its topic's `topic_records`.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::Finding;
 use crate::clients::ClientUse;
 use crate::events::{Event, Events};
-use crate::groups::{LogInfo, Loss, Position};
+use crate::faults::Suspicion;
+use crate::groups::{LogInfo, Loss, Position, Profiles};
 use crate::ledger::{AlertStatus, Ledger, Mute, Rank};
 use crate::security::NodeSecurity;
 
@@ -81,6 +82,8 @@ pub struct Findings {
     /// The node's security settings, if the user may describe the cluster's configuration.
     #[serde(default)]
     pub security: Option<NodeSecurity>,
+    #[serde(default)]
+    pub suspicions: Vec<Suspicion>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -107,6 +110,8 @@ pub struct History {
 pub struct Watch {
     pub rank: Rank,
     pub ledger: Ledger,
+    #[serde(default)]
+    pub profiles: Profiles,
 }
 
 /// The contents of the diagnostics file in the data directory.
@@ -115,6 +120,8 @@ pub struct Stored {
     pub version: u32,
     pub events: Events,
     pub ledger: Ledger,
+    #[serde(default)]
+    pub profiles: Profiles,
 }
 
 impl Stored {

@@ -1,6 +1,9 @@
 //! The URL of a request.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use hyper::Uri;
+use percent_encoding::percent_decode_str;
 
 /// An `http` or `https` URL without a user name. This type does not implement `Display`, because the query may hold a
 /// secret.
@@ -18,6 +21,20 @@ impl Url {
             && (port.is_empty() || (port.starts_with(':') && !port.contains('@')))
             && (port.len() <= 1 || authority.port_u16().is_some());
         is_valid.then_some(Self(uri))
+    }
+
+    /// Like [`Self::parse`], but accepts `user:password@` before the host. Returns that login as the value of an
+    /// `Authorization` header.
+    pub fn parse_with_login(text: &str) -> Option<(Self, Option<String>)> {
+        let (scheme, rest) = text.split_once("://")?;
+        let authority = rest.split(['/', '?', '#']).next()?;
+        let Some((login, _)) = authority.rsplit_once('@') else {
+            return Some((Self::parse(text)?, None));
+        };
+        let url = Self::parse(&format!("{scheme}://{}", &rest[login.len() + 1..]))?;
+        let mut pair: Vec<u8> = percent_decode_str(login).collect();
+        pair.extend((!login.contains(':')).then_some(b':'));
+        Some((url, Some(format!("Basic {}", STANDARD.encode(pair)))))
     }
 
     /// Whether requests use TLS.

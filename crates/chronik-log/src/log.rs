@@ -315,6 +315,13 @@ impl PartitionLog {
         producers.describe()
     }
 
+    /// Whether the log has state for a producer that has ended a transaction in it.
+    #[must_use]
+    pub fn has_transactional_producer(&self) -> bool {
+        let producers = self.lock().producers.clone();
+        producers.any_has_marker()
+    }
+
     /// The producers with an open transaction.
     #[must_use]
     pub fn producers_in_transactions(&self) -> Vec<ActiveProducer> {

@@ -388,6 +388,12 @@ impl Producers {
         all.map(|(id, known)| known.describe(*id)).collect()
     }
 
+    pub(crate) fn any_has_marker(&self) -> bool {
+        self.by_id
+            .values()
+            .any(|known| known.coordinator_epoch >= 0 || known.last_marker_offset.is_some())
+    }
+
     /// The producers with an open transaction, oldest transaction first.
     pub(crate) fn describe_open(&self) -> Vec<ActiveProducer> {
         let open = self.unstable.open();

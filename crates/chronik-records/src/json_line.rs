@@ -53,6 +53,20 @@ pub struct InputRecord {
     pub headers: Vec<RecordHeader>,
 }
 
+fn offset_field<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
+    Option::deserialize(deserializer).map_err(|_| not_a_number("offset"))
+}
+
+fn partition_field<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i32>, D::Error> {
+    Option::deserialize(deserializer).map_err(|_| not_a_number("partition"))
+}
+
+fn not_a_number<E: serde::de::Error>(field: &str) -> E {
+    E::custom(format!(
+        "the field {field} must be a whole number, without quotes"
+    ))
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
@@ -60,9 +74,9 @@ struct Line<'a> {
     _topic: Option<String>,
     #[serde(default)]
     transaction: Option<String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "offset_field")]
     offset: Option<i64>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "partition_field")]
     partition: Option<i32>,
     #[serde(default)]
     timestamp: Option<Time>,

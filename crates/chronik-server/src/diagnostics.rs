@@ -23,7 +23,7 @@ use chronik_findings::disk::Forecast;
 use chronik_findings::groups::GroupEvaluator;
 use chronik_findings::ledger::{AlertStatus, Ledger};
 use chronik_findings::report::Findings;
-use chronik_findings::{Finding, Now, Subject};
+use chronik_findings::{Finding, Now, Subject, code};
 use chronik_io::sync::Mutex;
 use chronik_metrics::Scrape;
 use prometheus_client::metrics::MetricType;
@@ -75,9 +75,11 @@ impl Diagnostics {
         receivers: Receivers,
         is_restart: bool,
     ) -> Self {
-        let ledger = store::load(&node, &events);
+        let (ledger, profiles) = store::load(&node, &events);
+        let mut evaluator = GroupEvaluator::default();
+        evaluator.merge_profiles(profiles);
         let filling = ledger.open().find(|entry| {
-            entry.finding.is(chronik_findings::code::DISK_FILLING)
+            entry.finding.is(code::DISK_FILLING)
                 && entry.finding.subject == Subject::node(node.config.node_id)
         });
         let forecast = Forecast::resume(
@@ -90,7 +92,7 @@ impl Diagnostics {
             registry,
             events,
             receivers,
-            evaluator: Mutex::default(),
+            evaluator: Mutex::new(evaluator),
             forecast: Mutex::new(forecast),
             reading_logs: Arc::default(),
             state: Mutex::new(State {
@@ -138,19 +140,23 @@ impl Diagnostics {
     pub(crate) fn findings(&self, group: Option<&str>) -> Findings {
         let now = self.now();
         let image = self.node.image();
-        let is_wanted = |subject: &Subject| match (subject, group) {
+        // A finding about a topic ends when the topic is deleted. `topic_missing` ends when it is created.
+        let is_wanted = |finding: &Finding| match (&finding.subject, group) {
             (Subject::Group(name), Some(group)) => name == group,
-            (Subject::Topic(name), None) => image.topic(name).is_some(),
+            (Subject::Topic(name), None) => {
+                image.topic(name).is_some() != finding.is(code::TOPIC_MISSING)
+            }
             (_, group) => group.is_none(),
         };
-        let mut findings = self.node.clients.findings();
+        let (mut findings, mut suspicions) = self.node.clients.findings();
+        suspicions.retain(|_| group.is_none());
         findings.extend(self.check_now(&image));
         findings.extend(self.security.findings());
         let evaluator = self.evaluator.lock();
         findings.extend(
             evaluator
                 .findings()
-                .filter(|finding| is_wanted(&finding.subject))
+                .filter(|finding| is_wanted(finding))
                 .cloned(),
         );
         let losses = group
@@ -159,11 +165,11 @@ impl Diagnostics {
         drop(evaluator);
         let state = self.state.lock();
         findings.extend(state.findings.iter().cloned());
-        findings.retain(|finding| is_wanted(&finding.subject));
+        findings.retain(|finding| is_wanted(finding));
         let alerts = state
             .ledger
             .open()
-            .filter(|entry| is_wanted(&entry.finding.subject))
+            .filter(|entry| is_wanted(&entry.finding))
             .map(|entry| {
                 let (code, subject) = entry.finding.key();
                 AlertStatus {
@@ -171,17 +177,22 @@ impl Diagnostics {
                     subject,
                     since_ms: entry.finding.since_ms,
                     is_sent: entry.announced.is_some(),
+                    is_held: entry.is_held,
                 }
             });
         let left_out = chronik_findings::limit_per_code(&mut findings);
         findings.extend((left_out > 0).then(|| {
             self.not_checked(&format!("has {left_out} more findings with the same codes"))
         }));
-        for finding in &mut findings {
+        let suspected = suspicions
+            .iter_mut()
+            .map(|suspicion| &mut suspicion.finding);
+        for finding in findings.iter_mut().chain(suspected) {
             finding.node = Some(self.node.config.node_id.get());
         }
         Findings {
             findings,
+            suspicions,
             losses,
             alerts: alerts.collect(),
             ledger_round: state.ledger.round(),
@@ -251,7 +262,7 @@ impl Diagnostics {
     fn not_checked(&self, predicate: &str) -> Finding {
         let id = self.node.config.node_id;
         Finding::new(
-            chronik_findings::code::NOT_CHECKED,
+            code::NOT_CHECKED,
             Subject::node(id),
             format!("node {id} {predicate}"),
         )

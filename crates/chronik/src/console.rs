@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_console::{
-    AclOperation, CatalogTopic, Guard, IdentityProvider, LoginError, Mode, NodeRequest, Options,
-    Parts, RegistryRequest, RegistryResponse, Report, Resource,
+    AclOperation, CatalogTopic, Guard, IdentityProvider, ListenerSecurity, LoginError, Mode,
+    NodeRequest, Options, Parts, RegistryRequest, RegistryResponse, Report, Resource,
 };
 use chronik_io::task::BoxFuture;
 use chronik_server::{Console, ConsoleRequest, ConsoleUser, Gateway};
@@ -26,7 +26,25 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Console> {
     // There is no need to check whether the listener authenticates. `has_open_listener` affects only anonymous console
     // users, and such users exist only if no listener authenticates.
     let has_open_listener = config.listeners.iter().any(|own| !own.is_loopback());
+    let mechanisms = |listener: &str| {
+        let sasl = config.sasl.listeners.get(listener);
+        Vec::from_iter(
+            sasl.into_iter()
+                .flat_map(|sasl| &sasl.mechanisms)
+                .map(|(mechanism, _)| mechanism.name().to_owned()),
+        )
+    };
+    let listener = config.listeners.first().map(|first| ListenerSecurity {
+        protocol: config.protocol_of(&first.name).to_string(),
+        mechanisms: mechanisms(&first.name),
+    });
     let options = Options {
+        accepts_tokens: config
+            .listeners
+            .iter()
+            .flat_map(|own| mechanisms(&own.name))
+            .any(|name| name == "OAUTHBEARER"),
+        listener: listener.unwrap_or_default(),
         mode,
         guard: Guard::new(config.http_host_names()),
         has_open_listener,

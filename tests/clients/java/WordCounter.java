@@ -5,12 +5,15 @@
 // It repartitions the input by value, counts in a store with a changelog, and writes every count. While it is running it
 // prints "active N standby M" whenever the numbers of its tasks change. On SIGTERM it leaves the group.
 // With -Dstate=FOLDER the store is RocksDB in that folder, and each line begins with the ids of the active tasks.
+// With -Drestore=MILLISECONDS, restoring a store takes that long.
 // With -Dlogin=FILE it also has the properties of that file.
 
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
 import java.util.Properties;
+import java.util.concurrent.locks.LockSupport;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
@@ -18,6 +21,7 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
 import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.processor.StateRestoreListener;
 import org.apache.kafka.streams.state.Stores;
 
 public class WordCounter {
@@ -48,6 +52,18 @@ public class WordCounter {
         var streams = new KafkaStreams(builder.build(), new StreamsConfig(config));
         var leave = CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(leave)));
+        streams.setGlobalStateRestoreListener(new StateRestoreListener() {
+            public void onRestoreStart(TopicPartition partition, String store, long start, long end) {}
+
+            public void onBatchRestored(TopicPartition partition, String store, long end, long count) {}
+
+            public void onRestoreEnd(TopicPartition partition, String store, long count) {
+                long until = System.currentTimeMillis() + (count > 0 ? Long.getLong("restore", 0) : 0);
+                while (System.currentTimeMillis() < until) {
+                    LockSupport.parkUntil(until);
+                }
+            }
+        });
         streams.start();
         String printed = "";
         while (streams.state().isRunningOrRebalancing()) {

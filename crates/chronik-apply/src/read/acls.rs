@@ -20,20 +20,6 @@ pub(crate) const RESOURCES: [(&str, ResourceType); 6] = [
 pub(super) const PERMISSIONS: [(&str, Permission); 2] =
     [("allow", Permission::Allow), ("deny", Permission::Deny)];
 
-/// Returns two lists of operations on a resource type: the operations that a producer needs, and those that a consumer
-/// needs. They match `kafka-acls.sh`.
-pub const fn client_operations(
-    resource_type: ResourceType,
-) -> (&'static [AclOperation], &'static [AclOperation]) {
-    use AclOperation::{Create, Describe, Read, Write};
-    match resource_type {
-        ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
-        ResourceType::TransactionalId => (&[Write, Describe], &[]),
-        ResourceType::Group => (&[], &[Read]),
-        ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => (&[], &[]),
-    }
-}
-
 impl Reader {
     pub(super) fn rules(
         &mut self,
@@ -169,7 +155,7 @@ pub(super) fn operations(
     words: &[Node],
     resource_type: ResourceType,
 ) -> Result<Vec<AclOperation>, String> {
-    let (producer, consumer) = client_operations(resource_type);
+    let (producer, consumer) = chronik_controller::acl::client_operations(resource_type);
     let single = AclOperation::VALUES
         .iter()
         .map(|operation| (operation.name(), std::slice::from_ref(operation)));

@@ -355,7 +355,7 @@ fn operations_on(
     let mut operations = BTreeSet::from_iter(many::<AclOperation>(args, "operation"));
     let is_producer = args.get_flag("producer");
     let is_consumer = args.get_flag("consumer");
-    let (producer, consumer) = chronik_apply::client_operations(resource_type);
+    let (producer, consumer) = chronik_controller::acl::client_operations(resource_type);
     operations.extend(producer.iter().filter(|_| is_producer));
     operations.extend(consumer.iter().filter(|_| is_consumer));
     operations.extend(

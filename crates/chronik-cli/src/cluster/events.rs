@@ -1,6 +1,7 @@
 //! `chronik cluster events`: fetches the notable log events that each node has kept, and merges them into one list.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{IsTerminal as _, stdout};
 
 use chronik_client::ClientOptions;
 use chronik_client::diagnostics::{EventList, NodeEvent};
@@ -11,6 +12,9 @@ use super::{Target, address, connect_to, note_unavailable};
 use crate::args::{option, value};
 use crate::output::{self, json_flag, note, table};
 use crate::{Outcome, usage};
+
+/// Similar events are folded into one row if there are more than this many.
+const REPEATS_SHOWN_MAX: usize = 5;
 
 pub(super) fn command() -> Command {
     Command::new("events")
@@ -59,16 +63,24 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
     if let Some(kinds) = args.get_many::<String>("kind") {
         keep_kinds(&mut list, &kinds.cloned().collect());
     }
+    let folds = stdout().is_terminal() && !args.contains_id("kind");
+    let rows = if folds {
+        folded_rows(&list.items)
+    } else {
+        list.items.iter().map(row).collect()
+    };
+    let is_folded = rows.len() < list.items.len() && !args.get_flag("json");
     let text = if list.items.is_empty() {
         format!("no events since {}", rfc3339(since_ms))
     } else {
-        table(
-            &["TIME", "NODE", "LEVEL", "KIND", "EVENT"],
-            &[1],
-            list.items.iter().map(row),
-        )
+        table(&["TIME", "NODE", "LEVEL", "KIND", "EVENT"], &[1], rows)
     };
     output::result(args, &list, &text)?;
+    if is_folded {
+        note(
+            "note: repeated events are counted at their last occurrence; --kind KIND lists each one",
+        );
+    }
     if !list.incomplete.is_empty() {
         note(&format!(
             "note: only the nodes' logs have the older events of {}",
@@ -103,6 +115,50 @@ fn keep_kinds(list: &mut EventList, kinds: &BTreeSet<String>) {
     list.incomplete.retain(|kind| kinds.contains(kind));
 }
 
+/// Returns a row for each event, but only one for those that keep repeating on a node.
+fn folded_rows(items: &[NodeEvent]) -> Vec<Vec<String>> {
+    let mut similar = BTreeMap::<_, Vec<_>>::new();
+    for (index, item) in items.iter().enumerate() {
+        let fields: Vec<_> = item
+            .event
+            .fields
+            .iter()
+            .map(|(name, value)| (name, without_counts(value)))
+            .collect();
+        similar
+            .entry((item.node, &item.event.kind, &item.event.message, fields))
+            .or_default()
+            .push(index);
+    }
+    let mut rows = BTreeMap::new();
+    for indexes in similar.into_values() {
+        match indexes[..] {
+            [first, .., last] if indexes.len() > REPEATS_SHOWN_MAX => {
+                let mut cells = row(&items[last]);
+                let text = cells.pop().unwrap_or_default();
+                cells.push(format!(
+                    "{} times since {}: {text}",
+                    indexes.len(),
+                    rfc3339(items[first].event.at_ms)
+                ));
+                rows.insert(last, cells);
+            }
+            _ => rows.extend(indexes.into_iter().map(|index| (index, row(&items[index])))),
+        }
+    }
+    rows.into_values().collect()
+}
+
+/// Removes what differs between repetitions of an event: a plain number, or the port of a client's address.
+fn without_counts(value: &str) -> &str {
+    let start = value.trim_end_matches(|c: char| c.is_ascii_digit());
+    if start.is_empty() || start.ends_with(':') {
+        start
+    } else {
+        value
+    }
+}
+
 fn row(NodeEvent { node, event }: &NodeEvent) -> Vec<String> {
     let mut text = event.message.clone();
     for (name, value) in event.fields.iter().filter(|(name, _)| *name != "remedy") {
@@ -119,4 +175,38 @@ fn row(NodeEvent { node, event }: &NodeEvent) -> Vec<String> {
         event.kind.clone(),
         text,
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_findings::events::Event;
+
+    use super::*;
+
+    #[test]
+    fn the_repetitions_of_one_client_are_folded_and_other_events_stay() {
+        let failure = |at_ms: i64, peer: String| NodeEvent {
+            node: 1,
+            event: Event {
+                at_ms,
+                fields: [("peer".to_owned(), peer)].into(),
+                ..Event::default()
+            },
+        };
+        let mut items: Vec<_> = (0..2500)
+            .map(|n| failure(n, format!("10.0.0.1:{n}")))
+            .collect();
+        items.insert(7, failure(7, "10.0.0.2:5".to_owned()));
+        let texts: Vec<_> = folded_rows(&items)
+            .into_iter()
+            .map(|row| row[4].clone())
+            .collect();
+        assert_eq!(
+            texts,
+            [
+                " peer=10.0.0.2:5",
+                "2500 times since 1970-01-01T00:00:00.000Z:  peer=10.0.0.1:2499"
+            ]
+        );
+    }
 }

@@ -163,7 +163,7 @@ fn plan_hosts(options: &Options, dir: &Path, name: &str) -> Result<Vec<PlannedHo
         let Some(url) = url.as_deref().map(str::trim) else {
             continue;
         };
-        if chronik_http::Url::parse(url).is_none() || is_placeholder(url.as_bytes()) {
+        if chronik_http::Url::parse_with_login(url).is_none() || is_placeholder(url.as_bytes()) {
             return Err(format!(
                 "{flag} must be a URL that begins with https:// or http://"
             ));

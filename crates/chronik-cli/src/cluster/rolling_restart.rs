@@ -127,7 +127,7 @@ pub(super) async fn run(args: &ArgMatches, target: &Target) -> Outcome {
         if let Some(obstacle) = levels.obstacle() {
             return Err(failure(format!("{text}, but {obstacle}")));
         }
-        if levels.possible == levels.finalised && levels.newest < ChronikVersion::NEWEST.level() {
+        if levels.possible == levels.finalised && levels.newest < ChronikVersion::NEWEST as i16 {
             return Err(failure(format!(
                 "{text}, but nothing was upgraded: the nodes still run an older release than this command; install \
                  the new one on each host"

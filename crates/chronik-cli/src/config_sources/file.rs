@@ -32,7 +32,12 @@ impl ConfigFile {
             Err(error) => {
                 let before = error.span().and_then(|span| text.get(..span.start));
                 let line = before.unwrap_or_default().matches('\n').count() + 1;
-                let advice = if is_properties(&text) {
+                let has_odd_space = text.lines().nth(line - 1).is_some_and(|line| {
+                    line.contains(|c: char| c.is_whitespace() && !c.is_ascii())
+                });
+                let advice = if has_odd_space {
+                    "; the line has a no-break space or a similar character, which TOML does not take as a space"
+                } else if is_properties(&text) {
                     "; if this is a Kafka properties file, name it *.properties"
                 } else {
                     ""

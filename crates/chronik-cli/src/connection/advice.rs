@@ -1,10 +1,33 @@
 //! Advice on what to change after a failed TLS handshake, a failed login or a denied request.
 
-use chronik_client::{ClientError, SecurityError};
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use chronik_client::{ClientError, Sasl, SecurityError};
 use chronik_controller::table::NEEDS_READ;
+use chronik_io::sync::Mutex;
 use chronik_protocol::ApiKey;
 use chronik_types::ErrorCode;
 use chronik_types::words::shell_word;
+
+/// The user names with which this command has logged in. `None` stands for a login that does not reveal its principal.
+static USERS: LazyLock<Mutex<BTreeSet<Option<String>>>> = LazyLock::new(Mutex::default);
+
+/// Remembers a login, so that the advice after a denial can name the user.
+pub(super) fn note_login(sasl: Option<&Sasl>) {
+    let user = match sasl {
+        Some(
+            Sasl::Plain { user, .. }
+            | Sasl::Scram {
+                user,
+                is_delegation_token: false,
+                ..
+            },
+        ) => Some(user.clone()),
+        Some(_) | None => None,
+    };
+    USERS.lock().insert(user);
+}
 
 /// Formats a security error with advice. Returns `None` for other errors.
 pub(crate) fn explain(error: &ClientError) -> Option<String> {
@@ -149,13 +172,18 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
     ))
 }
 
-/// Formats the advice for a missing ACL, with the command that adds it. The placeholder `<PRINCIPAL>` deliberately
-/// fails in a shell, so that pasting the command unchanged cannot grant the permission to a user named after the
+/// Formats the advice for a missing ACL, with the command that adds it. If the user is not known, the placeholder
+/// `<PRINCIPAL>` deliberately fails in a shell, so that pasting the command unchanged cannot grant the permission to a user named after the
 /// placeholder.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
+    let users = USERS.lock();
+    let principal = match users.first() {
+        Some(Some(user)) if users.len() == 1 => shell_word(format!("User:{user}")),
+        Some(_) | None => "<PRINCIPAL>".to_owned(),
+    };
     format!(
         "not authorized for {operation} on {resource}: an administrator can allow it with `chronik acl add \
-         --principal <PRINCIPAL> --operation {operation} {flag}`"
+         --principal {principal} --operation {operation} {flag}`"
     )
 }
 

@@ -102,6 +102,28 @@ pub(super) fn read(path: &str, has_address: bool) -> Result<Settings, Failure> {
     let text = text_file::read(path, decode_config).map_err(usage)?;
     let invalid = |reason| usage(format!("{path}: {reason}"));
     let given = providers::resolve(&properties::parse(&text)).map_err(invalid)?;
+    let is_quoted = |value: &str| {
+        value.len() > 1
+            && ['"', '\'']
+                .iter()
+                .any(|quote| value.starts_with(*quote) && value.ends_with(*quote))
+    };
+    // A password may really begin and end with a quote.
+    let is_secret = |name: &str| {
+        ["password", "secret"]
+            .iter()
+            .any(|word| name.ends_with(word))
+    };
+    let is_read =
+        |name: &str| name.starts_with("sasl.") || SETTINGS.iter().any(|(known, _)| *known == name);
+    if let Some((name, _)) = given
+        .iter()
+        .find(|(name, value)| is_read(name) && !is_secret(name) && is_quoted(value.trim()))
+    {
+        return Err(invalid(format!(
+            "the value of {name} is in quotes, which a properties file takes as part of the value; remove them"
+        )));
+    }
     let is_ignored = |name: &&&str| {
         given
             .get(**name)

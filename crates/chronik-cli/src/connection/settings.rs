@@ -453,9 +453,17 @@ fn is_secret(name: &str) -> bool {
 
 /// Removes the listener name from an address. Kafka's clients allow such a prefix and ignore it.
 pub(crate) fn without_listener_name(address: &str) -> String {
-    match address.trim().split_once("://") {
-        Some((_, address)) => address.trim_end_matches('/').to_owned(),
-        None => address.trim().to_owned(),
+    let address = address.trim();
+    let address = address
+        .split_once("://")
+        .map_or(address, |(_, address)| address.trim_end_matches('/'));
+    // As in librdkafka, a host without a port has Kafka's default port. A number alone is more likely a port.
+    let lacks_port = address.ends_with(']')
+        || (!address.contains([':', ',']) && address.contains(|c: char| !c.is_ascii_digit()));
+    if lacks_port {
+        format!("{address}:9092")
+    } else {
+        address.to_owned()
     }
 }
 

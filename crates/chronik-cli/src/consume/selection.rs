@@ -14,6 +14,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
 use tokio::sync::OnceCell;
 
+use super::search_progress::SearchProgress;
 use crate::args::{flag, option};
 use crate::connection::Target;
 use crate::output::{note, printable};
@@ -22,7 +23,7 @@ use crate::{Failure, Outcome};
 /// The maximum number of distinct reasons that are reported for records that could not be decoded.
 const REASONS_MAX: usize = 100;
 
-pub(super) fn options() -> [Arg; 8] {
+pub(super) fn options() -> [Arg; 9] {
     let encoding = |name, help| {
         let names = PossibleValuesParser::new(Encoding::NAMED.map(|(name, _)| name));
         option(name, "FORMAT", help).value_parser(names.map(|given| {
@@ -44,6 +45,8 @@ pub(super) fn options() -> [Arg; 8] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
+        option("key", "TEXT", "Print only records with exactly this key, and read only the partitions that it hashes to")
+            .conflicts_with_all(["group", "share-group"]),
         flag("decode", "Print keys and values that have a schema id as JSON; this is the default on a terminal, with \
                         --csv, and if --registry-url, its variable or a profile names a registry"),
         flag("no-decode", "Print, filter and search the bytes, even on a terminal or if a registry is \
@@ -73,6 +76,10 @@ pub(super) fn options() -> [Arg; 8] {
 pub(super) struct Selection {
     filter: Filter,
     search: Search,
+    /// The value of `--key`.
+    wanted_key: Option<String>,
+    /// `None` if all records are printed.
+    progress: Option<SearchProgress>,
     key: Option<Encoding>,
     value: Option<Encoding>,
     decoder: Option<Arc<LazyDecoder>>,
@@ -90,6 +97,11 @@ impl Selection {
         Self {
             filter: args.get_one("filter").cloned().unwrap_or_default(),
             search: Search::new(search, SearchIn::All),
+            wanted_key: args.get_one("key").cloned(),
+            progress: ["filter", "search", "key"]
+                .iter()
+                .any(|id| args.contains_id(id))
+                .then(SearchProgress::new),
             key: args.get_one("key-format").copied(),
             value: args.get_one("value-format").copied(),
             decoder: None,
@@ -150,7 +162,16 @@ impl Selection {
         };
         self.has_read = true;
         self.report_undecoded(&record);
-        self.filter.matches(&record) && self.search.matches(&record)
+        let is_match = self
+            .wanted_key
+            .as_ref()
+            .is_none_or(|key| record.key == Some(key.as_bytes()))
+            && self.filter.matches(&record)
+            && self.search.matches(&record);
+        if let Some(progress) = &mut self.progress {
+            progress.count(is_match);
+        }
+        is_match
     }
 
     /// Warns of a key or value that could not be decoded, because a filter would otherwise skip the record silently.
@@ -220,9 +241,12 @@ impl Selection {
         Some(decoded)
     }
 
-    /// Prints a note that lists the filter's fields that no record had. A misspelt field matches nothing, and the empty
+    /// Prints a note if nothing has matched, and one that lists the filter's fields that no record had. A misspelt field matches nothing, and the empty
     /// output would otherwise look like a correct result.
-    pub(super) fn note_missing_fields(&self) {
+    pub(super) fn finish(&self) {
+        if let Some(progress) = &self.progress {
+            progress.finish();
+        }
         let missing = self.filter.missing_fields().join(", ");
         if self.has_read && !missing.is_empty() {
             note(&format!(

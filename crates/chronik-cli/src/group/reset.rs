@@ -16,7 +16,8 @@ use serde_json::json;
 use super::super::output::{Output, note, table};
 use super::super::time::{parse_time, rfc3339};
 use super::super::{Failure, Outcome, cluster, timestamps};
-use super::{json_flag, name, parse_scope};
+use super::{json_flag, name, offsets_file, parse_scope};
+use crate::args::{flag, option};
 use crate::usage;
 use cluster::explain;
 
@@ -42,7 +43,7 @@ pub(super) fn command() -> Command {
         )
         .group(
             ArgGroup::new("which")
-                .args(["topic", "all-topics"])
+                .args(["topic", "all-topics", "from-file"])
                 .required(true),
         )
         .arg(
@@ -50,7 +51,7 @@ pub(super) fn command() -> Command {
                 .long("to")
                 .value_name("WHERE")
                 .allow_hyphen_values(true)
-                .help("New position: earliest, latest, an offset, or a time (2026-11-21T16:00:00Z, -15m)"),
+                .help("New position: earliest, latest, current, an offset, or a time (2026-11-21T16:00:00Z, -15m)"),
         )
         .arg(
             Arg::new("shift-by")
@@ -62,7 +63,7 @@ pub(super) fn command() -> Command {
         )
         .group(
             ArgGroup::new("where")
-                .args(["to", "shift-by"])
+                .args(["to", "shift-by", "from-file"])
                 .required(true),
         )
         .arg(
@@ -71,6 +72,8 @@ pub(super) fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .help("Commit the new offsets; without this flag they are only shown"),
         )
+        .arg(option("from-file", "FILE", "Set the offsets in this CSV file, as --export and kafka-consumer-groups write it"))
+        .arg(flag("export", "Print the new offsets as CSV; with --to current, that saves the group's offsets").conflicts_with("json"))
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }
@@ -78,8 +81,9 @@ pub(super) fn command() -> Command {
 /// Reads `--to`. A number is an offset.
 fn parse_target(text: &str, now: i64) -> Result<ResetTarget, String> {
     match (text, text.parse::<i64>()) {
-        ("earliest", _) => Ok(ResetTarget::Earliest),
-        ("latest", _) => Ok(ResetTarget::Latest),
+        ("earliest" | "start" | "beginning", _) => Ok(ResetTarget::Earliest),
+        ("latest" | "end", _) => Ok(ResetTarget::Latest),
+        ("current", _) => Ok(ResetTarget::Shift(0)),
         (_, Ok(offset @ 0..)) => Ok(ResetTarget::Offset(offset)),
         _ => match parse_time(text, now) {
             Ok(millis) => Ok(ResetTarget::Time(Timestamp::from_millis(millis))),
@@ -92,6 +96,12 @@ fn parse_target(text: &str, now: i64) -> Result<ResetTarget, String> {
 
 pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let group = name(args);
+    if let Some(path) = args.get_one::<String>("from-file") {
+        let offsets = offsets_file::read(path, &group).map_err(usage)?;
+        let client = cluster::connect(args).await?;
+        let plan = offsets_file::plan(&client, &group, &offsets).await?;
+        return finish(args, &client, &group, &plan).await;
+    }
     let target = match (args.get_one("shift-by"), args.get_one::<String>("to")) {
         (Some(count), _) => ResetTarget::Shift(*count),
         (None, to) => {
@@ -127,10 +137,40 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             rfc3339(number)
         ));
     }
-    if args.get_flag("execute") {
-        execute(&client, &group, &plan).await?;
+    finish(args, &client, &group, &plan).await
+}
+
+async fn finish(args: &ArgMatches, client: &Client, group: &str, plan: &ResetPlan) -> Outcome {
+    if plan
+        .offsets
+        .values()
+        .all(|planned| planned.committed.is_none())
+    {
+        note_new_group(client, group).await;
     }
-    show(args, &plan)
+    if args.get_flag("execute") {
+        execute(client, group, plan).await?;
+    }
+    if args.get_flag("export") {
+        return offsets_file::print(plan);
+    }
+    show(args, plan)
+}
+
+/// Says that the group does not exist, because its name may be mistyped. Setting the offsets of a new group is allowed.
+async fn note_new_group(client: &Client, group: &str) {
+    let Ok(groups) = client.list_groups().await else {
+        return;
+    };
+    if groups.iter().all(|known| known.group != group) {
+        let advice =
+            chronik_settings::nearest(group, groups.iter().map(|known| known.group.as_str()))
+                .map(|near| format!("; did you mean {near}?"));
+        note(&format!(
+            "note: group {group} does not exist yet, so --execute creates it{}",
+            advice.unwrap_or_default()
+        ));
+    }
 }
 
 async fn execute(client: &Client, group: &str, plan: &ResetPlan) -> Outcome {

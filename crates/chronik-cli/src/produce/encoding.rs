@@ -127,7 +127,16 @@ impl Encoding {
         given.key = given.key.map(|key| self.encode_key(key)).transpose()?;
         if let (Some(encode), Some(value)) = (&self.value, &given.value) {
             let encoded = as_text(value).and_then(|json| encode(&json));
-            given.value = Some(encoded.map_err(|reason| format!("value: {reason}"))?.into());
+            let advice = if value.trim_ascii_start().starts_with(b"[") {
+                "; each line is one record, so split an array of records first, as with `jq -c '.[]'`"
+            } else {
+                ""
+            };
+            given.value = Some(
+                encoded
+                    .map_err(|reason| format!("value: {reason}{advice}"))?
+                    .into(),
+            );
         }
         Ok(given)
     }

@@ -77,7 +77,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     });
     let rows: Vec<_> = rows.collect();
     let json = json!({ "subject": subject, "old": old.version, "new": new_number, "equal": is_equal, "lines": rows });
-    output::result(args, &json, &text)
+    output::document(args, &json, &text)
 }
 
 async fn version(

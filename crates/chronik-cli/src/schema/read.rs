@@ -194,5 +194,5 @@ fn print(args: &ArgMatches, name: json::SchemaName<'_>, definition: &Definition)
             reference.version
         ));
     }
-    output::result(args, &json, &diff::pretty(definition))
+    output::document(args, &json, &diff::pretty(definition))
 }

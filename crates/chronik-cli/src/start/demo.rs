@@ -1,5 +1,7 @@
 //! The sample data of `chronik start --dev --demo`: a client in the node's process writes orders, and commits offsets
-//! for a consumer group whose lag keeps growing.
+//! for a consumer group whose lag keeps growing. Another group has a running consumer.
+
+mod consumer;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,6 +35,7 @@ const ITEMS: [(&str, u64); 4] = [
 
 /// The writer of the sample data.
 pub(super) struct Demo {
+    kafka: Vec<String>,
     client: Client,
     producer: Producer,
     encoder: Encoder,
@@ -82,6 +85,7 @@ impl Demo {
             producer: Producer::new(client.clone(), ProducerOptions::default())
                 .await
                 .map_err(text)?,
+            kafka: kafka.to_vec(),
             client,
             rng: Rng::seeded(1),
             orders: 0,
@@ -92,8 +96,16 @@ impl Demo {
         Ok(demo)
     }
 
-    /// Writes orders until a write fails, which can happen after the user has changed the topic.
-    pub(super) async fn run(mut self) -> Result<Infallible, String> {
+    /// Writes and reads orders until a write fails, which can happen after the user has changed the topic.
+    pub(super) async fn run(self) -> Result<Infallible, String> {
+        let kafka = self.kafka.clone();
+        tokio::select! {
+            failed = Box::pin(self.keep_writing()) => failed,
+            never = consumer::run(&kafka) => Ok(never),
+        }
+    }
+
+    async fn keep_writing(mut self) -> Result<Infallible, String> {
         let mut owns_group = true;
         loop {
             tokio::time::sleep(PAUSE).await;

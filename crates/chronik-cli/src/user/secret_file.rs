@@ -33,7 +33,7 @@ impl SecretFile {
         let dir = path
             .parent()
             .filter(|dir| !dir.as_os_str().is_empty())
-            .unwrap_or(Path::new("."));
+            .unwrap_or_else(|| Path::new("."));
         let temporary = NamedTempFile::new_in(dir)
             .map_err(|error| usage(format!("cannot write {}: {error}", path.display())))?;
         Ok(Some(Self { path, temporary }))

@@ -40,8 +40,17 @@ pub(super) async fn session(call: &Call) -> Outcome {
     }))
 }
 
+/// What a client needs to connect.
+pub(super) async fn connection(call: &Call) -> Outcome {
+    Ok(json!({
+        "bootstrap_servers": Vec::from_iter(call.user.advertised_addresses().into_values()),
+        "protocol": call.listener.protocol,
+        "mechanisms": call.listener.mechanisms,
+    }))
+}
+
 /// The cluster's health, as `chronik cluster status` computes it.
-async fn status(call: &Call) -> Result<Status, ApiError> {
+pub(super) async fn status(call: &Call) -> Result<Status, ApiError> {
     let mut overview = Overview::take(&call.cluster.client, &[], describe_error).await?;
     // The page and its suggested commands must show the advertised addresses, which clients use.
     for (id, address) in call.user.advertised_addresses() {

@@ -26,6 +26,7 @@ pub(super) async fn list(call: &Call) -> Outcome {
     set("create_topic", may_create, "Create permission on any topic");
     for (action, operation, needs) in [
         ("operate", Alter, "Alter"),
+        ("change_alerts", Alter, "Alter"),
         ("change_users", Alter, "Alter"),
         ("change_acls", Alter, "Alter"),
         ("change_quotas", AlterConfigs, "AlterConfigs"),

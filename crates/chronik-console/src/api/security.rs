@@ -1,11 +1,13 @@
 //! SCRAM users, ACLs and client quotas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
 use chronik_client::{QuotaEntity, ScramMechanism, Secret};
-use chronik_controller::acl::{AclOperation, PatternType, Permission, ResourceType};
+use chronik_controller::acl::{
+    self, AclOperation, PatternType, Permission, ResourceType, Role, WILDCARD, client_operations,
+};
 use chronik_types::{AclBinding, CollectBTree, ErrorCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -112,6 +114,103 @@ struct Acl {
 pub(super) async fn create_acls(call: &Call) -> Outcome {
     call.cluster.client.create_acls(&bindings(call)?).await?;
     Ok(json!({}))
+}
+
+/// A preset of `chronik acl add`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Preset {
+    principal: String,
+    /// `producer`, `consumer`, `producer-and-consumer`, or the name of a role.
+    preset: String,
+    topic: Option<String>,
+    group: Option<String>,
+    transactional_id: Option<String>,
+    #[serde(default)]
+    prefixed: bool,
+}
+
+impl Preset {
+    fn acls(&self) -> Result<Vec<acl::Acl>, ApiError> {
+        let allow = |resource_type, pattern_type, name: &str, operation: &AclOperation| acl::Acl {
+            resource_type,
+            pattern_type,
+            name: name.to_owned(),
+            principal: self.principal.clone(),
+            host: WILDCARD.to_owned(),
+            operation: *operation,
+            permission: Permission::Allow,
+        };
+        let mut acls = Vec::new();
+        if let Some((_, role)) = Role::NAMED
+            .into_iter()
+            .find(|(name, _)| *name == self.preset)
+        {
+            if self.topic.is_some() || self.group.is_some() || self.transactional_id.is_some() {
+                return Err(ApiError::invalid(
+                    "a role covers all resources, so name none",
+                ));
+            }
+            for (kind, name) in Role::RESOURCES {
+                acls.extend(
+                    role.operations(kind)
+                        .iter()
+                        .map(|operation| allow(kind, PatternType::Literal, name, operation)),
+                );
+            }
+            let exceptions: Vec<_> = acls
+                .iter()
+                .flat_map(|allowed| role.exceptions(allowed))
+                .collect();
+            // The exceptions come first, so that the role never has more rights than it should.
+            return Ok([exceptions, acls].concat());
+        }
+        let (is_producer, is_consumer) = match self.preset.as_str() {
+            "producer" => (true, false),
+            "consumer" => (false, true),
+            "producer-and-consumer" => (true, true),
+            other => return Err(ApiError::invalid(format!("there is no preset {other:?}"))),
+        };
+        if self.topic.is_none() || (is_consumer && self.group.is_none()) {
+            return Err(ApiError::invalid(
+                "a client needs a topic, and a consumer also a group",
+            ));
+        }
+        let pattern = if self.prefixed {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
+        };
+        for (kind, name) in [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ] {
+            let (producer, consumer) = client_operations(kind);
+            let operations = producer
+                .iter()
+                .filter(|_| is_producer)
+                .chain(consumer.iter().filter(|_| is_consumer));
+            for operation in BTreeSet::from_iter(operations) {
+                acls.extend(
+                    name.as_deref()
+                        .map(|name| allow(kind, pattern, name, operation)),
+                );
+            }
+        }
+        Ok(acls)
+    }
+}
+
+pub(super) async fn create_preset(call: &Call) -> Outcome {
+    let bindings: Vec<_> = call
+        .body::<Preset>()?
+        .acls()?
+        .iter()
+        .map(acl::Acl::binding)
+        .collect();
+    call.cluster.client.create_acls(&bindings).await?;
+    Ok(json!({ "added": bindings.len() }))
 }
 
 pub(super) async fn delete_acls(call: &Call) -> Outcome {

@@ -34,7 +34,9 @@ impl Step {
     pub(super) async fn serve(self, api: &Api, head: &Parts, body: &[u8]) -> Outcome {
         let provider = api.options.provider.as_ref();
         match self {
-            Self::Describe => Ok(json!({ "provider": provider })),
+            Self::Describe => {
+                Ok(json!({ "provider": provider, "accepts_tokens": api.options.accepts_tokens }))
+            }
             Self::Begin => {
                 let Begin { return_to, prompt } = parse_body(body)?;
                 let own = provider.map_or("", |provider| &provider.console_url);

@@ -4,7 +4,9 @@ import { type JSX, render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import "uplot/dist/uPlot.min.css";
 import { asError, LOGGED_OUT, logOut, useQuery } from "./api";
+import { AlertsPage } from "./pages/alerts";
 import { BackupPage } from "./pages/backup";
+import { ConnectPage } from "./pages/connect";
 import { GroupPage } from "./pages/group";
 import { GroupsPage } from "./pages/groups";
 import { LoginPage } from "./pages/login";
@@ -35,10 +37,12 @@ const SECTIONS: [IconName, string, string][] = [
   ["topics", "Topics", "t"],
   ["schemas", "Schemas", "r"],
   ["groups", "Groups", "g"],
+  ["alerts", "Alerts", "a"],
   ["why", "Diagnostics", "w"],
   ["backup", "Backup", "b"],
   ["security", "Security", "s"],
   ["settings", "Settings", "c"],
+  ["connect", "Connect", "n"],
 ];
 
 function App({ signOnError }: { signOnError?: string }): JSX.Element | null {
@@ -85,8 +89,12 @@ function Page(): JSX.Element {
       return name ? <SubjectPage key={name} name={name} tab={tab || "versions"} /> : <SubjectsPage />;
     case "groups":
       return name === undefined ? <GroupsPage /> : <GroupPage key={name} name={name} />;
+    case "alerts":
+      return <AlertsPage />;
+    case "connect":
+      return <ConnectPage tab={name || "java"} />;
     case "why":
-      return <WhyPage tab={name || "replicas"} />;
+      return <WhyPage tab={name || "events"} />;
     case "backup":
       return <BackupPage />;
     case "settings":
@@ -145,7 +153,7 @@ function Sidebar(): JSX.Element {
             value={localStorage.getItem(THEME) ?? "system"}
             onChange={(event) => chooseTheme(event.currentTarget.value)}
           >
-            <Options of={{ system: "Auto", light: "Light", dark: "Dark" }} />
+            <Options of={{ system: "System theme", light: "Light theme", dark: "Dark theme" }} />
           </select>
           {session.authenticated && (
             <button type="button" onClick={leave}>

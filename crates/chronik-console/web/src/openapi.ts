@@ -3,6 +3,7 @@
 import { backup, deletedTopic } from "./openapi/backup";
 import { items, maybeInteger, maybeString, nodes, unavailable } from "./openapi/common";
 import { clientUsage, events, finding, groupFinding } from "./openapi/diagnostics";
+import { operationRoutes } from "./openapi/operations";
 import { backupWarning, ofNode, setting, settingChanges, settingsPreview } from "./openapi/settings";
 import { signOnRoutes } from "./openapi/single-sign-on";
 import { tableColumns, tables } from "./openapi/tables";
@@ -50,6 +51,7 @@ const rights = about(
     {
       create_topic: right("Creating a topic of at least one name"),
       operate: right("Cluster operations"),
+      change_alerts: right("Changing users"),
       change_users: right("Changing users"),
       change_acls: right("Changing ACLs"),
       change_quotas: right("Changing quotas"),
@@ -604,6 +606,7 @@ export interface Route {
 
 export const routes = {
   ...signOnRoutes,
+  ...operationRoutes,
   "POST /session": { summary: "Log in with Basic credentials or a Bearer token", response: object({ token: string }) },
   "DELETE /session": { summary: "Log out", response: nothing },
   "GET /session": { summary: "The user and its rights", response: session },

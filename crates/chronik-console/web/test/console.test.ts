@@ -227,6 +227,55 @@ test("a group that an open transaction holds back leads to that transaction", as
   await tab.sees("No match in the scanned offsets");
 });
 
+test("a new user gets a generated password and a preset, and the settings to connect", async () => {
+  await tab.go("security/users");
+  await tab.click("Create user");
+  await tab.click("Generate a password");
+  assert.match(await page.locator("dialog [name=password]").inputValue(), /^[0-9a-f]{32}$/);
+  await tab.shoot("create-user");
+  await tab.submit({ name: "parcels" });
+  await tab.go("security/acls");
+  await tab.click("Add ACL");
+  await page.locator("dialog [name=preset]").selectOption("producer-and-consumer");
+  await tab.fill({ principal: "parcels", topic: "shipments", group: "parcels" });
+  await tab.shoot("add-acl-preset");
+  await tab.submit();
+  await tab.sees("Added 5 ACLs");
+  const { items } = await cluster.api("GET /acls");
+  const granted = items.filter((acl: { principal: string }) => acl.principal === "User:parcels");
+  assert.deepEqual(granted.map((acl: Record<string, string>) => `${acl.operation} ${acl.resource}`).sort(), [
+    "CREATE shipments",
+    "DESCRIBE shipments",
+    "READ parcels",
+    "READ shipments",
+    "WRITE shipments",
+  ]);
+  await tab.go("connect/librdkafka");
+  await tab.sees(/security.protocol=SASL_PLAINTEXT\s+sasl.mechanism=SCRAM-SHA-512/);
+  await tab.shoot("connect");
+  await tab.go("security/check");
+  await tab.sees("Entry points");
+  await tab.sees(/SCRAM-SHA-512/);
+  await tab.shoot("security-check");
+});
+
+test("a finding is listed with its alert, and is muted and unmuted", async () => {
+  await cluster.api("POST /topics", { name: "photos", configs: { "max.message.bytes": "100" } });
+  const producer = await shop.producer("uploader");
+  await assert.rejects(producer.send({ topic: "photos", messages: [{ value: "x".repeat(500) }] }));
+  await tab.go("alerts");
+  await tab.sees(/Topic photos refused records that are too large/);
+  await tab.sees("Alerts are off");
+  await page.locator(".cause", { hasText: "photos" }).getByRole("button", { name: "Mute" }).click();
+  await tab.submit({ subject: "phot*" });
+  await tab.sees(/^muted$/);
+  await tab.shoot("alerts");
+  await tab.click("Unmute");
+  await tab.submit();
+  await tab.sees(/^not sent$/);
+  await cluster.api("DELETE /topics/{topic}", undefined, "/topics/photos");
+});
+
 test("markup in names and values stays text on every page", async () => {
   await tab.go("security/users");
   await tab.click("Create user");
@@ -235,6 +284,7 @@ test("markup in names and values stays text on every page", async () => {
   await tab.shoot("users");
   await tab.go("security/acls");
   await tab.click("Add ACL");
+  await page.locator("dialog [name=preset]").selectOption("custom");
   await page.getByLabel("Read", { exact: true }).check();
   await tab.fill({ principal: `User:${MARKUP}`, resource: MARKUP });
   await tab.shoot("add-acl");

@@ -46,7 +46,7 @@ async function hourly(name: string, count: number, configs: Record<string, strin
 test("a deleted topic comes back with the command that the Backup page shows", async () => {
   await hourly("invoices", 20);
   await cluster.api("POST /topics", { name: "scratch", configs: { "chronik.remote.backup": "false" } });
-  await tab.go("topics/invoices/records");
+  await tab.go("topics/invoices/configuration");
   await tab.click("Delete topic");
   await tab.sees("This deletes 20 records");
   await tab.submit({ confirm: "invoices" });
@@ -87,6 +87,7 @@ test("a time has its zone, and a command understands its copy", async () => {
 });
 
 test("records are deleted before a time or an offset, after a count and the topic's name", async () => {
+  await tab.go("topics/invoices/configuration");
   await tab.click("Delete records");
   await tab.submit({ value: new Date(Date.now() - 17 * HOUR + 5.5 * HOUR).toISOString().slice(0, 16) });
   await tab.sees("This deletes 3 records");
@@ -99,8 +100,9 @@ test("records are deleted before a time or an offset, after a count and the topi
   await tab.shoot("trim");
   await tab.submit({ confirm: "invoices" });
   await tab.sees("Deleted 5 records");
+  await tab.go("topics/invoices/records");
   await tab.sees("15 records from 15 of 15 offsets");
-  await tab.go("topics/customers/records");
+  await tab.go("topics/customers/configuration");
   await tab.click("Delete records");
   await page.locator("dialog select").selectOption("end");
   await tab.submit();
@@ -178,8 +180,9 @@ test("an importing topic shows its source, its newest record and its last batch"
     await page.locator(".stats").innerText(),
     /cluster \S{22}\s.*3 h ago.*Last batch arrived\s+(just now|[\d.]+ s ago)/s,
   );
-  assert.ok(await page.getByRole("button", { name: "Delete records" }).isDisabled());
   await tab.shoot("import");
+  await page.getByRole("link", { name: "Configuration" }).click();
+  assert.ok(await page.getByRole("button", { name: "Delete records" }).isDisabled());
 });
 
 test("a table shows its rows, and what it lacks after a trim", async () => {

@@ -1,8 +1,23 @@
-//! Roles, which are presets of ACLs for human users. A role itself is not stored: it expands to ordinary ACLs.
+//! Roles, which are presets of ACLs for human users, and the presets for clients. A role itself is not stored: it expands to ordinary ACLs.
 
 use super::{Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, WILDCARD};
 
 const PROTECTED_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "_schemas"];
+
+/// Returns two lists of operations on a resource type: the operations that a producer needs, and those that a consumer
+/// needs. They match `kafka-acls.sh`.
+#[must_use]
+pub const fn client_operations(
+    resource_type: ResourceType,
+) -> (&'static [AclOperation], &'static [AclOperation]) {
+    use AclOperation::{Create, Describe, Read, Write};
+    match resource_type {
+        ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+        ResourceType::TransactionalId => (&[Write, Describe], &[]),
+        ResourceType::Group => (&[], &[Read]),
+        ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => (&[], &[]),
+    }
+}
 
 /// A preset of `chronik acl add` and `chronik apply`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

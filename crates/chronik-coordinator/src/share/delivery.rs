@@ -122,6 +122,17 @@ impl Run {
     }
 }
 
+/// The numbers of records whose last delivery has ended. Records that become dead letters are not counted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Finished {
+    /// The records that a member has accepted.
+    pub accepted: i64,
+    /// The records that were archived because their last delivery failed.
+    pub exhausted: i64,
+    /// The records that were archived because a member rejected them.
+    pub rejected: i64,
+}
+
 /// The delivery state of one partition for one share group, on the partition's leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
@@ -129,6 +140,7 @@ pub struct Delivery {
     /// The runs of the window by first offset. They are contiguous from `start`, and the first run is not finished.
     runs: BTreeMap<i64, Run>,
     changes: u64,
+    finished: Finished,
 }
 
 impl Delivery {
@@ -138,6 +150,7 @@ impl Delivery {
             start: snapshot.start.get(),
             runs: BTreeMap::new(),
             changes: 0,
+            finished: Finished::default(),
         };
         for range in &snapshot.ranges {
             let state = match range.state {
@@ -197,6 +210,11 @@ impl Delivery {
     /// A counter that increases whenever the next snapshot may differ from the previous one.
     pub const fn changes(&self) -> u64 {
         self.changes
+    }
+
+    /// Returns the numbers of records that were finished since the last call.
+    pub fn take_finished(&mut self) -> Finished {
+        std::mem::take(&mut self.finished)
     }
 
     /// An estimate of the memory that the window uses, in bytes.
@@ -265,6 +283,9 @@ impl Delivery {
         for (first, run) in self.runs.iter_mut().filter(|(_, run)| is_due(run)) {
             run.release(now, settings);
             released += run.end - first;
+            if run.state == State::Archived {
+                self.finished.exhausted += run.end - first;
+            }
         }
         if released > 0 {
             self.changes += 1;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::track::{PartitionTrack, Track};
+use super::partition::PartitionTrack;
+use super::track::Track;
 use super::{
     GroupSample, LINGER_ROUNDS, LogInfo, Member, PartitionSample, TopicSample, rebalances,
 };
@@ -14,6 +15,8 @@ use crate::{Finding, Now, Subject};
 const CONSOLE_CLIENT_ID: &str = "console-consumer";
 /// The client id of `chronik consume`.
 const CLI_CLIENT_ID: &str = "chronik";
+/// Kafka Streams puts this into the client id of its consumers.
+const STREAMS_CLIENT_ID_PART: &str = "-StreamThread-";
 
 /// The number of evaluation rounds for which a new coordinator keeps a finding of the previous coordinator. The new
 /// coordinator needs that much history to detect the same problem itself.
@@ -31,9 +34,9 @@ const SOON_ROUNDS: i64 = 10;
 /// If a group has members, its records count as at risk only after its lag has not shrunk for this many evaluation
 /// rounds.
 const NO_PROGRESS_ROUNDS: i64 = 6;
-/// A group that once had members counts as stopped after it has been empty, with unread records, for this many
-/// evaluation rounds.
-const STOPPED_ROUNDS: i64 = 8;
+/// A Kafka Streams application commits nothing while it restores its state. For this many rounds after a member has
+/// joined, its wait is only a note.
+const RESTORE_ROUNDS: i64 = 120;
 /// A group is falling behind once its lag has grown for this many evaluation rounds, and it has committed in at least
 /// [`COMMIT_ROUNDS_MIN`] of them.
 const GROWTH_ROUNDS_MIN: i64 = 10;
@@ -61,11 +64,11 @@ impl Row<'_> {
     }
 
     fn next_offset(&self) -> i64 {
-        self.track.offset.max(self.log.start)
+        self.track.next_unread.max(self.log.start)
     }
 
     fn lag(&self) -> i64 {
-        self.log.records(self.next_offset(), self.log.end)
+        self.track.lag(self.log)
     }
 }
 
@@ -135,6 +138,10 @@ pub(super) fn evaluate(now: Now, group: &GroupSample, track: &mut Track) -> Vec<
             .and_then(|earlier| earlier.since_ms)
             .or(finding.since_ms)
             .or(Some(now.ms));
+        if finding.is(code::GROUP_STOPPED) {
+            finding.since_ms = track.stopped_since_ms.or(finding.since_ms);
+            track.stopped_since_ms = finding.since_ms;
+        }
     }
     crate::combine(found)
 }
@@ -360,7 +367,7 @@ impl<'a> Case<'a> {
         let rows = self.heaviest(|row| {
             let expiry = row.log.expiry.filter(|_| {
                 row.log
-                    .records(row.track.read_upto.max(row.log.start), row.log.end)
+                    .records(row.track.read_upto.max(row.next_offset()), row.log.end)
                     > 0
             })?;
             let is_soon = expiry.percent >= SOON_PERCENT
@@ -408,17 +415,17 @@ impl<'a> Case<'a> {
     }
 
     /// Returns the partitions, among those that `is_meant` selects, whose unread records have waited at least
-    /// `timeout_ms` for a commit. Time before `from_ms` does not count. Also returns when the wait began for the
+    /// their `timeout_ms` for a commit. Time before `from_ms` does not count. Also returns when the wait began for the
     /// partition with the largest lag.
     fn waiting(
         &self,
         from_ms: i64,
-        timeout_ms: i64,
+        timeout_ms: impl Fn(&Row<'_>) -> i64,
         is_meant: impl Fn(&Row<'_>) -> bool,
     ) -> Option<(Vec<&Row<'a>>, i64)> {
         let since = |row: &Row<'_>| Some(row.track.waiting_since_ms?.max(from_ms));
         let rows = self.heaviest(|row| {
-            (self.now.since(since(row)?) >= timeout_ms && is_meant(row)).then(|| row.lag())
+            (self.now.since(since(row)?) >= timeout_ms(row) && is_meant(row)).then(|| row.lag())
         })?;
         let since_ms = since(rows[0])?;
         Some((rows, since_ms))
@@ -429,10 +436,12 @@ impl<'a> Case<'a> {
         let run = &self.track.run;
         // A group that never had a member may use manual partition assignment, which commits without joining the group.
         // Being empty is normal for it, so it counts as stopped only after the longer commit timeout.
-        let timeout = if run.member.is_some() {
-            self.now.rounds(STOPPED_ROUNDS)
-        } else {
-            self.track.timeout_ms(self.now)
+        let timeout = |row: &Row<'_>| {
+            if run.member.is_some() {
+                self.track.absence_timeout_ms(self.now)
+            } else {
+                row.track.pace.timeout_ms(self.now)
+            }
         };
         let Some((rows, since)) = self.waiting(empty_since, timeout, |_| true) else {
             // No records have waited long enough, but keep an earlier warning. The wait also ends after a single offset
@@ -467,7 +476,7 @@ impl<'a> Case<'a> {
 
     fn stuck(&self, is_loop_at_fault: bool) -> Option<Finding> {
         let track = self.track;
-        let timeout = self.track.timeout_ms(self.now);
+        let timeout = |row: &Row<'_>| row.track.pace.timeout_ms(self.now);
         // A group that is catching up does not count as stuck, because it may read its backlog one partition at a time
         // while the other partitions wait.
         let is_catching_up = track.is_catching_up();
@@ -480,7 +489,9 @@ impl<'a> Case<'a> {
         };
         let is_owned = |row: &Row<'_>| row.sample.member.is_some() || !self.group.is_stable;
         let Some((rows, since)) = self.waiting(track.run.started_ms, timeout, |row| {
-            is_owned(row) && !is_held(row)
+            is_owned(row)
+                && !is_held(row)
+                && !row.track.pace.is_filling_a_batch(self.now, row.lag())
         }) else {
             let (rows, since) = self.waiting(track.run.started_ms, timeout, is_held)?;
             let predicate = format!(
@@ -496,7 +507,12 @@ impl<'a> Case<'a> {
             );
         };
         let first = rows[0];
-        let offset = rows[0].next_offset();
+        let offset = if track.commits_next_offset {
+            first.next_offset()
+        } else {
+            // `next_offset` assumes that such a group has read the record at its committed offset.
+            first.track.offset.max(first.log.start)
+        };
         let topic = &first.topic.name;
         let partition = first.sample.partition;
         let member = first
@@ -531,7 +547,35 @@ impl<'a> Case<'a> {
                 .finding(code::GROUP_STUCK, &rows, predicate)
                 .with_remedy(remedy)
                 .since(since)
+                .as_note_if(self.awaits_first_commit(&rows, since) || self.may_be_restoring(since))
         })
+    }
+
+    /// Whether the group has never committed on the `waiting` partitions, but does commit on others. Nothing is known
+    /// about the pace of those partitions yet, and a sink may need hours to fill its first file there.
+    fn awaits_first_commit(&self, waiting: &[&Row<'_>], since_ms: i64) -> bool {
+        waiting.iter().all(|row| row.sample.committed.is_none())
+            && self
+                .rows
+                .iter()
+                .any(|row| row.sample.committed_ms > since_ms)
+    }
+
+    /// Whether this is a Kafka Streams application whose records have been waiting only since it was last started or
+    /// scaled.
+    fn may_be_restoring(&self, since_ms: i64) -> bool {
+        let is_streams = |member: &Member| member.client_id.contains(STREAMS_CLIENT_ID_PART);
+        let was_stuck = self.track.findings.iter().any(|finding| {
+            finding.is(code::GROUP_STUCK) && finding.severity < crate::Severity::Note
+        });
+        let changed_ms = self.track.changed_ms;
+        self.group.members.iter().any(is_streams)
+            && !was_stuck
+            && self.now.is_within(RESTORE_ROUNDS, since_ms)
+            && self.now.is_within(RESTORE_ROUNDS, changed_ms)
+            && self.rows.iter().any(|row| {
+                row.lag() > 0 && row.sample.committed_ms < changed_ms + self.now.rounds(2)
+            })
     }
 
     fn falling_behind(&self) -> Option<Finding> {

@@ -3,8 +3,12 @@
 use std::collections::BTreeMap;
 
 use chronik_types::Uuid;
+use serde::{Deserialize, Serialize};
 
-use super::{GroupSample, LogInfo, Member, PartitionSample};
+use super::pace::Pace;
+use super::partition::{GroupContext, PartitionTrack, Step};
+use super::profiles::Profile;
+use super::{GroupSample, Member, PartitionSample};
 use crate::{Finding, Now, Severity, code};
 
 /// A group that has kept up for this many evaluation rounds counts as a long-running service. A batch job would instead
@@ -20,6 +24,11 @@ const PEAK_ROUNDS: i64 = 10;
 /// A group is assumed to have stopped reading a topic if it has committed only to other topics for this many evaluation
 /// rounds.
 const LEFT_ROUNDS: i64 = 2880;
+/// A group that once had members counts as stopped after it has been empty, with unread records, for this many
+/// evaluation rounds.
+const STOPPED_ROUNDS: i64 = 8;
+/// The maximum number of partitions in a group's profile.
+const PROFILE_PARTITIONS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Track {
@@ -46,17 +55,25 @@ pub(super) struct Track {
     pub(super) growth: Option<Growth>,
     /// The average number of records per round while the group kept up.
     pub(super) usual_rate: Option<i64>,
-    /// How long records waited for a commit, in the last two samples in which such a wait ended. Each value is the
-    /// maximum over the partitions.
-    waits_ms: [i64; 2],
+    /// Whether the group has been seen to commit the offset after its last record, as is correct.
+    pub(super) commits_next_offset: bool,
+    /// When the group's current `group_stopped` finding began.
+    pub(super) stopped_since_ms: Option<i64>,
+    /// The time of the earlier coordinator's profile that this history builds on.
+    profile_ms: Option<i64>,
+    /// The paces from that profile, with which the histories of the partitions begin.
+    inherited_paces: BTreeMap<String, BTreeMap<i32, Pace>>,
     /// The last two times at which the group's offsets advanced while it had no members, the latest first.
     pub(super) advanced_ms: [i64; 2],
+    /// The time of the coordinator's last event for the group, such as a member that joined or left.
+    pub(super) changed_ms: i64,
     /// Whether a member has been assigned a partition with records.
     has_had_records: bool,
     committed_ms: i64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Run {
     pub(super) member: Option<Member>,
     pub(super) started_ms: i64,
@@ -64,6 +81,9 @@ pub(super) struct Run {
     pub(super) pause_ms: i64,
     pub(super) is_service: bool,
     kept_up: u32,
+    /// The length of the previous run, and of the time without members between the two runs.
+    previous_ms: i64,
+    absence_ms: i64,
 }
 
 /// A period in which the lag has kept growing.
@@ -85,48 +105,6 @@ pub(super) struct TopicTrack {
     pub(super) unassigned_since_ms: Option<i64>,
     /// The partitions, sorted by id.
     pub(super) partitions: Vec<PartitionTrack>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PartitionTrack {
-    pub(super) partition: i32,
-    /// The committed offset. If the group has not committed one, this is the log end offset at the first sample.
-    pub(super) offset: i64,
-    /// Every record below this offset has been read at least once, or is counted as lost.
-    pub(super) read_upto: i64,
-    end: i64,
-    /// Since when unread records have been waiting at `offset`.
-    pub(super) waiting_since_ms: Option<i64>,
-    pub(super) lost: i64,
-    pub(super) lost_ms: i64,
-    /// The first lost offset, and the offset after the last lost one.
-    pub(super) lost_range: [i64; 2],
-    is_committed: bool,
-}
-
-/// The lag and progress of a group between two samples, summed over its partitions.
-#[derive(Default)]
-struct Step {
-    lag: i64,
-    produced: i64,
-    consumed: i64,
-    is_behind: bool,
-    /// Whether a partition is new, is unavailable or was reset. The sums are then not comparable with those of the
-    /// previous sample.
-    is_irregular: bool,
-    is_rewound: bool,
-    has_commits: bool,
-    has_records: bool,
-    longest_wait_ms: Option<i64>,
-}
-
-impl LogInfo {
-    /// The number of records in a range of offsets. A single offset counts as 0 if it may be a transaction marker.
-    pub(super) fn records(&self, from: i64, upto: i64) -> i64 {
-        Some(upto.saturating_sub(from))
-            .filter(|count| *count > i64::from(self.has_markers))
-            .unwrap_or(0)
-    }
 }
 
 impl Track {
@@ -151,6 +129,50 @@ impl Track {
         }
     }
 
+    /// Continues from the profile of an earlier coordinator, unless this history already builds on it.
+    pub(super) fn adopt(&mut self, profile: &Profile) {
+        if self.profile_ms.replace(profile.at_ms) == Some(profile.at_ms) {
+            return;
+        }
+        self.run = Run {
+            is_service: self.run.is_service || profile.run.is_service,
+            ..profile.run.clone()
+        };
+        self.empty_since_ms = profile.empty_since_ms;
+        self.stopped_since_ms = profile.stopped_since_ms;
+        self.changed_ms = profile.changed_ms;
+        self.commits_next_offset = profile.commits_next_offset;
+        self.inherited_paces = profile.paces.clone();
+        self.topics.clear();
+    }
+
+    /// What the next coordinator needs to know about the group.
+    pub(super) fn profile(&self, now: Now) -> Profile {
+        let mut paces = BTreeMap::<String, BTreeMap<_, _>>::new();
+        let partitions = self.topics.iter().flat_map(|(name, topic)| {
+            topic
+                .partitions
+                .iter()
+                .map(move |partition| (name, partition))
+        });
+        let batching = partitions.filter(|(_, partition)| partition.pace.is_batching(now));
+        for (topic, partition) in batching.take(PROFILE_PARTITIONS_MAX) {
+            paces
+                .entry(topic.clone())
+                .or_default()
+                .insert(partition.partition, partition.pace);
+        }
+        Profile {
+            at_ms: now.ms,
+            run: self.run.clone(),
+            empty_since_ms: self.empty_since_ms,
+            stopped_since_ms: self.stopped_since_ms,
+            changed_ms: self.changed_ms,
+            commits_next_offset: self.commits_next_offset,
+            paces,
+        }
+    }
+
     pub(super) fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionTrack> {
         self.topics.get(topic)?.find(partition)
     }
@@ -161,10 +183,21 @@ impl Track {
         self.gains.count_ones() >= 6
     }
 
-    /// How long records may wait for a commit before the group counts as stuck or stopped.
-    pub(super) fn timeout_ms(&self, now: Now) -> i64 {
-        now.rounds(10)
-            .max(3 * self.waits_ms[0].min(self.waits_ms[1]))
+    /// How long a group that had members may be empty, with unread records, before it counts as stopped. If its last
+    /// two runs were about equally long, it is a scheduled job, which has only stopped once it misses its next run.
+    pub(super) fn absence_timeout_ms(&self, now: Now) -> i64 {
+        let run = &self.run;
+        let ran_ms = self
+            .empty_since_ms
+            .unwrap_or(now.ms)
+            .saturating_sub(run.started_ms);
+        let is_scheduled =
+            ran_ms.saturating_sub(run.previous_ms).saturating_abs() <= run.absence_ms;
+        now.rounds(STOPPED_ROUNDS).max(if is_scheduled {
+            run.absence_ms.saturating_mul(2)
+        } else {
+            0
+        })
     }
 
     pub(super) fn update(&mut self, now: Now, sample: &GroupSample) {
@@ -172,9 +205,7 @@ impl Track {
         self.expires_ms = sample.expires_ms;
         self.follow_members(now, sample);
         let step = self.follow_topics(now, sample);
-        if let Some(wait) = step.longest_wait_ms {
-            self.waits_ms = [wait.min(now.since(self.run.started_ms)), self.waits_ms[0]];
-        }
+        self.commits_next_offset |= step.has_reached_end && self.empty_since_ms.is_none();
         self.gains = self.gains << 1 | u8::from(step.lag < self.lag);
         if step.is_irregular || step.lag < self.lag {
             self.gained_ms = now.ms;
@@ -187,7 +218,7 @@ impl Track {
             self.usual_rate = Some(self.usual_rate.map_or(step.consumed, |usual| {
                 (usual * 7 + step.consumed.min(step.produced) + 4) / 8
             }));
-            self.run.kept_up += u32::from(is_running);
+            self.run.kept_up = SERVICE_ROUNDS.min(self.run.kept_up + u32::from(is_running));
         }
         // A group that has run for a long time also counts as a service. The `kept_up` test alone would miss a sink
         // that commits rarely, because it is seldom caught up when it is sampled.
@@ -198,6 +229,9 @@ impl Track {
         };
         self.run.is_service |= (self.run.kept_up >= SERVICE_ROUNDS && ran_ms > self.run.pause_ms)
             || ran_ms > now.rounds(JOB_ROUNDS_MAX);
+        if is_running {
+            self.stopped_since_ms = None;
+        }
         self.follow_growth(now, &step);
         self.lag = step.lag;
     }
@@ -228,6 +262,10 @@ impl Track {
             .events
             .last()
             .is_some_and(|(at_ms, _)| now.is_within(2, *at_ms));
+        self.changed_ms = sample
+            .events
+            .last()
+            .map_or(self.changed_ms, |(at_ms, _)| *at_ms);
         if sample.members.is_empty() && !has_just_changed {
             self.empty_since_ms.get_or_insert(now.ms);
         } else if let Some(since) = self.empty_since_ms.take() {
@@ -241,6 +279,8 @@ impl Track {
                 started_ms: now.ms,
                 pause_ms: now.since(idle_since),
                 is_service,
+                previous_ms: since.saturating_sub(self.run.started_ms),
+                absence_ms: now.since(since),
                 ..Run::default()
             };
             self.gained_ms = now.ms;
@@ -266,6 +306,11 @@ impl Track {
             .unwrap_or(0);
         let mut before = std::mem::take(&mut self.topics);
         let mut step = Step::default();
+        let group = GroupContext {
+            is_shared: sample.is_shared,
+            commits_next_offset: self.commits_next_offset,
+            started_ms: self.run.started_ms,
+        };
         for topic in &sample.topics {
             let known = before
                 .remove(&topic.name)
@@ -291,10 +336,15 @@ impl Track {
             let partitions = topic.partitions.iter().filter(|_| !is_left);
             let partitions = partitions
                 .filter_map(|partition| {
+                    let inherited = self
+                        .inherited_paces
+                        .get(&topic.name)
+                        .and_then(|paces| paces.get(&partition.partition));
                     PartitionTrack::next(
                         known.find(partition.partition),
+                        inherited.copied().unwrap_or_default(),
                         now,
-                        sample,
+                        group,
                         partition,
                         &mut step,
                     )
@@ -352,117 +402,5 @@ impl TopicTrack {
                 .binary_search_by_key(&partition, |known| known.partition)
                 .ok()?,
         )
-    }
-}
-
-impl PartitionTrack {
-    fn next(
-        known: Option<&Self>,
-        now: Now,
-        group: &GroupSample,
-        sample: &PartitionSample,
-        step: &mut Step,
-    ) -> Option<Self> {
-        step.is_irregular |= known.is_none() || sample.log.is_none();
-        let Some(log) = &sample.log else {
-            // Pause the time that records have waited for a commit while the leader is unavailable, because the
-            // consumers are not at fault.
-            return known.map(|known| Self {
-                waiting_since_ms: known
-                    .waiting_since_ms
-                    .map(|since| now.ms.min(since + now.interval_ms)),
-                ..*known
-            });
-        };
-        let offset = sample
-            .committed
-            .or_else(|| Some(known?.offset))
-            .unwrap_or(log.end)
-            .min(log.end)
-            .max(0);
-        let before = known.copied().unwrap_or_else(|| Self {
-            partition: sample.partition,
-            offset,
-            read_upto: offset,
-            end: log.end,
-            ..Self::default()
-        });
-        let mut next = Self {
-            offset,
-            is_committed: sample.committed.is_some(),
-            end: log.end,
-            ..before
-        };
-        if sample.committed.is_some() && !before.is_committed {
-            next.read_upto = offset;
-        } else if sample.committed.is_some() {
-            next.count_loss(now, before.offset, log, group.is_shared);
-        }
-        next.read_upto = next.read_upto.max(offset).min(log.end);
-        if offset != before.offset
-            && let Some(since) = next.waiting_since_ms.take()
-        {
-            step.longest_wait_ms = step.longest_wait_ms.max(Some(now.since(since)));
-        }
-        let lag = log.records(offset.max(log.start), log.end);
-        next.waiting_since_ms = (lag > 0).then(|| next.waiting_since_ms.unwrap_or(now.ms));
-        if sample.committed.is_some() {
-            // The lag includes deleted records. Otherwise retention would seem to help the group catch up.
-            step.lag += log.records(offset, log.end);
-            step.produced += (log.end - before.end).max(0);
-            step.consumed += (offset - before.offset).max(0);
-            step.is_behind |= lag > 0 && log.records(offset, before.end) > 0;
-            step.is_irregular |= offset < before.offset || !before.is_committed;
-            step.is_rewound |= offset < before.offset && before.is_committed;
-            step.has_commits = true;
-        }
-        step.has_records |= log.end > log.start;
-        Some(next)
-    }
-
-    /// Counts the records that retention deleted before the group read them. A group whose offset is advancing may have
-    /// fetched the deleted records in time and still hold them in its buffers. For such a group, only a fetch that
-    /// failed as out of range counts as a loss.
-    fn count_loss(&mut self, now: Now, previous: i64, log: &LogInfo, is_shared: bool) {
-        let offset = self.offset;
-        let passed = log.misses.iter().filter(|miss| {
-            (previous..offset).contains(&miss.offset)
-                && miss.start <= offset
-                && miss.start > log.trimmed
-        });
-        // With `auto.offset.reset=latest`, the consumer also skips the records that the log still has.
-        let skipped = passed.map(|miss| {
-            (
-                miss.offset,
-                if offset >= miss.end {
-                    miss.end
-                } else {
-                    miss.start
-                },
-            )
-        });
-        // If the offset has not moved, the records below the log start offset are lost. For a share group they are lost
-        // even if the offset advanced, because the broker itself moves that offset up to the log start offset.
-        let overtaken = (offset == previous || is_shared).then_some((previous, log.start));
-        for (from, upto) in skipped.chain(overtaken) {
-            let lost = log.records(from.max(self.read_upto).max(log.trimmed), upto);
-            if lost > 0 {
-                self.lost_range = [
-                    if self.lost == 0 {
-                        upto - lost
-                    } else {
-                        self.lost_range[0]
-                    },
-                    upto,
-                ];
-                self.lost += lost;
-                self.lost_ms = now.ms;
-                self.read_upto = upto;
-            }
-        }
-        if self.lost > 0 && offset < log.start && now.is_within(super::LINGER_ROUNDS, self.lost_ms)
-        {
-            self.lost_ms = now.ms;
-        }
     }
 }

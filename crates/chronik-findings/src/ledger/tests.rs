@@ -3,7 +3,6 @@
 use chronik_types::NodeId;
 
 use super::*;
-use crate::message::{Format, Sender};
 use crate::report::{Stored, decode};
 
 fn stuck(group: &str) -> Finding {
@@ -22,13 +21,45 @@ fn dead(node: i32) -> Vec<Finding> {
     ]
 }
 
+fn at(ms: i64) -> Now {
+    Now {
+        ms,
+        interval_ms: 30_000,
+    }
+}
+
+/// A ledger, and the number of rounds that have passed.
+#[derive(Default)]
+struct Clocked(Ledger, i64);
+
+impl Clocked {
+    /// Runs `rounds` rounds, and returns each sent message as its subjects, with `+` for a start and `-` for an end.
+    fn run(&mut self, rounds: usize, findings: &[Finding]) -> Vec<String> {
+        let messages = (0..rounds).filter_map(|_| {
+            self.1 += 1;
+            let now = at(self.1 * 30_000);
+            self.0.update(now, findings.to_vec(), |_| true);
+            let unsent = Some(self.0.unsent(now)).filter(|unsent| !unsent.is_empty())?;
+            self.0.mark_sent(now, &unsent);
+            let sign = |entry: &Entry| if entry.ended_ms.is_some() { '-' } else { '+' };
+            Some(
+                unsent
+                    .iter()
+                    .map(|entry| format!("{}{}", sign(entry), entry.finding.subject.parts().1))
+                    .collect(),
+            )
+        });
+        messages.collect()
+    }
+}
+
 /// Runs `rounds` rounds, and returns each sent message as its codes, with `+` for a start and `-` for an end.
 fn run(ledger: &mut Ledger, rounds: usize, findings: &[Finding]) -> Vec<String> {
     let messages = (0..rounds).filter_map(|_| {
-        let now_ms = ledger.round as i64 * 30_000;
-        ledger.update(now_ms, findings.to_vec(), |_| true);
-        let unsent = Some(ledger.unsent(now_ms)).filter(|unsent| !unsent.is_empty())?;
-        ledger.mark_sent(&unsent);
+        let now = at(ledger.round as i64 * 30_000);
+        ledger.update(now, findings.to_vec(), |_| true);
+        let unsent = Some(ledger.unsent(now)).filter(|unsent| !unsent.is_empty())?;
+        ledger.mark_sent(now, &unsent);
         Some(
             unsent
                 .iter()
@@ -85,16 +116,16 @@ fn another_node_takes_over_and_a_stale_ledger_reopens_no_alert() {
 #[test]
 fn an_unchecked_finding_stays_open_and_an_undelivered_alert_is_sent_later() {
     let mut ledger = Ledger::default();
-    ledger.update(0, vec![stuck("g")], |_| true);
+    ledger.update(at(0), vec![stuck("g")], |_| true);
     assert_eq!(
         (0..500)
-            .flat_map(|_| ledger.update(0, Vec::new(), |_| false).ended)
+            .flat_map(|_| ledger.update(at(0), Vec::new(), |_| false).ended)
             .count(),
         0
     );
     assert_eq!(
         (0..500)
-            .flat_map(|_| ledger.update(0, Vec::new(), |_| true).ended)
+            .flat_map(|_| ledger.update(at(0), Vec::new(), |_| true).ended)
             .count(),
         1
     );
@@ -123,30 +154,71 @@ fn a_mute_holds_one_subject_back_until_it_ends() {
 }
 
 #[test]
-fn a_message_fits_its_receiver_names_every_code_and_pings_no_one() {
-    let mut ledger = Ledger::default();
-    let mut findings: Vec<_> = (0..1000)
-        .map(|n| stuck(&format!("<!channel> @everyone `x`\n{n}")))
+fn a_mute_takes_patterns() {
+    let mut ledger = Clocked::default();
+    ledger
+        .0
+        .mute(0, "group_*".into(), Some("test-*-x*".into()), MUTE_MS_MAX)
+        .unwrap();
+    let findings = ["test-1-x", "test--x2", "test-x", "my-test-1-x"].map(stuck);
+    assert_eq!(ledger.run(20, &findings), ["+my-test-1-x+test-x"]);
+    assert!(ledger.0.mute(0, "gruop_*".into(), None, 1).is_err());
+}
+
+#[test]
+fn a_finding_that_keeps_returning_is_sent_at_growing_intervals_unless_it_stays() {
+    let mut ledger = Clocked::default();
+    let mut starts = Vec::new();
+    for cycle in 0..30 * 72 {
+        starts.extend((!ledger.run(20, &[stuck("g")]).is_empty()).then_some(cycle));
+        ledger.run(20, &[]);
+    }
+    // A cycle takes 20 minutes: the pauses grow from an hour to a week.
+    assert_eq!(starts, [0, 1, 4, 16, 64, 256, 760, 1264, 1768]);
+    assert_eq!(ledger.run(35, &[stuck("g")]), [""; 0]);
+    assert_eq!(ledger.run(20, &[stuck("g")]), ["+g"]);
+}
+
+#[test]
+fn a_returning_problem_is_sent_within_ten_minutes_and_another_subject_at_once() {
+    let mut ledger = Clocked::default();
+    for _ in 0..2 {
+        assert_eq!(ledger.run(60, &dead(1)), ["+1"]);
+        assert_eq!(ledger.run(10, &[]), ["-1"]);
+    }
+    assert_eq!(ledger.run(8, &[dead(1), dead(2)].concat()), ["+2"]);
+    assert_eq!(ledger.run(12, &[dead(1), dead(2)].concat()), ["+1"]);
+}
+
+#[test]
+fn subjects_that_follow_each_other_share_a_message() {
+    let mut ledger = Clocked::default();
+    let groups = ["a", "b", "c", "d", "e"].map(stuck);
+    let mut messages: Vec<_> = (1..=5)
+        .flat_map(|count| ledger.run(1, &groups[..count]))
         .collect();
-    findings.push(Finding::new(code::TOPIC_TYPO, Subject::Cluster, "a typo"));
-    ledger.update(0, findings, |_| true);
-    let sender = Sender {
-        format: Format::Slack,
-        cluster: "c",
-        node: 1,
-        bytes_max: 1900,
-    };
-    let body: BTreeMap<String, String> =
-        decode(sender.message(&mut ledger.unsent(0)).body.as_bytes()).unwrap();
-    let text = &body["text"];
-    assert!(
-        text.len() <= 1900 && text.contains("a typo") && text.contains("more of these kinds"),
-        "{text}"
-    );
-    assert!(
-        text.contains("group &lt;!channel&gt; @\u{200b}everyone \\u{60}x\\u{60}\\n0 is stuck"),
-        "{text}"
-    );
+    messages.extend(ledger.run(4, &groups));
+    assert_eq!(messages, ["+a", "+b+c+d+e"]);
+}
+
+#[test]
+fn old_findings_make_room_for_a_new_one_without_seeming_resolved() {
+    let mut ledger = Clocked::default();
+    let mut findings = Vec::new();
+    for deployment in 0..8 {
+        findings
+            .extend((0..20).map(|pod| stuck(&format!("pod-{deployment}-{pod}")).since(deployment)));
+        let mut reported = findings.clone();
+        crate::limit_per_code(&mut reported);
+        let messages = ledger.run(50, &reported);
+        assert!(
+            messages.len() == 1
+                && messages[0].matches("+pod").count() == 20
+                && !messages[0].contains("-pod")
+        );
+    }
+    findings.push(stuck("service").since(100));
+    assert_eq!(ledger.run(500, &findings), ["+service"]);
 }
 
 #[test]
@@ -155,6 +227,7 @@ fn a_stored_file_of_version_1_is_read() {
         version,
         events,
         mut ledger,
+        ..
     } = decode(include_bytes!("../../tests/data/diagnostics-1.json")).unwrap();
     assert_eq!(
         (

@@ -251,7 +251,9 @@ impl Verifier<'_> {
         for (topic, points) in topics.iter().zip(points) {
             if has_opted_out(topic) {
                 opted_out.push(&topic.name);
-            } else if !points.iter().all(is_whole) {
+            } else if !points.iter().all(is_whole)
+                && topic.deleted.is_none_or(|at| at == CatalogTopic::LOST)
+            {
                 unfinished.push(&topic.name);
             }
         }

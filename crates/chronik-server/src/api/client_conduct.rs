@@ -15,6 +15,8 @@ use crate::telemetry::clients::Direction;
 
 /// A produced batch's timestamp is compared with the topic's retention only if the timestamp is at least this old.
 const FRESH_MS: i64 = 60_000;
+/// The maximum number of missing topics that are recorded for one request.
+const MISSING_TOPICS_MAX: usize = 10;
 
 impl ConnectionInfo {
     /// Records that a client failed before it logged in. The record includes the listener's security protocol, because
@@ -170,6 +172,28 @@ impl Context {
                 reason,
                 "refused a producer's batch"
             );
+        }
+    }
+
+    /// Records that a client has asked for topics that do not exist. A producer learns this from the metadata and never
+    /// sends its records, so the node sees no failed write. Producers ask for automatic creation, but so do Java's
+    /// consumers, which can only be recognized by their client id.
+    #[cold]
+    pub(super) fn note_missing_topics<'a>(
+        &self,
+        names: impl Iterator<Item = &'a str>,
+        asks_for_creation: bool,
+    ) {
+        let Some(activity) = &self.connection.activity else {
+            return;
+        };
+        let fault = if asks_for_creation && !activity.identity().client_id.contains("consumer") {
+            Fault::MissingTopicWritten
+        } else {
+            Fault::MissingTopicAwaited
+        };
+        for name in names.take(MISSING_TOPICS_MAX) {
+            activity.note_fault(fault, Subject::Topic(name.to_owned()), "");
         }
     }
 

@@ -213,6 +213,9 @@ fn findings(context: &Context, group: Option<&str>) -> Findings {
             .push(hidden.with_remedy("ask an administrator"));
     }
     report
+        .suspicions
+        .retain(|suspicion| may_see(context, &suspicion.finding.subject));
+    report
         .alerts
         .retain(|alert| may_see(context, &alert.subject));
     let may_see_group =

@@ -50,8 +50,8 @@ impl Handler for Metadata {
             return refuse(requested).into();
         }
         let requested = wanted(requested);
-        let may_create = context.node.config.auto_create_topics
-            && (context.version < 4 || request.allow_auto_topic_creation);
+        let asks_for_creation = context.version < 4 || request.allow_auto_topic_creation;
+        let may_create = context.node.config.auto_create_topics && asks_for_creation;
         let uncreatable = if may_create && !wants_all {
             create_missing(&context, &requested).await
         } else {
@@ -85,6 +85,14 @@ impl Handler for Metadata {
                 .map(|requested| topic_response(&context, &image, &uncreatable, requested))
                 .collect()
         };
+        let mut missing = topics
+            .iter()
+            .filter(|topic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code())
+            .filter_map(|topic| topic.name.as_deref())
+            .peekable();
+        if missing.peek().is_some() {
+            context.note_missing_topics(missing, asks_for_creation);
+        }
         if request.include_topic_authorized_operations {
             let denied = ErrorCode::TopicAuthorizationFailed.code();
             for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {

@@ -42,6 +42,7 @@ impl Diagnostics {
                 .filter_map(|listener| listener.duplicate(me)),
         );
         findings.extend(self.receivers.finding(now, me));
+        findings.extend(self.crashes());
         for first in self.security.certificates() {
             let finding =
                 nodes::certificate(now, me, first.listener, &first.subject, first.validity_ms);
@@ -49,6 +50,13 @@ impl Diagnostics {
             findings.extend(finding.map(|finding| finding.as_note_if(first.store == TRUST_STORE)));
         }
         findings
+    }
+
+    /// Returns a finding if this node keeps crashing.
+    pub(super) fn crashes(&self) -> Option<Finding> {
+        let now = self.now();
+        self.events
+            .read(|events| nodes::crashes(now, self.node.config.node_id, events))
     }
 
     pub(super) async fn check_node(self: &Arc<Self>) -> Vec<Finding> {

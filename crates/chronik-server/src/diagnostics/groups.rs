@@ -63,7 +63,10 @@ impl Diagnostics {
         }
         self.evaluate_batch(now, &client, &image, batch, &mut unavailable)
             .await;
-        self.evaluator.lock().end_round(now);
+        let have_profiles_changed = self.evaluator.lock().end_round(now);
+        if have_profiles_changed {
+            self.events.changed.notify_one();
+        }
         (left_out > 0).then(|| {
             self.not_checked(&format!("does not check {left_out} of its groups"))
                 .with_remedy("delete unused groups, or raise chronik.memory.budget.bytes")

@@ -36,7 +36,11 @@ pub(crate) struct Receivers {
 struct Receiver {
     setting: &'static str,
     url: Url,
+    /// The `Authorization` header, if the URL had a user name.
+    authorization: Option<String>,
     format: Format,
+    /// PagerDuty's integration key.
+    routing_key: Option<String>,
     proxies: Proxies,
     /// The time and the error of the last request, if it failed.
     failure: Mutex<Option<(i64, String)>>,
@@ -58,17 +62,24 @@ impl Receivers {
             else {
                 return Ok(None);
             };
-            let url = Url::parse(text).ok_or_else(|| {
-                format!(
-                    "{setting} must be a URL that begins with https:// or \
-                http://, without a user name, quotes or spaces"
-                )
-            })?;
-            let format = Format::of(config.text(alerts::FORMAT), url.host(), text);
+            let parse = |text: &str| {
+                Url::parse_with_login(text).ok_or_else(|| {
+                    format!("{setting} must be a URL that begins with https:// or http://, without quotes or spaces")
+                })
+            };
+            let format = if setting == alerts::URL {
+                Format::of(config.text(alerts::FORMAT), parse(text)?.0.host(), text)
+            } else {
+                Format::Json
+            };
+            let (destination, routing_key) = format.destination(text);
+            let (url, authorization) = parse(&destination)?;
             Ok::<_, String>(Some(Receiver {
                 setting,
                 url,
+                authorization,
                 format,
+                routing_key,
                 proxies: proxies.clone(),
                 failure: Mutex::default(),
             }))
@@ -124,14 +135,25 @@ impl Receiver {
             error,
             pause: Duration::ZERO,
         };
+        if self.format == Format::PagerDuty && self.routing_key.is_none() {
+            return Err(failed(
+                "the URL lacks PagerDuty's integration key; end it with ?routing_key=KEY"
+                    .to_owned(),
+            ));
+        }
         let mut client =
             download::client(self.url.is_https(), &TlsSettings::default(), &self.proxies)
                 .await
                 .map_err(failed)?;
         client.timeout = REQUEST_MAX;
-        let response = match message {
-            Some(message) => client.post(&self.url, &message.headers, message.body).await,
-            None => client.get_following_redirects(&self.url).await,
+        let response = match (message, self.authorization.as_deref()) {
+            (Some(message), authorization) => {
+                let mut headers: Vec<(&str, &str)> = message.headers;
+                headers.extend(authorization.map(|value| ("Authorization", value)));
+                client.post(&self.url, &headers, message.body).await
+            }
+            (None, Some(authorization)) => client.get_authorized(&self.url, authorization).await,
+            (None, None) => client.get_following_redirects(&self.url).await,
         };
         let response = response.map_err(|error| match error.to_string() {
             text if text.contains("InvalidContentType") => {
@@ -150,33 +172,37 @@ impl Receiver {
 }
 
 impl Diagnostics {
-    /// Sends at most one message per round. Alerts that cannot be delivered stay unsent in the ledger.
+    /// Sends the alerts of each round. Alerts that cannot be delivered stay unsent in the ledger.
     pub(super) async fn keep_sending(&self) {
         let Some(receiver) = &self.receivers.alerts else {
             return;
         };
         loop {
             self.receivers.ledger_updated.notified().await;
-            let now_ms = self.now().ms;
-            let mut unsent = {
+            let now = self.now();
+            let (unsent, announced) = {
                 let state = self.state.lock();
                 let is_paused = (1..=PAUSE_MAX.as_millis() as i64)
-                    .contains(&state.ledger.paused_until_ms.saturating_sub(now_ms));
+                    .contains(&state.ledger.paused_until_ms.saturating_sub(now.ms));
                 if is_paused || !state.is_watcher {
-                    Vec::new()
-                } else {
-                    state.ledger.unsent(now_ms)
+                    continue;
                 }
+                (
+                    state.ledger.unsent(now),
+                    Vec::from_iter(state.ledger.announced().cloned()),
+                )
             };
-            if !unsent.is_empty() {
-                let message = self.compose(receiver, |sender| sender.message(&mut unsent));
-                let result = self.deliver(receiver, Some(message)).await;
-                self.with_ledger(|ledger| match result {
-                    Ok(()) => ledger.mark_sent(&unsent),
-                    Err(failed) => {
-                        ledger.paused_until_ms = self.now().ms + failed.pause.as_millis() as i64
-                    }
-                });
+            for request in self.compose(receiver, |sender| sender.requests(unsent, &announced)) {
+                if request.message.is_some()
+                    && let Err(failed) = self.deliver(receiver, request.message).await
+                {
+                    let until_ms = self.now().ms + failed.pause.as_millis() as i64;
+                    self.with_ledger(|ledger| ledger.paused_until_ms = until_ms);
+                    break;
+                }
+                if !request.entries.is_empty() {
+                    self.with_ledger(|ledger| ledger.mark_sent(now, &request.entries));
+                }
             }
         }
     }
@@ -187,7 +213,8 @@ impl Diagnostics {
         };
         loop {
             tokio::time::sleep(self.interval() * HEARTBEAT_ROUNDS).await;
-            if self.state.lock().is_watcher {
+            let is_watcher = self.state.lock().is_watcher;
+            if is_watcher && !self.has_undeliverable_alerts() {
                 // The result is ignored, because `deliver` already logs a failure and records the failure so that it is
                 // reported as a finding.
                 let _ = self.deliver(receiver, None).await;
@@ -195,12 +222,39 @@ impl Diagnostics {
         }
     }
 
+    /// Whether a finding has started that the receiver of alerts does not accept. The heartbeats then stop, so that the
+    /// service that expects them raises the alarm instead.
+    fn has_undeliverable_alerts(&self) -> bool {
+        let has_failed = |receiver: &Receiver| receiver.failure.lock().is_some();
+        self.receivers.alerts.as_ref().is_some_and(has_failed)
+            && self
+                .state
+                .lock()
+                .ledger
+                .unsent(self.now())
+                .iter()
+                .any(|entry| entry.ended_ms.is_none())
+    }
+
     /// Sends a test request to each URL that is configured on this node.
     pub(crate) async fn test(&self) -> Vec<Delivery> {
         let test = async |receiver: &Option<Receiver>, has_message: bool| {
             let receiver = receiver.as_ref()?;
-            let message = has_message.then(|| self.compose(receiver, |sender| sender.test()));
-            let result = Box::pin(self.deliver(receiver, message)).await;
+            let messages = if has_message {
+                self.compose(receiver, |sender| sender.test())
+                    .into_iter()
+                    .map(Some)
+                    .collect()
+            } else {
+                vec![None]
+            };
+            let result = Box::pin(async {
+                for message in messages {
+                    self.deliver(receiver, message).await?;
+                }
+                Ok::<_, Failed>(())
+            })
+            .await;
             Some(Delivery {
                 setting: receiver.setting.to_owned(),
                 error: result.err().map(|failed| failed.error),
@@ -213,7 +267,7 @@ impl Diagnostics {
         alerts.into_iter().chain(heartbeat).collect()
     }
 
-    fn compose(&self, receiver: &Receiver, write: impl FnOnce(&Sender<'_>) -> Message) -> Message {
+    fn compose<T>(&self, receiver: &Receiver, write: impl FnOnce(&Sender<'_>) -> T) -> T {
         let cluster = match self.node.config.text(alerts::CLUSTER_NAME) {
             "" => self
                 .node
@@ -227,6 +281,8 @@ impl Diagnostics {
             cluster: &cluster,
             node: self.node.config.node_id.get(),
             bytes_max: text_bytes_max(receiver.format, receiver.url.host()),
+            routing_key: receiver.routing_key.as_deref().unwrap_or_default(),
+            now: self.now(),
         })
     }
 

@@ -1,5 +1,5 @@
-//! A node's events, and the file that preserves the events and the ledger across restarts. The node works without that
-//! file.
+//! A node's events, and the file that preserves the events, the ledger and the group profiles across restarts. The node
+//! works without that file.
 
 use std::io;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_findings::events::{Event, Events};
+use chronik_findings::groups::Profiles;
 use chronik_findings::ledger::Ledger;
 use chronik_findings::report::{self, Stored};
 use chronik_io::fs::{OpenMode, read_up_to};
@@ -43,7 +44,7 @@ impl EventLog {
     }
 }
 
-pub(super) fn load(node: &Broker, log: &EventLog) -> Ledger {
+pub(super) fn load(node: &Broker, log: &EventLog) -> (Ledger, Profiles) {
     let file = node
         .env
         .disk
@@ -52,13 +53,13 @@ pub(super) fn load(node: &Broker, log: &EventLog) -> Ledger {
         .and_then(|file| read_up_to(&*file, 0, file.len()?.min(FILE_BYTES_MAX) as usize))
     {
         Ok(bytes) => report::decode::<Stored>(&bytes),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ledger::default(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Default::default(),
         Err(error) => Err(error.to_string()),
     };
     let error = match stored {
         Ok(stored) if stored.version == Stored::VERSION => {
             log.events.lock().prepend(stored.events);
-            return stored.ledger;
+            return (stored.ledger, stored.profiles);
         }
         Ok(stored) => format!("it has version {}", stored.version),
         Err(error) => error,
@@ -68,7 +69,7 @@ pub(super) fn load(node: &Broker, log: &EventLog) -> Ledger {
         error,
         "ignoring an unreadable diagnostics.json; this node's earlier events are lost"
     );
-    Ledger::default()
+    Default::default()
 }
 
 impl Diagnostics {
@@ -80,11 +81,13 @@ impl Diagnostics {
         }
     }
 
-    /// Writes the events and the ledger to the file, and returns its size.
+    /// Writes the file, and returns its size.
     pub(crate) async fn save(&self) -> usize {
         let _turn = self.saving.lock().await;
         let ledger = self.state.lock().ledger.clone();
+        let profiles = self.evaluator.lock().profiles().clone();
         let stored = Stored {
+            profiles,
             version: Stored::VERSION,
             events: self.events.read(Events::clone),
             ledger,

@@ -52,10 +52,12 @@ impl Diagnostics {
         }
     }
 
-    /// This node's rank and ledger, which the other nodes fetch.
+    /// This node's rank, ledger and group profiles, which the other nodes fetch.
     pub(crate) fn watch(&self) -> Watch {
+        let profiles = self.evaluator.lock().profiles().clone();
         Watch {
             rank: self.rank(),
+            profiles,
             ledger: self.state.lock().ledger.clone(),
         }
     }
@@ -65,11 +67,12 @@ impl Diagnostics {
         let me = self.node.config.node_id;
         let is_serving = health.stage() == Stage::Ready
             && health.cut_off_since().is_none()
-            && self.node.image().is_active(me);
+            && self.node.image().is_active(me)
+            && self.crashes().is_none();
         self.receivers.rank(self.now(), me, is_serving)
     }
 
-    /// Merges the other nodes' ledgers, and returns whether this node is the watcher.
+    /// Merges the other nodes' ledgers and group profiles, and returns whether this node is the watcher.
     async fn synchronize(&self, client: Option<&Client>) -> bool {
         let Some(client) = client else { return true };
         let image = self.node.image();
@@ -82,11 +85,10 @@ impl Diagnostics {
         let own = self.rank();
         let now = self.now();
         let is_watcher = others.values().all(|other| own < other.rank);
-        self.with_ledger(|ledger| {
-            others
-                .into_values()
-                .for_each(|other| ledger.merge(now.ms, other.ledger))
-        });
+        for other in others.into_values() {
+            self.with_ledger(|ledger| ledger.merge(now.ms, other.ledger));
+            self.evaluator.lock().merge_profiles(other.profiles);
+        }
         is_watcher
     }
 
@@ -137,7 +139,7 @@ impl Diagnostics {
             }
         };
         self.with_ledger(|ledger| {
-            let changes = ledger.update(self.now().ms, findings, was_checked);
+            let changes = ledger.update(self.now(), findings, was_checked);
             if !self.receivers.has_url() {
                 ledger.close_ended();
             }

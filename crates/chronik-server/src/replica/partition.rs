@@ -26,6 +26,7 @@ mod deletions;
 mod follower;
 mod leader;
 mod read;
+mod readable_end;
 mod status;
 mod storage;
 mod table_hold;

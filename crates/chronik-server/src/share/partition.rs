@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_coordinator::{
     Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, Delivery, DeliverySettings,
-    Refusal, ShareOwner, ShareSnapshot,
+    Finished, Refusal, ShareOwner, ShareSnapshot,
 };
+use chronik_findings::discards::Outcomes;
 use chronik_io::WaitCause;
 use chronik_io::sync::Mutex;
 use chronik_log::AbortedTransaction;
@@ -31,6 +32,7 @@ const FIRST_RECORD_BYTES: usize = 256;
 
 pub(crate) struct SharePartition {
     pub(crate) log: Arc<Partition>,
+    group: Str,
     led_since: LeaderEpoch,
     owner: ShareOwner,
     /// The mutex makes members read and acquire one at a time, so that no two read the same records.
@@ -91,6 +93,7 @@ impl Acquisition {
 
 impl SharePartition {
     pub(super) fn new(
+        group: Str,
         (log, led_since): (Arc<Partition>, LeaderEpoch),
         snapshot: &ShareSnapshot,
         settings: DeliverySettings,
@@ -100,6 +103,7 @@ impl SharePartition {
         let delivery = Delivery::restore(snapshot, &settings);
         Self {
             log,
+            group,
             led_since,
             owner: snapshot.owner,
             reading: tokio::sync::Mutex::new(ReadSizes {
@@ -161,6 +165,22 @@ impl SharePartition {
         }
         if state.delivery.changes() != changes && state.delivery.dead_letters().next().is_some() {
             shares.dead_letters_waiting.notify_one();
+        }
+        let Finished {
+            accepted,
+            exhausted,
+            rejected,
+        } = state.delivery.take_finished();
+        if accepted + exhausted + rejected > 0 && !state.settings.has_dead_letters {
+            let outcomes = Outcomes {
+                accepted,
+                exhausted,
+                rejected,
+            };
+            shares
+                .node
+                .clients
+                .note_outcomes(&self.group, self.log.topic.as_str(), outcomes);
         }
         result
     }

@@ -105,6 +105,7 @@ impl Shares {
                         let key = log.key();
                         let now = self.node.env.clock.now();
                         let loaded = SharePartition::new(
+                            group.id.clone(),
                             (log, led_since),
                             &snapshot,
                             config.delivery,

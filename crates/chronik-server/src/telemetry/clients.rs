@@ -16,7 +16,8 @@ use std::time::Duration;
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage};
 use chronik_findings::clients::Identity;
 use chronik_findings::deleted_topics::{DeletedTopic, DeletedTopics};
-use chronik_findings::faults::{Fault, Faults};
+use chronik_findings::discards::{Discards, Outcomes};
+use chronik_findings::faults::{Fault, Faults, Suspicion};
 use chronik_findings::text::cut;
 use chronik_findings::{Finding, Now, Subject};
 use chronik_io::Clock;
@@ -46,6 +47,7 @@ struct Shared {
     interval_ms: i64,
     table: Mutex<Table>,
     faults: Mutex<Faults>,
+    discards: Mutex<Discards>,
     deleted_topics: Mutex<DeletedTopics>,
 }
 
@@ -106,6 +108,7 @@ impl Clients {
             interval_ms,
             table: Mutex::new(table),
             faults: Mutex::default(),
+            discards: Mutex::default(),
             deleted_topics: Mutex::default(),
         }))
     }
@@ -206,8 +209,18 @@ impl Clients {
         );
     }
 
-    pub(crate) fn findings(&self) -> Vec<Finding> {
-        self.0.faults.lock().findings(self.now())
+    /// Records how deliveries of a share group have ended.
+    pub(crate) fn note_outcomes(&self, group: &str, topic: &str, outcomes: Outcomes) {
+        self.0
+            .discards
+            .lock()
+            .record(self.now(), group, topic, outcomes);
+    }
+
+    pub(crate) fn findings(&self) -> (Vec<Finding>, Vec<Suspicion>) {
+        let (mut findings, suspicions) = self.0.faults.lock().evaluate(self.now());
+        findings.extend(self.0.discards.lock().findings(self.now()));
+        (findings, suspicions)
     }
 
     /// Returns the wall-clock time together with the length of a measurement interval.

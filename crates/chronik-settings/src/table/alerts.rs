@@ -30,8 +30,17 @@ pub(crate) const SETTINGS: &[Setting] = &[
     plain(
         FORMAT,
         "auto",
-        Kind::Choice(&["auto", "json", "slack", "ntfy"]),
-        "Format of the requests to chronik.alerts.url; auto recognizes Slack and ntfy by the URL, and otherwise \
+        Kind::Choice(&[
+            "auto",
+            "json",
+            "slack",
+            "ntfy",
+            "teams",
+            "discord",
+            "pagerduty",
+            "alertmanager",
+        ]),
+        "Format of the requests to chronik.alerts.url; auto recognizes the receiver by the URL, and otherwise \
          sends json.",
     ),
     plain(

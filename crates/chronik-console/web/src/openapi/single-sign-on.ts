@@ -5,7 +5,7 @@ import { about, boolean, nullable, object, string } from "../schema";
 export const signOnRoutes = {
   "GET /oidc": {
     summary: "The provider of single sign-on; null without one",
-    response: object({ provider: nullable(object({ name: string, console_url: string })) }),
+    response: object({ provider: nullable(object({ name: string, console_url: string })), accepts_tokens: boolean }),
   },
   "POST /oidc/login": {
     summary: "Begin a single sign-on: keep the secret, and send the browser to the URL",

@@ -5,7 +5,7 @@ import { useQuery } from "../api";
 import { count, counted, duration, MISSING, sentence } from "../format";
 import type { Item, Response } from "../openapi";
 import { href, topicHref } from "../route";
-import { Badge, Empty, Header, Loaded, Message, Notice, Section, Stat } from "../ui/basics";
+import { Badge, Command, Empty, Header, Loaded, Message, Notice, Section, Stat } from "../ui/basics";
 import { Copy } from "../ui/clipboard";
 import { type Column, Table } from "../ui/table";
 import { Ago, Time } from "../ui/time";
@@ -179,7 +179,7 @@ function DeletedTopics({ window }: { window: number | null }): JSX.Element {
       label: "Kept until",
       cell: ({ deleted_ms: at }) => (at === null || window === null ? "no limit" : <Time ms={at + window} />),
     },
-    { label: "Restore with", kind: "wide", cell: (topic) => <code>{topic.command}</code> },
+    { label: "Restore with", kind: "wide", cell: (topic) => <Command text={topic.command} /> },
     { label: "", kind: "number", cell: (topic) => <Copy kind="link" label="Copy" text={() => topic.command} /> },
   ];
   const empty = <Empty title="No deleted topics">A deleted topic is listed here from the next upload on.</Empty>;

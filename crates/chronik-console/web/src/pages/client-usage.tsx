@@ -49,7 +49,7 @@ const COLUMNS: Column<Client>[] = [
     kind: "wide",
     cell: (row) =>
       row.refused.map((it) => (
-        <small key={it.api + it.error}>
+        <small key={it.api + it.error} class="whole-words">
           {it.api}: {it.error} ({count(it.count)})
         </small>
       )),

@@ -68,9 +68,11 @@ export function LoginPage({ onLogin, signOnError }: { onLogin: () => void; signO
         <button type="submit" class={provider ? undefined : "primary"}>
           Log in
         </button>
-        <button type="button" class="link" onClick={() => setUsesToken(!usesToken)}>
-          {usesToken ? "Use a password" : "Use an OAuth token"}
-        </button>
+        {signOn.data?.accepts_tokens && (
+          <button type="button" class="link" onClick={() => setUsesToken(!usesToken)}>
+            {usesToken ? "Use a password" : "Use an OAuth token"}
+          </button>
+        )}
       </form>
     </div>
   );

@@ -1,13 +1,17 @@
-// Users, ACLs and quotas.
+// Users, ACLs, quotas and the security check.
 
 import type { JSX } from "preact";
+import { useState } from "preact/hooks";
 import { call, useQuery } from "../api";
 import { count, MISSING, size, word } from "../format";
 import type { Item } from "../openapi";
 import { href } from "../route";
 import { Badge, Empty, Filter, Header, Loaded, Tabs } from "../ui/basics";
-import { Action, Field, type Fields, Options } from "../ui/dialog";
+import { Copy } from "../ui/clipboard";
+import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
+import { AddAcl } from "./security/add-acl";
+import { SecurityCheck } from "./security/check";
 
 type Acl = Item<"GET /acls">;
 type Quota = Item<"GET /quotas">;
@@ -16,8 +20,49 @@ export function SecurityPage({ tab }: { tab: string }): JSX.Element {
   return (
     <>
       <Header title="Security" about="Who can log in, what they may do, and how much" />
-      <Tabs base={["security"]} tabs={{ users: "Users", acls: "ACLs", quotas: "Quotas" }} current={tab} />
-      {tab === "acls" ? <Acls /> : tab === "quotas" ? <Quotas /> : <Users />}
+      <Tabs
+        base={["security"]}
+        tabs={{ users: "Users", acls: "ACLs", quotas: "Quotas", check: "Check" }}
+        current={tab}
+      />
+      {tab === "acls" ? <Acls /> : tab === "quotas" ? <Quotas /> : tab === "check" ? <SecurityCheck /> : <Users />}
+    </>
+  );
+}
+
+function randomPassword(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+function Password(): JSX.Element {
+  const [password, setPassword] = useState("");
+  const [isGenerated, setGenerated] = useState(false);
+  const generate = (): void => {
+    setPassword(randomPassword());
+    setGenerated(true);
+  };
+  const hint = isGenerated
+    ? "Copy it now: it is not shown again."
+    : "It is stored as SCRAM-SHA-256 and SCRAM-SHA-512 credentials.";
+  return (
+    <>
+      <Field label="Password" hint={hint}>
+        <input
+          name="password"
+          {...(isGenerated ? { type: "text" } : { type: "password" })}
+          value={password}
+          onInput={(event) => setPassword(event.currentTarget.value)}
+          autocomplete="new-password"
+          required
+        />
+      </Field>
+      <div class="row">
+        <button type="button" class="link" onClick={generate}>
+          Generate a password
+        </button>
+        {isGenerated && <Copy label="Copy" kind="link" text={() => password} />}
+      </div>
     </>
   );
 }
@@ -41,11 +86,6 @@ function Users(): JSX.Element {
     query.reload();
     return `Deleted user ${name}`;
   };
-  const password = (): JSX.Element => (
-    <Field label="Password" hint="It is stored as SCRAM-SHA-256 and SCRAM-SHA-512 credentials.">
-      <input name="password" type="password" autocomplete="new-password" required />
-    </Field>
-  );
   const columns: Column<Item<"GET /users">>[] = [
     { label: "User", kind: "wide", value: (user) => user.name, cell: (user) => <strong>{user.name}</strong> },
     { label: "Mechanisms", cell: (user) => user.mechanisms.map((name) => <Badge key={name}>{name}</Badge>) },
@@ -64,7 +104,7 @@ function Users(): JSX.Element {
             needs="change_users"
             submit={(fields) => setPassword(name, fields)}
           >
-            {password()}
+            <Password />
           </Action>
           <Action
             label="Delete"
@@ -92,7 +132,7 @@ function Users(): JSX.Element {
           <Field label="Name">
             <input name="name" required />
           </Field>
-          {password()}
+          <Password />
         </Action>
       </Filter>
       <Loaded query={query}>
@@ -102,30 +142,8 @@ function Users(): JSX.Element {
   );
 }
 
-const RESOURCE_TYPES = ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"];
-const OPERATIONS =
-  "READ WRITE DESCRIBE CREATE DELETE ALTER DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE CLUSTER_ACTION CREATE_TOKENS DESCRIBE_TOKENS ALL".split(
-    " ",
-  );
-
 function Acls(): JSX.Element {
   const query = useQuery("GET /acls", 10_000);
-  const add = async (fields: Fields): Promise<string> => {
-    const resource_type = fields.text("type");
-    const items = fields.all("operation").map((operation) => ({
-      principal: fields.text("principal"),
-      host: fields.text("host"),
-      permission: fields.text("permission") as Acl["permission"],
-      operation,
-      resource_type,
-      pattern_type: fields.text("pattern") as Acl["pattern_type"],
-      resource: resource_type === "CLUSTER" ? "kafka-cluster" : fields.text("resource"),
-    }));
-    if (items.length === 0) throw new Error("choose at least one operation");
-    await call("POST /acls", { body: { items } });
-    query.reload();
-    return items.length === 1 ? "Added the ACL" : `Added ${items.length} ACLs`;
-  };
   const remove = async (acl: Acl): Promise<string> => {
     await call("DELETE /acls", { body: { items: [acl] } });
     query.reload();
@@ -177,58 +195,13 @@ function Acls(): JSX.Element {
   return (
     <>
       <Filter label="Filter by principal, operation or resource">
-        <Action label="Add ACL" title="Add an ACL" needs="change_acls" kind="primary" submit={add}>
-          <AclFields />
-        </Action>
+        <AddAcl onDone={query.reload} />
       </Filter>
       <Loaded query={query}>
         {({ items }) => (
           <Table rows={items} columns={columns} text={(acl) => Object.values(acl).join(" ")} empty={empty} />
         )}
       </Loaded>
-    </>
-  );
-}
-
-function AclFields(): JSX.Element {
-  return (
-    <>
-      <div class="row">
-        <Field label="Principal">
-          <input name="principal" placeholder="User:alice" required />
-        </Field>
-        <Field label="Permission">
-          <select name="permission">
-            <Options of={{ ALLOW: "Allow", DENY: "Deny" }} />
-          </select>
-        </Field>
-        <Field label="Host">
-          <input name="host" defaultValue="*" required />
-        </Field>
-      </div>
-      <div class="row">
-        <Field label="Resource name">
-          <input name="resource" placeholder="orders, or *" />
-        </Field>
-        <Field label="Type">
-          <select name="type">
-            <Options of={Object.fromEntries(RESOURCE_TYPES.map((type) => [type, word(type)]))} />
-          </select>
-        </Field>
-        <Field label="Match">
-          <select name="pattern">
-            <Options of={{ LITERAL: "Whole name", PREFIXED: "Prefix" }} />
-          </select>
-        </Field>
-      </div>
-      <fieldset>
-        <legend>Operations</legend>
-        {OPERATIONS.map((operation) => (
-          <label key={operation} class="check">
-            <input type="checkbox" name="operation" value={operation} /> {word(operation)}
-          </label>
-        ))}
-      </fieldset>
     </>
   );
 }

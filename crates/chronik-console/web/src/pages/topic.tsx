@@ -3,10 +3,10 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { call, useQuery } from "../api";
-import { atLeast, compact, count, counted, perSecond, size } from "../format";
+import { atLeast, compact, count, counted, duration, perSecond, size } from "../format";
 import type { Response } from "../openapi";
 import { href, topicHref } from "../route";
-import { Badge, Header, Loaded, Message, Nodes, Notice, Tabs } from "../ui/basics";
+import { Badge, Header, Loaded, Message, Nodes, Notice, Section, Tabs } from "../ui/basics";
 import { Action, Field, type Fields } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
 import { ClientUsage } from "./client-usage";
@@ -54,19 +54,9 @@ function DeletionWarnings({ topic }: { topic: string }): JSX.Element {
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const query = useQuery("GET /topics/{topic}", 3000, { topic: name });
   const [produced, setProduced] = useState(0);
-  const [trims, setTrims] = useState(0);
   const topic = query.data;
-  const remove = async (): Promise<string> => {
-    const { backup_warning: warning } = await call("DELETE /topics/{topic}", { topic: name });
-    location.hash = href(["topics"]);
-    return `Deleted topic ${name}${warning ? `. The backup may lack its last records: ${warning}` : ""}`;
-  };
   const afterProduce = (): void => {
     setProduced(produced + 1);
-    query.reload();
-  };
-  const afterTrim = (): void => {
-    setTrims(trims + 1);
     query.reload();
   };
   return (
@@ -77,33 +67,14 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
         about={
           topic && (
             <>
+              <Retention name={name} />
               {summary(topic)}
               <Traffic name={name} />
             </>
           )
         }
       >
-        {topic && (
-          <>
-            <Action
-              label="Delete topic"
-              title="Delete this topic?"
-              kind="danger"
-              needs="delete_topic"
-              refusal={topic.internal && "the topic is internal"}
-              confirm={name}
-              submit={remove}
-            >
-              <p>
-                This deletes {recordCount(topic)} from every node. Only a <a href={href(["backup"])}>backup</a> can
-                restore the topic.
-              </p>
-              <DeletionWarnings topic={name} />
-            </Action>
-            <Trim topic={topic} onDone={afterTrim} />
-            <Produce topic={topic} onProduced={afterProduce} />
-          </>
-        )}
+        {topic && <Produce topic={topic} onProduced={afterProduce} />}
       </Header>
       {topic?.importing && <Import topic={name} />}
       <Tabs base={["topics", name]} tabs={TABS} current={tab} />
@@ -114,8 +85,8 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
           if (tab === "clients") return <ClientUsage topic={name} />;
           if (tab === "schemas") return <TopicSubjects topic={name} />;
           if (tab === "table") return <IcebergTable topic={name} />;
-          if (tab === "configuration") return <Configuration topic={topic} />;
-          return <Records key={trims} topic={topic} produced={produced} />;
+          if (tab === "configuration") return <Configuration topic={topic} reload={query.reload} />;
+          return <Records topic={topic} produced={produced} />;
         }}
       </Loaded>
     </>
@@ -244,7 +215,8 @@ function Consumers({ name }: { name: string }): JSX.Element {
   return <GroupTable query={useQuery("GET /groups", 5000, { topic: name })} />;
 }
 
-function Configuration({ topic: { name: topic } }: { topic: Topic }): JSX.Element {
+function Configuration({ topic: described, reload }: { topic: Topic; reload: () => void }): JSX.Element {
+  const topic = described.name;
   const owner: Owner = {
     source: "topic",
     label: "this topic",
@@ -253,5 +225,63 @@ function Configuration({ topic: { name: topic } }: { topic: Topic }): JSX.Elemen
     preview: (body) => call("POST /topics/{topic}/configs/preview", { topic, body }),
     alter: (body) => call("PATCH /topics/{topic}", { topic, body }),
   };
-  return <Settings owner={owner} query={useQuery("GET /topics/{topic}/configs", 10_000, { topic })} />;
+  return (
+    <>
+      <Settings owner={owner} query={useQuery("GET /topics/{topic}/configs", 10_000, { topic })} />
+      <Deletion topic={described} reload={reload} />
+    </>
+  );
+}
+
+function Deletion({ topic, reload }: { topic: Topic; reload: () => void }): JSX.Element {
+  const { name } = topic;
+  const remove = async (): Promise<string> => {
+    const { backup_warning: warning } = await call("DELETE /topics/{topic}", { topic: name });
+    location.hash = href(["topics"]);
+    return `Deleted topic ${name}${warning ? `. The backup may lack its last records: ${warning}` : ""}`;
+  };
+  return (
+    <Section title="Delete">
+      <div class="row">
+        <Trim topic={topic} onDone={reload} />
+        <Action
+          label="Delete topic"
+          title="Delete this topic?"
+          kind="danger"
+          needs="delete_topic"
+          refusal={topic.internal && "the topic is internal"}
+          confirm={name}
+          submit={remove}
+        >
+          <p>
+            This deletes {recordCount(topic)} from every node. Only a <a href={href(["backup"])}>backup</a> can restore
+            the topic.
+          </p>
+          <DeletionWarnings topic={name} />
+        </Action>
+      </div>
+    </Section>
+  );
+}
+
+/** How long the topic keeps its records, as a link to its settings. */
+function Retention({ name }: { name: string }): JSX.Element | null {
+  const { data } = useQuery("GET /topics/{topic}/configs", 10_000, { topic: name });
+  if (!data) return null;
+  const setting = (wanted: string): string => data.items.find((item) => item.name === wanted)?.value ?? "";
+  const limits = [
+    Number(setting("retention.ms")) >= 0 && duration(Number(setting("retention.ms"))),
+    Number(setting("retention.bytes")) >= 0 && `${size(Number(setting("retention.bytes")))} per partition`,
+  ].filter(Boolean);
+  const policy = setting("cleanup.policy");
+  const parts = [
+    policy.includes("compact") && "compacted",
+    policy.includes("delete") && limits.length > 0 && `retention ${limits.join(" or ")}`,
+  ].filter(Boolean);
+  return (
+    <>
+      <a href={topicHref(name, "configuration")}>{parts.join(", ") || "kept forever"}</a>
+      {" · "}
+    </>
+  );
 }

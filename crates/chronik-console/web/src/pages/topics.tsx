@@ -7,7 +7,7 @@ import type { Item } from "../openapi";
 import { topicHref, useParameter } from "../route";
 import { useSession } from "../session";
 import { Badge, Empty, Filter, Header, Loaded } from "../ui/basics";
-import { Action, Field, type Fields } from "../ui/dialog";
+import { Action, Field, type Fields, Options } from "../ui/dialog";
 import { type Column, Table } from "../ui/table";
 import { type Rate, useRates } from "./topic/rates";
 
@@ -131,7 +131,8 @@ export function TopicsPage(): JSX.Element {
 function CreateTopic(): JSX.Element {
   const submit = async (fields: Fields): Promise<string> => {
     const name = fields.text("name");
-    const configs = Object.fromEntries(fields.pairs("configs"));
+    const chosen = ["retention.ms", "cleanup.policy"].map((setting) => [setting, fields.text(setting).trim()]);
+    const configs = Object.fromEntries([...chosen.filter(([, value]) => value !== ""), ...fields.pairs("configs")]);
     await call("POST /topics", {
       body: { name, partitions: fields.number("partitions"), replication_factor: fields.number("replicas"), configs },
     });
@@ -151,8 +152,25 @@ function CreateTopic(): JSX.Element {
           <input name="replicas" type="number" min={1} placeholder="Cluster default" />
         </Field>
       </div>
-      <Field label="Configuration" hint="Optional: one name=value per line.">
-        <textarea name="configs" rows={3} placeholder="retention.ms=7d" />
+      <div class="row">
+        <Field label="Retention" hint="Such as 12h or 30d; -1 is forever.">
+          <input name="retention.ms" placeholder="Cluster default" />
+        </Field>
+        <Field label="Cleanup policy" hint="Compaction keeps the last record of each key.">
+          <select name="cleanup.policy">
+            <Options
+              of={{
+                "": "Cluster default",
+                delete: "Delete",
+                compact: "Compact",
+                "compact,delete": "Compact and delete",
+              }}
+            />
+          </select>
+        </Field>
+      </div>
+      <Field label="Other settings" hint="Optional: one name=value per line.">
+        <textarea name="configs" rows={3} placeholder="max.message.bytes=5MB" />
       </Field>
     </Action>
   );

@@ -7,6 +7,7 @@ import type { Item } from "../openapi";
 import { groupHref, href, topicHref, useParameter } from "../route";
 import { Badge, Empty, Filter, Header, Loaded, Message, Notice, Tabs, type Tone } from "../ui/basics";
 import { Cause } from "../ui/cause";
+import { Options } from "../ui/dialog";
 import { CLIENT, PARTITION, PRINCIPAL } from "../ui/names";
 import { type Column, Table } from "../ui/table";
 import { Ago, Time } from "../ui/time";
@@ -16,15 +17,15 @@ import { Events } from "./events";
 import { GroupState } from "./groups";
 
 const TABS = {
-  replicas: "Replicas",
   events: "Events",
+  usage: "Clients",
   rebalances: "Rebalances",
   transactions: "Transactions",
+  replicas: "Replicas",
   denials: "Denied requests",
-  clients: "Clients",
-  usage: "Writers and readers",
-  "client-metrics": "Client metrics",
 };
+/** The views of the tab Clients. */
+const CLIENT_VIEWS = { usage: "Writers and readers", clients: "Connections", "client-metrics": "Reported metrics" };
 const PAGES: Record<string, [string, () => JSX.Element]> = {
   replicas: ["Why a replica is out of sync, as its leader sees it", Replicas],
   events: ["What has happened, also before a restart", Events],
@@ -41,11 +42,24 @@ export function WhyPage({ tab }: { tab: string }): JSX.Element {
     "",
     () => <Empty title="This page does not exist" />,
   ];
+  const isAboutClients = Object.hasOwn(CLIENT_VIEWS, tab);
   return (
     <>
       <Header title="Diagnostics" about={about} />
-      <Tabs base={["why"]} tabs={TABS} current={tab} />
-      <Filter label="Filter" />
+      <Tabs base={["why"]} tabs={TABS} current={isAboutClients ? "usage" : tab} />
+      <Filter label="Filter">
+        {isAboutClients && (
+          <select
+            aria-label="View"
+            value={tab}
+            onChange={(event) => {
+              location.hash = href(["why", event.currentTarget.value]);
+            }}
+          >
+            <Options of={CLIENT_VIEWS} />
+          </select>
+        )}
+      </Filter>
       <Page />
     </>
   );

@@ -1,6 +1,6 @@
 // The small parts that pages are made of.
 
-import type { ComponentChildren, JSX } from "preact";
+import { type ComponentChildren, Fragment, type JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import type { ApiError, Query } from "../api";
 import { sentence } from "../format";
@@ -20,6 +20,8 @@ const ICONS = {
   groups:
     "M9 11a3.5 3.5 0 1 0 0-7 3.5 3.5 0 0 0 0 7ZM2.5 20a6.5 6.5 0 0 1 13 0M16 4.5a3.5 3.5 0 0 1 0 6M18 14.5a6.5 6.5 0 0 1 3.5 5.5",
   why: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18ZM9.5 9.5a2.5 2.5 0 1 1 3.5 2.3c-.7.3-1 .9-1 1.7M12 17v.01",
+  alerts: "M6 17v-6a6 6 0 0 1 12 0v6l2 2H4ZM10 21.5h4",
+  connect: "M9 3v5M15 3v5M6 8h12v4a6 6 0 0 1-12 0ZM12 18v4",
   security: "M12 3 4.5 6v6c0 4.5 3 7.5 7.5 9 4.5-1.5 7.5-4.5 7.5-9V6Z",
   backup: "M3 5h18v4H3ZM5 9v10h14V9M10 13h4",
   settings: "M4 7h9M17 7h3M4 17h3M11 17h9M15 9a2 2 0 1 0 0-4 2 2 0 0 0 0 4ZM9 19a2 2 0 1 0 0-4 2 2 0 0 0 0 4Z",
@@ -55,10 +57,24 @@ export function Notice({ tone, children }: { tone: Tone } & Children): JSX.Eleme
   );
 }
 
+/** A command line, which breaks only between its words. */
+export function Command({ text }: { text: string }): JSX.Element {
+  return (
+    <code class="command">
+      {text.split(/(?<!^--| --) /).map((word, index) => (
+        <Fragment key={index}>
+          {index > 0 && " "}
+          <span>{word}</span>
+        </Fragment>
+      ))}
+    </code>
+  );
+}
+
 /** A message of the server, with its `chronik` commands set off. */
 export function Message({ text }: { text: string }): JSX.Element {
   const parts = sentence(text).split(/`(chronik [^`]*)`/);
-  return <>{parts.map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}</>;
+  return <>{parts.map((part, index) => (index % 2 === 1 ? <Command key={index} text={part} /> : part))}</>;
 }
 
 export function Header(
@@ -172,8 +188,11 @@ export function Failure({ error, retry }: { error: ApiError; retry: () => void }
       </strong>
       <p>
         {error.code.endsWith("AUTHORIZATION_FAILED") && "The ACLs do not allow this. "}
-        <Message text={error.message} />{" "}
-        {error.code === "SECURITY_DISABLED" && "Set authorizer.class.name on every node to use ACLs."}
+        {error.code === "SECURITY_DISABLED" ? (
+          "Every client has full access. Set authorizer.class.name on every node to use ACLs."
+        ) : (
+          <Message text={error.message} />
+        )}{" "}
         {error.code.endsWith("AUTHORIZATION_FAILED") && <a href={href(["why", "denials"])}>See the denied requests</a>}
       </p>
       <button type="button" onClick={retry}>

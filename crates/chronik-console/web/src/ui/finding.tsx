@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import type { Response } from "../openapi";
 import { groupHref, topicHref } from "../route";
-import { Badge, Message, type Tone } from "./basics";
+import { Badge, type Children, Message, type Tone } from "./basics";
 import { Cause } from "./cause";
 import { Time } from "./time";
 
@@ -21,7 +21,7 @@ export function FindingBadge({ finding }: { finding: Finding }): JSX.Element {
   );
 }
 
-export function FindingRow({ finding }: { finding: Finding }): JSX.Element {
+export function FindingRow({ finding, children }: { finding: Finding } & Children): JSX.Element {
   const { severity, cause, clients, count, remedy, since_ms: since } = finding;
   const { type, name = "" } = finding.subject;
   const more = clients.length > CLIENTS_SHOWN ? ` and ${clients.length - CLIENTS_SHOWN} more` : "";
@@ -36,9 +36,23 @@ export function FindingRow({ finding }: { finding: Finding }): JSX.Element {
         </>
       )}
       {type === "group" && <a href={groupHref(name)}>See the group</a>}
-      {type === "topic" && <a href={topicHref(name, "clients")}>See its clients</a>}
+      {type === "topic" && finding.code !== "topic_missing" && <a href={topicHref(name, "clients")}>See its clients</a>}
     </>
   );
   const title = <Message text={`${cause}${(count ?? 0) > 1 ? ` (${count} times)` : ""}${from}`} />;
-  return <Cause tone={TONES[severity]} badge={severity} title={title} note={note} />;
+  return (
+    <Cause
+      tone={TONES[severity]}
+      badge={severity}
+      title={title}
+      note={
+        (note || children) && (
+          <>
+            {note}
+            {children}
+          </>
+        )
+      }
+    />
+  );
 }

@@ -68,6 +68,8 @@ impl Delivery {
                 } else {
                     at + length
                 };
+                let mut finished = 0;
+                let mut first = at.max(self.start);
                 for run in self.runs_in(at..end) {
                     match same[0] {
                         GAP => run.state = State::Archived,
@@ -80,6 +82,16 @@ impl Delivery {
                             run.state = State::Acquired { member, until };
                         }
                     }
+                    if run.is_finished() {
+                        finished += run.end - first;
+                    }
+                    first = run.end;
+                }
+                match same[0] {
+                    ACCEPT => self.finished.accepted += finished,
+                    RELEASE => self.finished.exhausted += finished,
+                    REJECT => self.finished.rejected += finished,
+                    _ => {}
                 }
                 self.changes += u64::from(same[0] != RENEW);
                 at = end;

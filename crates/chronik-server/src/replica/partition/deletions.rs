@@ -6,6 +6,7 @@ use chronik_findings::groups::{Expiry, LogInfo, Miss};
 use chronik_types::{Offset, Timestamp};
 
 use super::Partition;
+use super::readable_end::UnreadableTail;
 
 const MISSES_MAX: usize = 16;
 /// A miss (a fetch below the log start offset) is remembered for this many runs of the diagnostics. The time is long
@@ -20,6 +21,8 @@ pub(super) struct Deletions {
     trimmed: Option<Offset>,
     /// The fetches below the log start offset, each with its time in milliseconds, newest first.
     misses: Vec<(i64, Miss)>,
+    /// The last search for the end of the readable records. It stays valid when retention deletes them.
+    tail: Option<UnreadableTail>,
 }
 
 impl Deletions {
@@ -27,6 +30,7 @@ impl Deletions {
         Self {
             trimmed: start,
             misses: Vec::new(),
+            tail: None,
         }
     }
 }
@@ -70,7 +74,14 @@ impl Partition {
         let expiry = Some(position.max(start))
             .filter(|next| *next < end)
             .and_then(|next| self.expiry(now, next));
+        let previous = self.deletions.lock().tail;
+        let tail = (has_markers && position < end)
+            .then(|| self.unreadable_tail(now, positions.stable, previous));
         let mut deletions = self.deletions.lock();
+        deletions.tail = tail.or(previous);
+        let tail = deletions
+            .tail
+            .filter(|tail| tail.end == positions.stable.last_stable_offset);
         deletions
             .misses
             .retain(|(at_ms, _)| now.is_within(MISS_ROUNDS, *at_ms));
@@ -80,6 +91,7 @@ impl Partition {
             stable: positions.stable.last_stable_offset.get(),
             trimmed: deletions.trimmed.get_or_insert(start).get(),
             has_markers,
+            readable_end: tail.map(|tail| tail.start.get()),
             expiry,
             misses: deletions
                 .misses

@@ -46,8 +46,16 @@ export function Health({ cluster }: { cluster: Cluster }): JSX.Element {
     <div class="card causes">
       {cluster.healthy ? (
         <Notice tone={warnings > 0 ? "warn" : "good"}>
-          <strong>Healthy.</strong> Every node is active, and every replica is in sync.
-          {warnings > 0 && ` But see ${counted(warnings, "warning")}.`}
+          {warnings > 0 ? (
+            <>
+              <strong>{counted(warnings, "warning")}.</strong> The nodes and replicas are healthy, but something needs
+              attention.
+            </>
+          ) : (
+            <>
+              <strong>Healthy.</strong> Every node is active, and every replica is in sync.
+            </>
+          )}
         </Notice>
       ) : (
         <Notice tone="bad">

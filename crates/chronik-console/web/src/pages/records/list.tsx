@@ -37,7 +37,7 @@ export function RecordList(props: Props): JSX.Element {
   const { records, columns } = props.scan;
   // Each column is as wide as its content, up to a limit, and the value gets the rest.
   const column = (label: string, max: number, text: (record: KafkaRecord) => string, kind?: string) => {
-    const longest = records.reduce((most, record) => Math.max(most, text(record).length), label.length * 0.9);
+    const longest = records.reduce((most, record) => Math.max(most, text(record).length), label.length + 1);
     return { label, kind, width: Math.ceil(Math.min(longest, max) * CHARACTER) + PADDING };
   };
   const sized = [

@@ -1,7 +1,7 @@
 // Producing one record.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { call, useQuery } from "../../api";
 import { schemaType } from "../../format";
 import type { Item } from "../../openapi";
@@ -9,6 +9,7 @@ import { useSession } from "../../session";
 import { Message, Notice } from "../../ui/basics";
 import { Action, Field, type Fields, Options } from "../../ui/dialog";
 import type { Topic } from "../topic";
+import { template } from "./template";
 
 /** A format that begins with this names the subject whose schema encodes the text. */
 const SUBJECT = "subject:";
@@ -58,6 +59,26 @@ function FormWithSubjects({ topic }: { topic: Topic }): JSX.Element {
   );
 }
 
+/** The value's text. Until the user edits it, it is a template for the subject's latest schema. */
+function Value({ subject }: { subject?: string }): JSX.Element {
+  const [typed, setTyped] = useState<string>();
+  const [example, setExample] = useState("");
+  useEffect(() => {
+    setExample("");
+    if (subject === undefined) return;
+    const stop = new AbortController();
+    // Without the schema, the box simply stays empty.
+    call("GET /subject/schema", { name: subject, signal: stop.signal }).then(
+      ({ type, text }) => setExample(template(type, text)),
+      () => {},
+    );
+    return () => stop.abort();
+  }, [subject]);
+  return (
+    <textarea name="value" rows={6} value={typed ?? example} onInput={(event) => setTyped(event.currentTarget.value)} />
+  );
+}
+
 function Form({ topic, subjects }: { topic: Topic; subjects: Item<"GET /subjects">[] }): JSX.Element {
   const [chosen, choose] = useState<{ key?: string; value?: string }>({});
   const formats = (part: "key" | "value"): Record<string, string> => {
@@ -96,7 +117,7 @@ function Form({ topic, subjects }: { topic: Topic; subjects: Item<"GET /subjects
         label="Value"
         hint={latest ? `JSON for version ${latest.version} of the ${schemaType(latest.type)} schema.` : undefined}
       >
-        <textarea name="value" rows={6} />
+        <Value subject={latest ? format("value").slice(SUBJECT.length) : undefined} />
       </Field>
       <div class="row">
         <Field label="Format">

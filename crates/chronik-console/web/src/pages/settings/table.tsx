@@ -29,6 +29,8 @@ export interface Owner {
 }
 
 const DELETIONS_SHOWN = 10;
+/** These come first, then the changed settings, then Kafka's, then Chronik's own. */
+const FIRST_SETTINGS = ["retention.ms", "retention.bytes", "cleanup.policy"];
 const SOURCES: Record<string, string> = { broker: "node", static: "node's configuration" };
 
 /** What a number of milliseconds or bytes amounts to. */
@@ -153,6 +155,11 @@ export function Settings({ owner, query }: { owner: Owner; query: Query<{ items:
   const [showsAll, setShowsAll] = useParameter("all");
   const isOwn = (setting: Setting): boolean => setting.source === owner.source;
   const isShown = (setting: Setting): boolean => !!showsAll || !setting.no_effect || setting.source !== "default";
+  const rank = (setting: Setting): number => {
+    const first = FIRST_SETTINGS.indexOf(setting.name);
+    if (first >= 0) return first - FIRST_SETTINGS.length;
+    return isOwn(setting) ? 0 : setting.name.startsWith("chronik.") ? 2 : 1;
+  };
   const columns: Column<Setting>[] = [
     {
       label: "Name",
@@ -208,7 +215,7 @@ export function Settings({ owner, query }: { owner: Owner; query: Query<{ items:
       <Loaded query={query}>
         {({ items }) => (
           <Table
-            rows={items.filter(isShown)}
+            rows={items.filter(isShown).sort((a, b) => rank(a) - rank(b))}
             rowKey={(setting) => setting.name}
             columns={columns}
             text={(setting) => `${setting.name} ${setting.description ?? ""}`}

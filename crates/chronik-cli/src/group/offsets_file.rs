@@ -1,0 +1,130 @@
+//! A group's offsets as CSV, in the format of `kafka-consumer-groups --export`: lines of `topic,partition,offset`. The
+//! lines of an export of several groups begin with the group.
+
+use std::collections::BTreeMap;
+
+use chronik_client::lag::NamedPartition;
+use chronik_client::{Client, ResetPlan, ResetTarget};
+use chronik_io::text::decode_config;
+use chronik_types::{Offset, PartitionId};
+
+use crate::output::Output;
+use crate::{Failure, Outcome, cluster, failure, text_file};
+
+type Offsets = BTreeMap<NamedPartition, i64>;
+
+pub(super) fn read(path: &str, group: &str) -> Result<Offsets, String> {
+    parse(&text_file::read(path, decode_config)?, group).map_err(|why| format!("{path}: {why}"))
+}
+
+fn parse(text: &str, group: &str) -> Result<Offsets, String> {
+    let mut offsets = Offsets::new();
+    for (number, line) in (1..)
+        .zip(text.lines())
+        .filter(|(_, line)| !line.trim().is_empty())
+    {
+        // Only a group's name can contain a separator, and it comes first.
+        let fields: Vec<_> = line
+            .rsplitn(4, [',', ';'])
+            .map(|field| field.trim().trim_matches('"'))
+            .collect();
+        let invalid = || format!("line {number} is not TOPIC,PARTITION,OFFSET");
+        let [offset, partition, topic, of_group @ ..] = &fields[..] else {
+            return Err(invalid());
+        };
+        let is_header = offsets.is_empty() && partition.eq_ignore_ascii_case("partition");
+        if is_header || of_group.first().is_some_and(|name| *name != group) {
+            continue;
+        }
+        let (Ok(partition @ 0..), Ok(offset @ 0..)) = (partition.parse(), offset.parse()) else {
+            return Err(invalid());
+        };
+        if offsets
+            .insert(((*topic).to_owned(), PartitionId::new(partition)), offset)
+            .is_some_and(|earlier| earlier != offset)
+        {
+            return Err(format!(
+                "line {number} has a second offset for {topic}-{partition}"
+            ));
+        }
+    }
+    if offsets.is_empty() {
+        return Err(format!("the file has no offsets for group {group}"));
+    }
+    Ok(offsets)
+}
+
+pub(super) async fn plan(
+    client: &Client,
+    group: &str,
+    offsets: &Offsets,
+) -> Result<ResetPlan, Failure> {
+    let mut scope = BTreeMap::<_, Vec<_>>::new();
+    for (topic, partition) in offsets.keys() {
+        scope.entry(topic.clone()).or_default().push(*partition);
+    }
+    let scope: Vec<_> = scope
+        .into_iter()
+        .map(|(topic, ids)| (topic, Some(ids)))
+        .collect();
+    let mut plan = match client
+        .plan_reset(group, Some(&scope), ResetTarget::Earliest)
+        .await
+    {
+        Ok(plan) => plan,
+        Err(error) => return Err(cluster::explain_existing(client, &error).await),
+    };
+    for (key, requested) in offsets {
+        let planned = plan
+            .offsets
+            .get_mut(key)
+            .ok_or_else(|| failure(format!("cannot read the offsets of {}-{}", key.0, key.1)))?;
+        let end = planned.offset.get() + planned.lag;
+        planned.requested = *requested;
+        planned.offset = Offset::new(end.min(*requested)).max(planned.offset);
+        planned.lag = end - planned.offset.get();
+    }
+    Ok(plan)
+}
+
+pub(super) fn print(plan: &ResetPlan) -> Outcome {
+    if plan.offsets.is_empty() {
+        return Err(failure(
+            "nothing to export: the group has no committed offsets for these partitions",
+        ));
+    }
+    let mut out = Output::new();
+    for ((topic, partition), planned) in &plan.offsets {
+        out.document(&format!("{topic},{partition},{}", planned.offset))?;
+    }
+    out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kafkas_exports_and_a_spreadsheets_file_are_read() {
+        let expected = Ok(Offsets::from([(
+            ("orders".to_owned(), PartitionId::new(1)),
+            7,
+        )]));
+        for text in [
+            "orders,1,7\n\n",
+            "\"a,b\",orders,1,7\nother,orders,1,9",
+            "Topic;Partition;Offset\n\"orders\"; 1; 7",
+        ] {
+            assert_eq!(parse(text, "a,b"), expected, "{text}");
+        }
+        for text in [
+            "",
+            "orders,1",
+            "orders,1,-1",
+            "orders,1,7\norders,1,8",
+            "other,orders,1,9",
+        ] {
+            assert!(parse(text, "a,b").is_err(), "{text}");
+        }
+    }
+}
