@@ -1,5 +1,5 @@
-//! Repeats the options of the running command in a command that it advises, so that the advised command reaches the same
-//! cluster. No option holds a secret.
+//! Repeats the options of the running command in a command that it advises, so that the advised command reaches the
+//! same cluster. No option holds a secret.
 
 use chronik_types::words::shell_word;
 use clap::ArgMatches;

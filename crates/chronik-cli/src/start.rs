@@ -44,7 +44,7 @@ pub(crate) fn command() -> Command {
         ))
         .arg(flag(
             "demo",
-            "Add sample data: a topic of orders with a schema and a live flow, a consumer group that keeps up, one that lags, and a table",
+            "Add sample data: a topic of orders with a schema and a live flow, two consumer groups, and a table",
         ).requires("dev"))
         .arg(flag(
             "stop-on-stdin-close",

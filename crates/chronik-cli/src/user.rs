@@ -65,7 +65,7 @@ pub(crate) fn command() -> Command {
         option(
             "output",
             "FILE",
-            "Write the settings or the generated password to this file, which only you can read, instead of printing them",
+            "Write the settings or the generated password to this file, which only you can read",
         )
         .value_parser(value_parser!(PathBuf)),
     ];

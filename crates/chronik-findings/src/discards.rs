@@ -87,29 +87,71 @@ impl Discards {
             }
             known.exhausted.is_some() || known.rejected.is_some()
         });
-        let findings = self.0.iter().filter_map(|(group, known)| {
-            let rejects_all = |series: &Series| {
-                series.records >= REJECTED_IN_A_ROW
-                    || (series.records >= REJECTED_SLOWLY && series.last_ms - series.first_ms >= now.rounds(SLOW_ROUNDS))
+        self.0
+            .iter()
+            .filter_map(|(group, known)| known.finding(now, group))
+            .collect()
+    }
+}
+
+impl OfGroup {
+    fn finding(&self, now: Now, group: &str) -> Option<Finding> {
+        let rejects_all = |series: &Series| {
+            let has_lasted = series.last_ms - series.first_ms >= now.rounds(SLOW_ROUNDS);
+            series.records >= REJECTED_IN_A_ROW || (series.records >= REJECTED_SLOWLY && has_lasted)
+        };
+        let (series, reason) = match self.exhausted {
+            Some(series) => (series, "every delivery of them failed"),
+            None => (
+                self.rejected.filter(rejects_all)?,
+                "its members reject every record",
+            ),
+        };
+        let subject = Subject::Group(group.to_owned());
+        let cause = format!(
+            "share {subject} has discarded at least {} of {}, because {reason}, and it has no dead-letter topic",
+            records(series.records),
+            self.topic
+        );
+        let topic = format!("dlq.{}", self.topic);
+        let remedy = format!(
+            "read the workers' logs; to keep such records, run `chronik topic create {topic} --config \
+             errors.deadletterqueue.group.enable=true` and `chronik config set --group {} \
+             errors.deadletterqueue.topic.name={topic} errors.deadletterqueue.copy.record.enable=true`",
+            argument(group)
+        );
+        let finding = Finding::new(code::JOBS_DISCARDED, subject, cause).with_remedy(remedy);
+        Some(finding.in_topic(&self.topic).since(series.first_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejecting_some_records_is_normal_and_rejecting_all_is_a_finding_for_an_hour() {
+        let at = |round: i64| Now {
+            ms: round * 30_000,
+            interval_ms: 30_000,
+        };
+        let mut discards = Discards::default();
+        for round in 0..40 {
+            let outcomes = Outcomes {
+                accepted: i64::from(round < 30),
+                rejected: 2,
+                exhausted: 0,
             };
-            let exhausted = known.exhausted.map(|series| (series, "every delivery of them failed"));
-            let rejected = known.rejected.filter(rejects_all).map(|series| (series, "its members reject every record"));
-            let (series, reason) = exhausted.or(rejected)?;
-            let subject = Subject::Group(group.clone());
-            let cause = format!(
-                "share {subject} has discarded at least {} of {}, because {reason}, and it has no dead-letter topic",
-                records(series.records),
-                known.topic
+            discards.record(at(round), "workers", "jobs", outcomes);
+            assert_eq!(
+                discards.findings(at(round)).len(),
+                usize::from(round >= 38),
+                "{round}"
             );
-            let topic = format!("dlq.{}", known.topic);
-            let remedy = format!(
-                "read the workers' logs; to keep such records, run `chronik topic create {topic} --config \
-                 errors.deadletterqueue.group.enable=true` and `chronik config set --group {} \
-                 errors.deadletterqueue.topic.name={topic} errors.deadletterqueue.copy.record.enable=true`",
-                argument(group)
-            );
-            Some(Finding::new(code::JOBS_DISCARDED, subject, cause).with_remedy(remedy).in_topic(&known.topic).since(series.first_ms))
-        });
-        findings.collect()
+        }
+        assert_eq!(
+            [150, 160].map(|round| discards.findings(at(round)).len()),
+            [1, 0]
+        );
     }
 }

@@ -3,9 +3,9 @@
 //! ```text
 //! pending ─► confirmed ─► announced ─► ended ─► closed
 //! ```
-//! A finding is confirmed once it has lasted for its delay, and has ended once it has been absent for four rounds. It is
-//! announced when its start has been sent, and closed when its end has been sent. The `noise` module holds back messages
-//! that would only repeat earlier ones.
+//! A finding is confirmed once it has lasted for its delay, and has ended once it has been absent for four rounds. It
+//! is announced when its start has been sent, and closed when its end has been sent. The `noise` module holds back
+//! messages that would only repeat earlier ones.
 //!
 //! One node updates the ledger, and the nodes fetch it from each other, so any node can take over without a controller.
 //! Of two versions of an entry, the one from the later round wins. While nodes cannot reach each other, each of them
@@ -243,8 +243,8 @@ impl Ledger {
         changes
     }
 
-    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are closed without a message,
-    /// so that old findings never keep a new one from being sent.
+    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are closed without a
+    /// message, so that old findings never keep a new one from being sent.
     fn add_entries(&mut self, now_ms: i64, found: &BTreeMap<(String, Subject), Finding>) {
         let open = self.entries.iter().filter(|entry| !entry.is_closed);
         let mut candidates: Vec<_> = open.map(|entry| (&entry.finding, false)).collect();

@@ -151,8 +151,8 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Returns a finding if the node keeps ending without a shutdown. It lasts until the node has run for clearly longer than
-/// between its crashes.
+/// Returns a finding if the node keeps ending without a shutdown. It lasts until the node has run for clearly longer
+/// than between its crashes.
 pub fn crashes(now: Now, node: NodeId, events: &Events) -> Option<Finding> {
     let starts_ms: Vec<_> = events
         .of_kind("recovered")

@@ -73,7 +73,8 @@ pub fn has_stray_white_space(secret: &str) -> bool {
 }
 
 /// Whether a secret is a placeholder that a shell, a template engine or the reader of an example should have replaced:
-/// `${NAME}` or `{{ name }}` anywhere in it, or a form such as `$NAME`, `$(command)`, `%NAME%` or `<name>` as its whole text.
+/// `${NAME}` or `{{ name }}` anywhere in it, or a form such as `$NAME`, `$(command)`, `%NAME%` or `<name>` as its whole
+/// text.
 pub fn is_placeholder(secret: &[u8]) -> bool {
     let text = String::from_utf8_lossy(secret);
     let text = text.trim().trim_matches(['"', '\'']);

@@ -12,10 +12,11 @@ from pathlib import Path
 from confluent_kafka import AcknowledgeType, ShareConsumer, TopicPartition
 from harness import RECORDS, Context, Started, eventually, log, test
 
-from suites.migration import Nodes, write_properties
-from suites.mirror_maker import reserve_port
+from suites.migration import Nodes
+from suites.mirror_maker import LIBS, reserve_port, write_properties
 from suites.on_call import VARIANTS, Site, find
 from suites.registry import chronik
+from suites.streams_groups import word_counter
 from suites.tiering_faults import OWN_NODES
 
 JAVA = Path(__file__).parent.parent / "java"
@@ -27,7 +28,7 @@ def start_sinks(site: Site, stack: ExitStack, sinks: dict[str, int]) -> None:
     """Runs a Connect worker with a sink for each topic, which commits after that many records."""
     context = site.context
     classes = context.path("classes")
-    context.run(["javac", "-proc:none", "-cp", f"{context.kafka_libs}/*", "-d", classes, str(JAVA / "BatchingSink.java")])
+    context.run(["javac", "-proc:none", "-cp", f"{LIBS}/*", "-d", classes, str(JAVA / "BatchingSink.java")])
     converter = "org.apache.kafka.connect.converters.ByteArrayConverter"
     worker = {
         "bootstrap.servers": context.bootstrap,
@@ -47,7 +48,7 @@ def start_sinks(site: Site, stack: ExitStack, sinks: dict[str, int]) -> None:
         for topic, count in sinks.items()
     ]
     files = [write_properties(context, settings) for settings in [worker, *connectors]]
-    machine = context.java_machine(libs=f"{classes}:{context.kafka_libs}")
+    machine = context.java_machine(libs=f"{classes}:{LIBS}")
     connect = Started(context, [*machine, "org.apache.kafka.connect.cli.ConnectStandalone", *files])
     stack.callback(connect.program.kill)
     for topic in sinks:
@@ -55,9 +56,9 @@ def start_sinks(site: Site, stack: ExitStack, sinks: dict[str, int]) -> None:
 
 
 def start_streams(site: Site, stack: ExitStack, restore_rounds: int) -> Started:
-    machine = site.context.java_machine(f"-Drestore={site.ms(restore_rounds)}")
+    machine = word_counter(site.context, f"-Drestore={site.ms(restore_rounds)}")
     arguments = ["counter", "words", "counts", "--bootstrap-server", site.context.bootstrap]
-    application = Started(site.context, [*machine, str(JAVA / "WordCounter.java"), *arguments])
+    application = Started(site.context, [*machine, *arguments])
     stack.callback(application.program.kill)
     return application
 
@@ -79,7 +80,7 @@ def write_transactions(site: Site, topic: str) -> None:
     writers[0].abort_transaction(30)
 
 
-@test("on_call.healthy_applications", RECORDS, ["java", "javac"], **VARIANTS)
+@test("on_call.healthy_applications", RECORDS, ["java", "javac"], installed=LIBS, **VARIANTS)
 def healthy_applications(context: Context, pace: str) -> None:
     with ExitStack() as stack:
         site = Site(context, stack, pace, log_retention_check_interval_ms=1000)
@@ -134,7 +135,9 @@ def stage_failing_workers(site: Site) -> None:
     site.send("shop", "jobs", 3)
     worker = ShareConsumer(site.config("worker-1", {"group_id": "workers", "share_acknowledgement_mode": "explicit"}))
     worker.subscribe(["jobs"])
-    site.repeat(lambda: [worker.acknowledge(job, AcknowledgeType.RELEASE) for job in worker.poll(0.2)], end=worker.close)
+    site.repeat(
+        lambda: [worker.acknowledge(job, AcknowledgeType.RELEASE) for job in worker.poll(0.2)], end=worker.close
+    )
 
 
 @test("on_call.silent_troubles", RECORDS, ["java"], **VARIANTS)
@@ -186,7 +189,10 @@ def silent_troubles(context: Context, pace: str) -> None:
 
 @test("on_call.wrong_password_on_any_node", RECORDS, seconds_max=120, **OWN_NODES)
 def wrong_password_on_any_node(context: Context) -> None:
-    settings = {"listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT", "chronik.admin.password": "right-password"}
+    settings = {
+        "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
+        "chronik.admin.password": "right-password",
+    }
     with ExitStack() as stack:
         nodes = Nodes(context, stack, 3, settings | {"chronik.cluster.secret": "0123456789abcdef0123456789abcdef"})
         addresses = nodes.context.bootstrap.split(",")
@@ -206,7 +212,7 @@ def wrong_password_on_any_node(context: Context) -> None:
         assert is_found()
 
 
-@test("on_call.alertmanager", RECORDS, ["prometheus-alertmanager"], seconds_max=120, **OWN_NODES)
+@test("on_call.alertmanager", RECORDS, ["prometheus-alertmanager"], seconds_max=120, long=True, **OWN_NODES)
 def alertmanager(context: Context) -> None:
     with ExitStack() as stack:
         address = f"127.0.0.1:{stack.enter_context(reserve_port()).getsockname()[1]}"
@@ -214,13 +220,19 @@ def alertmanager(context: Context) -> None:
         routes.write_text(json.dumps({"route": {"receiver": "nobody"}, "receivers": [{"name": "nobody"}]}))
         web.write_text(json.dumps({"basic_auth_users": {"chronik": PASSWORD_HASH}}))
         command = ["prometheus-alertmanager", f"--config.file={routes}", f"--web.config.file={web}"]
-        command += [f"--web.listen-address={address}", "--cluster.listen-address=", f"--storage.path={context.path('am')}"]
+        command += [
+            f"--web.listen-address={address}",
+            "--cluster.listen-address=",
+            f"--storage.path={context.path('am')}",
+        ]
         login = {"Authorization": "Basic " + base64.b64encode(b"chronik:p@ss").decode()}
 
         def active() -> set[tuple[str, str]] | None:
             with suppress(OSError):
                 request = urllib.request.Request(f"http://{address}/api/v2/alerts", headers=login)
-                alerts = json.load(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5))
+                alerts = json.load(
+                    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5)
+                )
                 return {(alert["labels"]["alertname"], alert["labels"]["subject"]) for alert in alerts}
             return None
 

@@ -101,9 +101,9 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     )
 }
 
-/// Makes the folder of a cluster's only initial voter join the other hosts. Otherwise that folder, installed on an empty
-/// machine, would form a second cluster. The change has to wait until the node has formed the first one, so it is only
-/// made if the node is running. Returns a warning if it is not.
+/// Makes the folder of a cluster's only initial voter join the other hosts. Otherwise that folder, installed on an
+/// empty machine, would form a second cluster. The change has to wait until the node has formed the first one, so it is
+/// only made if the node is running. Returns a warning if it is not.
 fn make_founder_join(dir: &Path) -> Result<Option<String>, String> {
     let folders = HostFolder::all_in(dir)?;
     let Some((founder, others)) = folders.split_first() else {

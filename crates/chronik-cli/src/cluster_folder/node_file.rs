@@ -117,8 +117,8 @@ impl NodeFile {
         Ok(())
     }
 
-    /// Sets the id, the rack and the addresses of a host. A node that is not a voter joins the nodes at `join`. The ports
-    /// stay, and so does a listener that is restricted to another address, such as loopback.
+    /// Sets the id, the rack and the addresses of a host. A node that is not a voter joins the nodes at `join`. The
+    /// ports stay, and so does a listener that is restricted to another address, such as loopback.
     pub(crate) fn assign(
         &mut self,
         id: i32,

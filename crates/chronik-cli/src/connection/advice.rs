@@ -173,8 +173,8 @@ fn refusal(api: ApiKey, subject: &str, code: ErrorCode) -> Option<String> {
 }
 
 /// Formats the advice for a missing ACL, with the command that adds it. If the user is not known, the placeholder
-/// `<PRINCIPAL>` deliberately fails in a shell, so that pasting the command unchanged cannot grant the permission to a user named after the
-/// placeholder.
+/// `<PRINCIPAL>` deliberately fails in a shell, so that pasting the command unchanged cannot grant the permission to a
+/// user named after the placeholder.
 fn missing(operation: &str, resource: &str, flag: &str) -> String {
     let users = USERS.lock();
     let principal = match users.first() {

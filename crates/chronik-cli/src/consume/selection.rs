@@ -45,7 +45,7 @@ pub(super) fn options() -> [Arg; 9] {
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
-        option("key", "TEXT", "Print only records with exactly this key, and read only the partitions that it hashes to")
+        option("key", "TEXT", "Print only records with this key, and read only the partitions that it hashes to")
             .conflicts_with_all(["group", "share-group"]),
         flag("decode", "Print keys and values that have a schema id as JSON; this is the default on a terminal, with \
                         --csv, and if --registry-url, its variable or a profile names a registry"),
@@ -241,8 +241,8 @@ impl Selection {
         Some(decoded)
     }
 
-    /// Prints a note if nothing has matched, and one that lists the filter's fields that no record had. A misspelt field matches nothing, and the empty
-    /// output would otherwise look like a correct result.
+    /// Prints a note if nothing has matched, and one that lists the filter's fields that no record had. A misspelt
+    /// field matches nothing, and the empty output would otherwise look like a correct result.
     pub(super) fn finish(&self) {
         if let Some(progress) = &self.progress {
             progress.finish();

@@ -72,8 +72,9 @@ pub(super) fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .help("Commit the new offsets; without this flag they are only shown"),
         )
-        .arg(option("from-file", "FILE", "Set the offsets in this CSV file, as --export and kafka-consumer-groups write it"))
-        .arg(flag("export", "Print the new offsets as CSV; with --to current, that saves the group's offsets").conflicts_with("json"))
+        .arg(option("from-file", "FILE", "Set the offsets of a CSV file from --export or kafka-consumer-groups"))
+        .arg(flag("export", "Print the new offsets as CSV; with --to current, that saves the group's offsets")
+            .conflicts_with("json"))
         .arg(json_flag())
         .arg(cluster::bootstrap())
 }

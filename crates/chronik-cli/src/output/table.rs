@@ -56,7 +56,14 @@ fn fit(header: &[&str], right: &[usize], rows: &[Vec<String>], width: usize) -> 
         used += column_width + GAP;
     }
     let shown = titles.len();
-    if shown + 1 == header.len() && used + WRAPPED_WIDTH_MIN <= width {
+    let last_words = rows
+        .iter()
+        .filter_map(|row| row.get(shown))
+        .flat_map(|cell| cell.split(' '));
+    let wrapped_width = last_words
+        .map(str::width)
+        .fold(WRAPPED_WIDTH_MIN, usize::max);
+    if shown + 1 == header.len() && used + wrapped_width <= width {
         titles.push(header[shown].to_owned());
         let wrapped = rows.iter().cloned().map(|mut row| {
             if let Some(last) = row.get_mut(shown) {

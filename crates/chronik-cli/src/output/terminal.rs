@@ -36,11 +36,12 @@ impl Terminal {
 
     /// `None` for a pipe or a file, and for a terminal that does not report its size.
     fn of(stream: impl AsFd) -> Option<Self> {
-        let (width, _) = terminal_size::terminal_size_of(stream)?;
+        let width =
+            Some(rustix::termios::tcgetwinsize(stream).ok()?.ws_col).filter(|width| *width > 0)?;
         let is_declined = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
             || std::env::var_os("TERM").is_some_and(|name| name == "dumb");
         Some(Self {
-            width: usize::from(width.0).max(WIDTH_MIN),
+            width: usize::from(width).max(WIDTH_MIN),
             has_colours: !is_declined,
         })
     }
@@ -69,8 +70,8 @@ fn hanging_indent(line: &str) -> usize {
     line[..line.len() - rest.len()].width()
 }
 
-/// Breaks a line at spaces. A command stays on one line if it fits, and is otherwise continued with backslashes, so that
-/// it can be pasted. A word that is longer than a line stays whole for the same reason.
+/// Breaks a line at spaces. A command stays on one line if it fits, and is otherwise continued with backslashes, so
+/// that it can be pasted. A word that is longer than a line stays whole for the same reason.
 pub(super) fn wrap(line: &str, width: usize, indent: usize) -> Vec<String> {
     if line.width() <= width {
         return vec![line.to_owned()];

@@ -66,7 +66,8 @@ pub(super) fn run(args: &ArgMatches) -> Outcome {
     }
     if renewed.is_empty() {
         return Err(failure(format!(
-            "{} has no certificate that its CA has issued; if all nodes and clients already trust that CA, pass --any-issuer",
+            "{} has no certificate that its CA has issued; if all nodes and clients already trust that CA, \
+             pass --any-issuer",
             dir.display()
         )));
     }

@@ -2,7 +2,7 @@
 
 use chronik_controller::acl::{AclOperation, Resource};
 use chronik_findings::ledger::{MUTE_MS_MAX, is_mutable};
-use chronik_findings::report::Change;
+use chronik_findings::report::{Change, Delivery};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -80,7 +80,10 @@ async fn change(call: &Call, change: &Change) -> Outcome {
         return Err(ApiError::unavailable(reason));
     }
     let items = results.iter().flat_map(|(node, deliveries)| {
-        deliveries.iter().map(|delivery| json!({ "node": node.get(), "setting": delivery.setting, "error": delivery.error }))
+        let node = node.get();
+        deliveries.iter().map(move |Delivery { setting, error }| {
+ json!({ "node": node, "setting": setting, "error": error })
+ })
     });
     Ok(json!({ "items": items.collect::<Value>(), "unavailable": unavailable.json() }))
 }

@@ -8,6 +8,8 @@ import { type Route, routes } from "../src/openapi";
 import type { Schema } from "../src/schema";
 import { PASSWORD } from "./cluster";
 
+/** The overview of a healthy cluster, whose groups or clients may have warnings. */
+export const HEALTHY = /^Healthy\.|The nodes and replicas are healthy/;
 export const SCREENSHOTS = process.env.CONSOLE_SCREENSHOTS;
 /** A folder of built assets to use in place of the embedded ones, which saves compiling the binary. */
 const ASSETS = process.env.CONSOLE_ASSETS;

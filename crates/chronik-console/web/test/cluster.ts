@@ -18,6 +18,7 @@ const SETTINGS = [
   "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
   "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
   `chronik.admin.password=${PASSWORD}`,
+  "chronik.cluster.secret=the-secret-of-the-console-tests-0123",
   "offsets.topic.num.partitions=3",
   "transaction.state.log.num.partitions=3",
   "group.initial.rebalance.delay.ms=0",

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, afterEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { launch, SCREENSHOTS, Tab } from "./browser";
+import { HEALTHY, launch, SCREENSHOTS, Tab } from "./browser";
 import { Cluster, PASSWORD, until } from "./cluster";
 import { recordTests } from "./records";
 import { schemaTests } from "./schemas";
@@ -360,7 +360,7 @@ test("the overview shows health and live traffic", async () => {
   const trading = shop.trade(stop.signal);
   try {
     await tab.go("overview");
-    await tab.sees("Healthy.");
+    await tab.sees(HEALTHY);
     await tab.sees("3 voters, tolerates 1 failure");
     await tab.sees(/^[\d.]+ KiB\/s$/);
     await tab.sees(/^[\d.]+ m?s$/);
@@ -406,7 +406,7 @@ test("with a node down, the console says so and still shows everything else", as
   cluster.spawn(3);
   await until("the cluster is healthy", async () => (await cluster.api("GET /cluster")).healthy);
   await tab.go("overview");
-  await tab.sees("Healthy.");
+  await tab.sees(HEALTHY);
 });
 
 test("a move is shown with its progress", async () => {

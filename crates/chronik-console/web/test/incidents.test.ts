@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
-import { launch, Tab } from "./browser";
+import { HEALTHY, launch, Tab } from "./browser";
 import { Cluster, PASSWORD, until } from "./cluster";
 import { Shop } from "./shop";
 
@@ -124,7 +124,7 @@ test("the overview, the list of topics and the command line count topics alike",
 test("a user without the right sees every action disabled, with the reason", async () => {
   const oncall = await Tab.open(browser, cluster.url);
   await oncall.logIn("oncall");
-  await oncall.sees("Healthy.");
+  await oncall.sees(HEALTHY);
   for (const [fragment = "", reason = ""] of [
     ["overview", "Alter permission on the cluster"],
     ["topics", "Create permission on any topic"],
@@ -268,7 +268,7 @@ test("the moves are cancelled after a dry run, and the cluster recovers", async 
   assert.equal((await nodeState(2))?.drain, null);
   cluster.spawn(3);
   await until("the cluster is healthy", async () => (await cluster.api("GET /cluster")).healthy);
-  await tab.sees("Healthy.");
+  await tab.sees(HEALTHY);
   await tab.sees(/The charts may lack the traffic of node 3/);
 });
 

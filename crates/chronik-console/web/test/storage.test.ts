@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import { Kafka, logLevel, Partitioners } from "kafkajs";
-import { launch, Tab } from "./browser";
+import { HEALTHY, launch, Tab } from "./browser";
 import { Cluster, until } from "./cluster";
 import { ORDERS, Shop } from "./shop";
 
@@ -17,7 +17,7 @@ const browser = await launch();
 const tab = await Tab.open(browser, cluster.url);
 const { page } = tab;
 await tab.logIn("admin");
-await tab.sees("Healthy.");
+await tab.sees(HEALTHY);
 
 afterEach(() => assert.deepEqual([...new Set(tab.problems.splice(0))], []));
 

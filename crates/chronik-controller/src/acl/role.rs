@@ -1,4 +1,5 @@
-//! Roles, which are presets of ACLs for human users, and the presets for clients. A role itself is not stored: it expands to ordinary ACLs.
+//! Roles, which are presets of ACLs for human users, and the presets for clients. A role itself is not stored: it
+//! expands to ordinary ACLs.
 
 use super::{Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, WILDCARD};
 

@@ -15,6 +15,8 @@ use crate::{Finding, Now, Subject};
 const CONSOLE_CLIENT_ID: &str = "console-consumer";
 /// The client id of `chronik consume`.
 const CLI_CLIENT_ID: &str = "chronik";
+/// The start of the client id of a sink task in Kafka Connect.
+const CONNECT_CLIENT_ID_PREFIX: &str = "connector-consumer-";
 /// Kafka Streams puts this into the client id of its consumers.
 const STREAMS_CLIENT_ID_PART: &str = "-StreamThread-";
 
@@ -554,11 +556,20 @@ impl<'a> Case<'a> {
     /// Whether the group has never committed on the `waiting` partitions, but does commit on others. Nothing is known
     /// about the pace of those partitions yet, and a sink may need hours to fill its first file there.
     fn awaits_first_commit(&self, waiting: &[&Row<'_>], since_ms: i64) -> bool {
-        waiting.iter().all(|row| row.sample.committed.is_none())
-            && self
-                .rows
-                .iter()
-                .any(|row| row.sample.committed_ms > since_ms)
+        // Kafka Connect commits the position at which it began until the sink reports another.
+        let is_connect = self
+            .group
+            .members
+            .iter()
+            .any(|member| member.client_id.starts_with(CONNECT_CLIENT_ID_PREFIX));
+        waiting.iter().all(|row| {
+            row.sample
+                .committed
+                .is_none_or(|offset| is_connect && offset <= row.log.start)
+        }) && self
+            .rows
+            .iter()
+            .any(|row| row.sample.committed_ms > since_ms)
     }
 
     /// Whether this is a Kafka Streams application whose records have been waiting only since it was last started or

@@ -2,7 +2,7 @@
 //!
 //! - A finding that keeps ending and returning is sent at growing intervals, unless it is worse than before.
 //! - After a message about a warning, further subjects with the same code are collected into one message.
-//! - A group that nobody runs sends two alerts, and their ends in one message.
+//! - An abandoned group sends two alerts, and their ends in one message.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,7 +161,7 @@ impl History {
     }
 }
 
-/// Whether this is one of the findings that follow each other when nobody runs a group.
+/// Whether this is one of the findings that follow each other when a group is abandoned.
 pub(super) fn is_decay(finding: &Finding) -> bool {
     [
         code::GROUP_STOPPED,

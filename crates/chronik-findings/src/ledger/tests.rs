@@ -241,6 +241,14 @@ fn a_stored_file_of_version_1_is_read() {
 }
 
 #[test]
+fn a_stored_file_with_profiles_and_sent_alerts_is_read_whole() {
+    let sample = include_bytes!("../../tests/data/diagnostics-1-profiles.json");
+    let stored: Stored = decode(sample).unwrap();
+    let json = |bytes: &[u8]| decode::<serde_json::Value>(bytes).unwrap();
+    assert_eq!(json(&crate::report::encode(&stored)), json(sample));
+}
+
+#[test]
 fn the_stored_messages_between_nodes_are_read() {
     use crate::report::{Logs, Query, Watch};
     assert!(matches!(

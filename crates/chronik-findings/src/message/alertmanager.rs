@@ -10,8 +10,8 @@ use crate::ledger::Entry;
 use crate::{Finding, Severity};
 
 pub(super) const PATH: &str = "/api/v2/alerts";
-/// An alert ends by itself if it is not sent again for this long. The time is long, so that the alerts of a cluster that
-/// goes down completely do not seem resolved.
+/// An alert ends by itself if it is not sent again for this long. The time is long, so that the alerts of a cluster
+/// that goes down completely do not seem resolved.
 const VALID_MS: i64 = 6 * 3_600_000;
 /// How long a test alert lasts. It must outlast the route's `group_wait`, which is 30 s by default.
 const TEST_MS: i64 = 120_000;

@@ -1,7 +1,7 @@
 //! Events for PagerDuty's Events API v2.
 //!
 //! Findings with the same code that start together share one incident, which is resolved when the last of them ends. A
-//! finding that starts later gets a new incident, because an event for an open incident notifies nobody.
+//! finding that starts later gets a new incident, because an event for an open incident sends no notification.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -36,7 +36,7 @@ fn users_and_quotas_are_created_changed_and_deleted() {
     );
     expect![[r#"
         $ user create bob
-        chronik: no new password: pass --password-file FILE or set CHRONIK_NEW_PASSWORD
+        chronik: no new password: pass --password-file FILE or set CHRONIK_NEW_PASSWORD, or pass --generate-password
         [exit 2]
         $ CHRONIK_NEW_PASSWORD=s3cret user create bob --mechanism scram-sha-256 --iterations 8192
         created user bob
