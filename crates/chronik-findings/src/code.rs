@@ -334,8 +334,8 @@ codes! {
             "ACLs denied ten requests of a producer or consumer.",
             "grant it all that it needs with `chronik acl add`, which has --producer and --consumer for that";
         TOPIC_MISSING = "topic_missing", Warning, Some(2),
-            "A producer has been asking for a topic that does not exist for a minute. It is a note for consumers, and \
-             for clients that do not ask for automatic creation.",
+            "A producer has been asking for a topic that does not exist for a minute. It is a note for consumers, for \
+             clients that do not ask for automatic creation, and for librdkafka after the topic was deleted.",
             "correct the name in the client, or create the topic";
         TOPIC_TYPO = "topic_typo", Warning, Some(0),
             "A client automatically created a topic whose name is one typo from another's. It lasts for an hour.",

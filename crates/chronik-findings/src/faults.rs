@@ -20,10 +20,12 @@ const REMEMBERED_ROUNDS: i64 = 120;
 /// only once in several minutes, and on another node each time.
 const SLOW_WINDOW: i64 = 60;
 /// The highest threshold of the faults that are added up over all nodes.
-const SLOW_COUNT_MAX: usize = 10;
+const SLOW_COUNT_MAX: usize = 5;
 /// Requests for a missing topic count only once they have gone on for this many rounds, because the topic may be about
 /// to be created.
 const MISSING_TOPIC_ROUNDS: i64 = 2;
+/// Java's producer asks for a topic for five minutes after its last write.
+const DELETED_TOPIC_ROUNDS: i64 = 12;
 const NAME_BYTES_MAX: usize = 1024;
 
 /// What a client did wrong.
@@ -49,6 +51,8 @@ pub enum Fault {
     MissingTopicWritten,
     /// Any other client did so. It may be a consumer or a tool that waits for the topic.
     MissingTopicAwaited,
+    /// Like `MissingTopicWritten`, but the topic has been deleted.
+    DeletedTopicWritten,
     ShortLivedProducer,
     CommitStorm,
 }
@@ -72,17 +76,19 @@ impl Fault {
             Self::Denied => (code::REQUESTS_DENIED, 10, 20),
             Self::Typo => (code::TOPIC_TYPO, 1, 120),
             Self::Recreated => (code::TOPIC_RECREATED, 1, 120),
-            Self::MissingTopicWritten | Self::MissingTopicAwaited => (code::TOPIC_MISSING, 5, 20),
+            // A producer retries every second, and a tool that polls for the topic asks far less often.
+            Self::MissingTopicWritten | Self::DeletedTopicWritten => (code::TOPIC_MISSING, 21, 20),
+            Self::MissingTopicAwaited => (code::TOPIC_MISSING, 5, 20),
             Self::ShortLivedProducer => (code::PRODUCER_CHURN, 30, 20),
             Self::CommitStorm => (code::COMMIT_STORM, 2, 20),
         }
     }
 
-    /// Whether the fault keeps a client from connecting or working at all, so that it may crash and try another node.
+    /// Whether the fault keeps a client from connecting at all, so that it may crash and try another node.
     const fn is_counted_across_nodes(self) -> bool {
         matches!(
             self,
-            Self::TlsFailed | Self::SaslMismatch | Self::LoginFailed | Self::Denied
+            Self::TlsFailed | Self::SaslMismatch | Self::LoginFailed
         )
     }
 
@@ -90,6 +96,7 @@ impl Fault {
     const fn rounds_min(self) -> i64 {
         match self {
             Self::MissingTopicWritten | Self::MissingTopicAwaited => MISSING_TOPIC_ROUNDS,
+            Self::DeletedTopicWritten => DELETED_TOPIC_ROUNDS,
             _ => 0,
         }
     }
@@ -145,8 +152,8 @@ impl Fault {
                                       a backup, run `chronik remote restore {name}`; \
                                       auto.create.topics.enable=false prevents this"))
                 .as_note_if(detail.is_empty()),
-            Self::MissingTopicWritten | Self::MissingTopicAwaited => {
-                finding(format!("{subject} does not exist, and clients keep asking for it"))
+            Self::MissingTopicWritten | Self::MissingTopicAwaited | Self::DeletedTopicWritten => {
+ finding(format!("{subject} does not exist, and clients keep asking for it"))
                     .with_remedy(format!("correct the name in the client, or run `chronik topic create {name}`"))
                     .as_note_if(self == Self::MissingTopicAwaited)
             }

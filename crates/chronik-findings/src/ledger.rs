@@ -107,6 +107,9 @@ pub struct Entry {
     /// Whether the finding's start is not sent, because it would repeat an earlier alert.
     #[serde(default)]
     pub is_held: bool,
+    /// Whether the entry has ended only to make room for newer ones. Only receivers that keep track of alerts are told.
+    #[serde(default)]
+    pub(crate) is_displaced: bool,
     /// The worst severity that has lasted long enough to be confirmed. The finding's code defines the required delay.
     pub(crate) confirmed: Option<Severity>,
     is_closed: bool,
@@ -180,6 +183,9 @@ impl Ledger {
         let mut changes = Changes::default();
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_closed) {
             entry.round = self.round;
+            if entry.is_displaced {
+                continue;
+            }
             // An alert ends when its severity drops to a note.
             match found
                 .remove(&entry.finding.key())
@@ -243,8 +249,7 @@ impl Ledger {
         changes
     }
 
-    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are closed without a
-    /// message, so that old findings never keep a new one from being sent.
+    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are displaced, so that old findings never keep a new one from being sent.
     fn add_entries(&mut self, now_ms: i64, found: &BTreeMap<(String, Subject), Finding>) {
         let open = self.entries.iter().filter(|entry| !entry.is_closed);
         let mut candidates: Vec<_> = open.map(|entry| (&entry.finding, false)).collect();
@@ -252,6 +257,13 @@ impl Ledger {
             .iter()
             .map(|(finding, _)| finding.key())
             .collect();
+        let leaving = self
+            .entries
+            .iter()
+            .filter(|entry| entry.is_displaced)
+            .map(|entry| entry.finding.key());
+        let leaving: BTreeSet<_> = leaving.collect();
+        candidates.retain(|(finding, _)| !leaving.contains(&finding.key()));
         candidates.extend(
             found
                 .iter()
@@ -280,8 +292,8 @@ impl Ledger {
             .filter(|entry| displaced.contains(&entry.finding.key()))
         {
             entry.ended_ms = Some(now_ms);
-            entry.announced = None;
-            entry.is_closed = true;
+            entry.is_displaced = true;
+            entry.is_closed = entry.announced.is_none();
             entry.round = self.round;
         }
         self.entries
@@ -296,6 +308,7 @@ impl Ledger {
                 quiet_ms: None,
                 incident: None,
                 is_held: false,
+                is_displaced: false,
                 confirmed: None,
                 is_closed: false,
                 seen: 0,

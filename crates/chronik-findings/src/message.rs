@@ -159,15 +159,17 @@ impl Sender<'_> {
 
     /// Builds the requests of one round. `announced` has the entries that the receiver regards as open. Entries of
     /// `unsent` that are in no request are left for the next round.
-    pub fn requests(&self, mut unsent: Vec<Entry>, announced: &[Entry]) -> Vec<Request> {
+    pub fn requests(&self, unsent: Vec<Entry>, announced: &[Entry]) -> Vec<Request> {
         match self.format {
             Format::PagerDuty => pagerduty::requests(self, unsent, announced),
             Format::Alertmanager => Vec::from_iter(alertmanager::request(self, unsent, announced)),
-            _ if unsent.is_empty() => Vec::new(),
-            _ => vec![Request {
-                message: Some(self.message(&mut unsent)),
-                entries: unsent,
-            }],
+            _ => {
+                let (displaced, mut entries): (Vec<_>, Vec<_>) =
+                    unsent.into_iter().partition(|entry| entry.is_displaced);
+                let message = (!entries.is_empty()).then(|| self.message(&mut entries));
+                entries.extend(displaced);
+                Vec::from_iter((!entries.is_empty()).then_some(Request { message, entries }))
+            }
         }
     }
 

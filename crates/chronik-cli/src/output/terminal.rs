@@ -48,7 +48,7 @@ impl Terminal {
 
     pub(super) fn render(self, text: &str) -> String {
         let lines = text.split('\n').map(|line| {
-            let wrapped = wrap(line, self.width, hanging_indent(line)).join("\n");
+            let wrapped = self.fit(line).join("\n");
             if self.has_colours {
                 colour(wrapped)
             } else {
@@ -57,6 +57,37 @@ impl Terminal {
         });
         lines.collect::<Vec<_>>().join("\n")
     }
+
+    fn fit(self, line: &str) -> Vec<String> {
+        if line.width() <= self.width || is_setting(line) {
+            return vec![line.to_owned()];
+        }
+        // A command at the end of a sentence gets a line of its own.
+        let colon = line
+            .match_indices(": ")
+            .map(|(index, _)| index + 1)
+            .find(|end| is_command(&line[*end..]));
+        match colon.filter(|_| !line.contains('`') && !is_command(line)) {
+            Some(end) => [
+                self.fit(&line[..end]),
+                wrap(&format!(" {}", &line[end..]), self.width, 4),
+            ]
+            .concat(),
+            None => wrap(line, self.width, hanging_indent(line)),
+        }
+    }
+}
+
+/// Whether the line is one for a configuration file, in which it cannot be continued.
+fn is_setting(line: &str) -> bool {
+    let name = line.split_once('=').map_or("", |(name, _)| name.trim());
+    name.contains('.') && !name.contains(' ')
+}
+
+fn is_command(line: &str) -> bool {
+    ["chronik ", "sudo ", "runuser ", "set -a;"]
+        .iter()
+        .any(|start| line.trim_start().starts_with(start))
 }
 
 /// The indentation of a line's continuation: below the text after a short label such as `warning:`.
@@ -77,7 +108,7 @@ pub(super) fn wrap(line: &str, width: usize, indent: usize) -> Vec<String> {
         return vec![line.to_owned()];
     }
     let indent = " ".repeat(indent.min(width / 2));
-    let is_command_line = line.trim_start().starts_with("chronik ");
+    let is_command_line = is_command(line);
     let mut lines = Vec::new();
     let mut current = String::new();
     let mut is_in_command = is_command_line;
@@ -176,6 +207,21 @@ mod tests {
                 has_colours: false,
             }
             .render(text),
+        );
+    }
+
+    #[test]
+    fn a_setting_stays_whole_and_a_final_command_gets_its_own_line() {
+        let terminal = Terminal {
+            width: 40,
+            has_colours: false,
+        };
+        let setting = "ssl.keystore.location = \"/etc/chronik/node.pem\"";
+        assert_eq!(terminal.render(setting), setting);
+        let advice = "Then check it: chronik cluster status --nodes 3";
+        assert_eq!(
+            terminal.render(advice),
+            "Then check it:\n  chronik cluster status --nodes 3"
         );
     }
 

@@ -11,6 +11,8 @@ use crate::Now;
 const TIMEOUT_ROUNDS_MIN: i64 = 10;
 /// A consumer whose records usually wait this many rounds is assumed to collect them into batches.
 const BATCHING_ROUNDS: i64 = 4;
+/// Filling a batch may take this many times the usual wait.
+const FILLING_FACTOR_MAX: i64 = 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Pace {
@@ -20,6 +22,9 @@ pub(super) struct Pace {
     longest_wait_ms: i64,
     /// The number of offsets by which the group advanced when the last measurement ended.
     batch: i64,
+    /// Whether the measurement before it ended with about the same number.
+    #[serde(default)]
+    has_fixed_batch: bool,
 }
 
 /// A running measurement, which ends when the group has read up to `end`.
@@ -45,6 +50,7 @@ impl Pace {
             Some([latest, earlier, _]) => [delay_ms, latest, earlier],
             None => [delay_ms; 3],
         });
+        self.has_fixed_batch = (batch - self.batch).abs() <= batch / 10;
         self.batch = batch;
     }
 
@@ -67,8 +73,16 @@ impl Pace {
         self.usual_wait_ms() >= now.rounds(BATCHING_ROUNDS)
     }
 
-    /// Whether the consumer is probably still filling a batch, as a sink does at night, when few records arrive.
-    pub(super) fn is_filling_a_batch(&self, now: Now, lag: i64) -> bool {
-        self.is_batching(now) && lag < self.batch.saturating_add(self.batch / 2)
+    /// Like [`Self::timeout_ms`], but longer while a running consumer is probably still filling a batch, as a sink does
+    /// at night, when few records arrive.
+    pub(super) fn stuck_timeout_ms(&self, now: Now, lag: i64) -> i64 {
+        if self.has_fixed_batch
+            && self.is_batching(now)
+            && lag < self.batch.saturating_add(self.batch / 2)
+        {
+            self.usual_wait_ms().saturating_mul(FILLING_FACTOR_MAX)
+        } else {
+            self.timeout_ms(now)
+        }
     }
 }

@@ -39,6 +39,10 @@ const NO_PROGRESS_ROUNDS: i64 = 6;
 /// A Kafka Streams application commits nothing while it restores its state. For this many rounds after a member has
 /// joined, its wait is only a note.
 const RESTORE_ROUNDS: i64 = 120;
+/// For this many rounds, the wait for a group's first commit on one of its partitions is only a note.
+const FIRST_COMMIT_ROUNDS: i64 = 120;
+/// Replaces [`FIRST_COMMIT_ROUNDS`] for a sink of Kafka Connect.
+const FIRST_FILE_ROUNDS: i64 = 2880;
 /// A group is falling behind once its lag has grown for this many evaluation rounds, and it has committed in at least
 /// [`COMMIT_ROUNDS_MIN`] of them.
 const GROWTH_ROUNDS_MIN: i64 = 10;
@@ -490,10 +494,9 @@ impl<'a> Case<'a> {
             row.log.stable < row.log.end && row.log.records(row.next_offset(), row.log.stable) == 0
         };
         let is_owned = |row: &Row<'_>| row.sample.member.is_some() || !self.group.is_stable;
-        let Some((rows, since)) = self.waiting(track.run.started_ms, timeout, |row| {
-            is_owned(row)
-                && !is_held(row)
-                && !row.track.pace.is_filling_a_batch(self.now, row.lag())
+        let stuck_timeout = |row: &Row<'_>| row.track.pace.stuck_timeout_ms(self.now, row.lag());
+        let Some((rows, since)) = self.waiting(track.run.started_ms, stuck_timeout, |row| {
+            is_owned(row) && !is_held(row)
         }) else {
             let (rows, since) = self.waiting(track.run.started_ms, timeout, is_held)?;
             let predicate = format!(
@@ -562,14 +565,21 @@ impl<'a> Case<'a> {
             .members
             .iter()
             .any(|member| member.client_id.starts_with(CONNECT_CLIENT_ID_PREFIX));
-        waiting.iter().all(|row| {
-            row.sample
-                .committed
-                .is_none_or(|offset| is_connect && offset <= row.log.start)
-        }) && self
-            .rows
-            .iter()
-            .any(|row| row.sample.committed_ms > since_ms)
+        let rounds = if is_connect {
+            FIRST_FILE_ROUNDS
+        } else {
+            FIRST_COMMIT_ROUNDS
+        };
+        self.now.is_within(rounds, since_ms)
+            && waiting.iter().all(|row| {
+                row.sample
+                    .committed
+                    .is_none_or(|offset| is_connect && offset <= row.log.start)
+            })
+            && self
+                .rows
+                .iter()
+                .any(|row| row.sample.committed_ms > since_ms)
     }
 
     /// Whether this is a Kafka Streams application whose records have been waiting only since it was last started or

@@ -84,6 +84,8 @@ pub(super) struct Run {
     /// The length of the previous run, and of the time without members between the two runs.
     previous_ms: i64,
     absence_ms: i64,
+    /// The time between the starts of the two runs before this one.
+    earlier_period_ms: i64,
 }
 
 /// A period in which the lag has kept growing.
@@ -184,15 +186,21 @@ impl Track {
     }
 
     /// How long a group that had members may be empty, with unread records, before it counts as stopped. If its last
-    /// two runs were about equally long, it is a scheduled job, which has only stopped once it misses its next run.
+    /// two runs were about equally long, or its last three began at equal intervals, it is a scheduled job, which has
+    /// only stopped once it misses its next run.
     pub(super) fn absence_timeout_ms(&self, now: Now) -> i64 {
         let run = &self.run;
         let ran_ms = self
             .empty_since_ms
             .unwrap_or(now.ms)
             .saturating_sub(run.started_ms);
-        let is_scheduled =
-            ran_ms.saturating_sub(run.previous_ms).saturating_abs() <= run.absence_ms;
+        let period_ms = run.previous_ms.saturating_add(run.absence_ms);
+        let is_similar = |span_ms: i64, earlier_ms: i64| {
+            span_ms.saturating_sub(earlier_ms).saturating_abs()
+                <= run.absence_ms / 8 + now.rounds(2)
+        };
+        let is_scheduled = is_similar(ran_ms, run.previous_ms)
+            || (is_similar(period_ms, run.earlier_period_ms) && ran_ms < period_ms);
         now.rounds(STOPPED_ROUNDS).max(if is_scheduled {
             run.absence_ms.saturating_mul(2)
         } else {
@@ -281,6 +289,7 @@ impl Track {
                 is_service,
                 previous_ms: since.saturating_sub(self.run.started_ms),
                 absence_ms: now.since(since),
+                earlier_period_ms: self.run.previous_ms.saturating_add(self.run.absence_ms),
                 ..Run::default()
             };
             self.gained_ms = now.ms;

@@ -18,6 +18,8 @@ const FIRST_QUIET_ROUNDS: i64 = 120;
 const QUIET_ROUNDS_MAX: i64 = 7 * DAY_ROUNDS;
 /// A problem that has lasted this long is sent, however often it has returned.
 const PROBLEM_HELD_ROUNDS_MAX: u32 = 16;
+/// A finding is sent once it has lasted twice as long as ever before, or this many rounds longer.
+const OVERRUN_ROUNDS_MAX: u32 = 60;
 /// A finding that has been absent for this long counts as new. It is longer than a day, so that nightly findings count
 /// as returning.
 const REMEMBERED_ROUNDS: i64 = 2 * DAY_ROUNDS;
@@ -125,7 +127,10 @@ impl History {
                 let severity = entry.finding.severity;
                 now.ms < sent.quiet_until_ms(now)
                     && severity >= sent.severity
-                    && entry.seen <= sent.longest.saturating_mul(2)
+                    && entry.seen
+                        <= sent
+                            .longest
+                            .saturating_add(sent.longest.min(OVERRUN_ROUNDS_MAX))
                     && (severity != Severity::Problem || entry.seen <= PROBLEM_HELD_ROUNDS_MAX)
             })
     }

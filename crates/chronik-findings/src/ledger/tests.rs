@@ -41,6 +41,10 @@ impl Clocked {
             self.0.update(now, findings.to_vec(), |_| true);
             let unsent = Some(self.0.unsent(now)).filter(|unsent| !unsent.is_empty())?;
             self.0.mark_sent(now, &unsent);
+            let unsent: Vec<_> = unsent
+                .into_iter()
+                .filter(|entry| !entry.is_displaced)
+                .collect();
             let sign = |entry: &Entry| if entry.ended_ms.is_some() { '-' } else { '+' };
             Some(
                 unsent

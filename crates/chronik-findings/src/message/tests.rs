@@ -136,6 +136,25 @@ fn a_pagerduty_incident_covers_what_started_together_and_ends_with_its_last_find
 }
 
 #[test]
+fn a_displaced_alert_is_resolved_in_pagerduty_and_not_mentioned_in_a_chat() {
+    let mut findings = vec![stuck("old").since(1)];
+    let mut receivers = [Format::PagerDuty, Format::Slack].map(Receiver::new);
+    assert!(
+        receivers
+            .iter_mut()
+            .all(|receiver| receiver.run(&findings).len() == 1)
+    );
+    findings.extend((0..100).map(|n| stuck(&n.to_string()).since(2)));
+    let [events, messages] =
+        receivers.map(|mut receiver| [receiver.run(&findings), receiver.run(&findings)].concat());
+    assert_eq!(
+        (events.len(), &events[1]["event_action"]),
+        (2, &json!("resolve"))
+    );
+    assert!(messages.len() == 1 && !messages[0].to_string().contains("RESOLVED"));
+}
+
+#[test]
 fn alertmanager_gets_an_open_alert_in_every_round_and_then_its_end() {
     let mut receiver = Receiver::new(Format::Alertmanager);
     let firing = receiver.run(&[stuck("a")]);

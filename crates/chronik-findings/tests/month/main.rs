@@ -190,12 +190,14 @@ const INCIDENTS: [(&code::Code, Incident); 10] = [
         }
     }),
     (code::TOPIC_MISSING, |cluster, _| {
-        client_fault(
-            cluster,
-            0,
-            Fault::MissingTopicWritten,
-            Subject::Topic("x".into()),
-        )
+        for _ in 0..30 {
+            client_fault(
+                cluster,
+                0,
+                Fault::MissingTopicWritten,
+                Subject::Topic("x".into()),
+            )
+        }
     }),
     (code::RECORDS_TOO_LARGE, |cluster, _| {
         client_fault(cluster, 0, Fault::TooLarge, Subject::Topic("x".into()))

@@ -177,7 +177,7 @@ impl Context {
 
     /// Records that a client has asked for topics that do not exist. A producer learns this from the metadata and never
     /// sends its records, so the node sees no failed write. Producers ask for automatic creation, but so do Java's
-    /// consumers, which can only be recognized by their client id.
+    /// consumers, which are recognized by their client id or their group.
     #[cold]
     pub(super) fn note_missing_topics<'a>(
         &self,
@@ -187,12 +187,20 @@ impl Context {
         let Some(activity) = &self.connection.activity else {
             return;
         };
-        let fault = if asks_for_creation && !activity.identity().client_id.contains("consumer") {
-            Fault::MissingTopicWritten
-        } else {
-            Fault::MissingTopicAwaited
-        };
+        let client = activity.identity();
+        let is_producer = asks_for_creation
+            && !client.client_id.to_lowercase().contains("consumer")
+            && !activity.has_group();
+        // librdkafka asks for every topic that it has ever written to, for as long as it runs.
+        let asks_forever = client
+            .software
+            .is_some_and(|software| software.contains("rdkafka"));
         for name in names.take(MISSING_TOPICS_MAX) {
+            let fault = match (is_producer, self.node.clients.was_deleted(name)) {
+                (true, false) => Fault::MissingTopicWritten,
+                (true, true) if !asks_forever => Fault::DeletedTopicWritten,
+                _ => Fault::MissingTopicAwaited,
+            };
             activity.note_fault(fault, Subject::Topic(name.to_owned()), "");
         }
     }

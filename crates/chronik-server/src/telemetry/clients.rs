@@ -133,6 +133,15 @@ impl Clients {
         self.0.deleted_topics.lock().take(self.now(), name)
     }
 
+    /// Whether a missing topic has been deleted. The deletion is remembered for as long as clients keep asking.
+    pub(crate) fn was_deleted(&self, name: &str) -> bool {
+        let mut deleted_topics = self.0.deleted_topics.lock();
+        let deleted = deleted_topics.take(self.now(), name);
+        deleted
+            .map(|deleted| deleted_topics.insert(self.now(), deleted))
+            .is_some()
+    }
+
     /// Adds a new connection to the table.
     pub(crate) fn open(&self, listener: Arc<str>, address: IpAddr) -> ClientActivity {
         let client = Client {
@@ -297,6 +306,10 @@ impl ClientActivity {
 
     pub(crate) fn set_group(&self, name: &str) {
         remember(&mut self.entry.lock().group, name);
+    }
+
+    pub(crate) fn has_group(&self) -> bool {
+        !self.entry.lock().group.is_empty()
     }
 
     pub(crate) fn set_transactional_id(&self, name: &str) {
