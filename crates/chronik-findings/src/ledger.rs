@@ -249,7 +249,8 @@ impl Ledger {
         changes
     }
 
-    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are displaced, so that old findings never keep a new one from being sent.
+    /// Adds an entry for each new finding. If a code then has too many entries, the oldest are displaced, so that old
+    /// findings never keep a new one from being sent.
     fn add_entries(&mut self, now_ms: i64, found: &BTreeMap<(String, Subject), Finding>) {
         let open = self.entries.iter().filter(|entry| !entry.is_closed);
         let mut candidates: Vec<_> = open.map(|entry| (&entry.finding, false)).collect();

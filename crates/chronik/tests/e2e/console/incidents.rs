@@ -120,7 +120,7 @@ fn the_rights_follow_the_acls_and_cause_no_denials() {
         allowed.sort();
         allowed
     };
-    assert_eq!((allowed(&admin).len(), allowed(&alice).len()), (13, 0));
+    assert_eq!((allowed(&admin).len(), allowed(&alice).len()), (14, 0));
     assert_eq!(
         alice.get("/rights")["operate"],
         "User:alice lacks the Alter permission on the cluster"

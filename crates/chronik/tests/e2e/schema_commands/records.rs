@@ -73,7 +73,7 @@ fn values_stay_exact_in_output_filters_and_copies() {
 
     let wrong = format!("{FIRST}\n{}\n", r#"{"id":"x","total":1}"#);
     let ended = site.fails("produce t --encode", &wrong, 1, "line 2: value: ");
-    assert!(ended.error.contains("id") && ended.error.contains("1 records acknowledged"));
+    assert!(ended.error.contains("id") && ended.error.contains("1 record acknowledged"));
     site.fails("produce other --encode", FIRST, 1, "other-value");
 }
 

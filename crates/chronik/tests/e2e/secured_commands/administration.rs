@@ -124,6 +124,7 @@ fn acls_are_added_checked_and_removed() {
         TOPIC     shop.orders  LITERAL  User:bob   10.0.0.1  READ       ALLOW
         TOPIC     shop.orders  LITERAL  User:bob   10.0.0.1  DESCRIBE   ALLOW
         GROUP     g            LITERAL  User:bob   10.0.0.1  READ       ALLOW
+        note: no user with a password is named bob; that is right only if it logs in otherwise, or is created later
         $ acl add --principal User:* --deny --operation Write --topic shop.secret --json
         [{"host":"*","operation":"WRITE","pattern_type":"LITERAL","permission":"DENY","principal":"User:*","resource_name":"shop.secret","resource_type":"TOPIC"}]
         $ acl add --principal alice --operation write --group g
@@ -232,58 +233,58 @@ fn a_denied_command_names_the_missing_permission() {
     );
     expect![[r#"
         $ topic create new
-        chronik: not authorized for create on topic new: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation create --topic new` (TOPIC_AUTHORIZATION_FAILED)
+        chronik: not authorized for create on topic new: an administrator can allow it with `chronik acl add --principal User:alice --operation create --topic new` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
         $ topic describe hidden
-        chronik: not authorized for describe on topic hidden: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe --topic hidden` (TOPIC_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe on topic hidden: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --topic hidden` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
         $ topic describe t
-        chronik: not authorized for describe-configs on topic t: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe-configs --topic t` (TOPIC_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe-configs on topic t: an administrator can allow it with `chronik acl add --principal User:alice --operation describe-configs --topic t` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
         $ topic alter t --config retention.ms=1
-        chronik: not authorized for alter-configs on topic t: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation alter-configs --topic t` (TOPIC_AUTHORIZATION_FAILED)
+        chronik: not authorized for alter-configs on topic t: an administrator can allow it with `chronik acl add --principal User:alice --operation alter-configs --topic t` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
         $ topic delete t
-        chronik: not authorized for delete on topic t: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation delete --topic t` (TOPIC_AUTHORIZATION_FAILED)
+        chronik: not authorized for delete on topic t: an administrator can allow it with `chronik acl add --principal User:alice --operation delete --topic t` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
         $ produce t
-        chronik: not authorized for write on any topic: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation write --topic TOPIC` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for write on any topic: an administrator can allow it with `chronik acl add --principal User:alice --operation write --topic TOPIC` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ consume t
-        chronik: not authorized for read on topic t: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation read --topic t` (TOPIC_AUTHORIZATION_FAILED)
+        chronik: not authorized for read on topic t: an administrator can allow it with `chronik acl add --principal User:alice --operation read --topic t` (TOPIC_AUTHORIZATION_FAILED)
         [exit 1]
         $ consume t --group visible
-        chronik: not authorized for read on group visible: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation read --group visible` (GROUP_AUTHORIZATION_FAILED)
+        chronik: not authorized for read on group visible: an administrator can allow it with `chronik acl add --principal User:alice --operation read --group visible` (GROUP_AUTHORIZATION_FAILED)
         [exit 1]
         $ txn list
         no transactional ids; one is created when a producer with a transactional.id starts
         note: the brokers leave out what this user may not describe
         $ group describe g
-        chronik: not authorized for describe on group g: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe --group g` (GROUP_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe on group g: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --group g` (GROUP_AUTHORIZATION_FAILED)
         [exit 1]
         $ group delete g
-        chronik: not authorized for describe on group g: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe --group g` (GROUP_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe on group g: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --group g` (GROUP_AUTHORIZATION_FAILED)
         [exit 1]
         $ config set --cluster log.retention.ms=1
-        chronik: not authorized for alter-configs on the cluster: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation alter-configs --cluster` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for alter-configs on the cluster: an administrator can allow it with `chronik acl add --principal User:alice --operation alter-configs --cluster` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ cluster status --wait-healthy 1d
-        chronik: not authorized for describe on the cluster: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe --cluster` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe on the cluster: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --cluster` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ cluster can-restart 1 --wait 1d
-        chronik: not authorized for describe on the cluster: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe --cluster` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe on the cluster: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --cluster` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ cluster rebalance
         chronik: Cluster authorization failed: OperateCluster needs the ALTER permission on the cluster. (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ user list
-        chronik: not authorized for describe on the cluster: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe --cluster` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe on the cluster: an administrator can allow it with `chronik acl add --principal User:alice --operation describe --cluster` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ acl add --principal alice --operation all --cluster
-        chronik: not authorized for alter on the cluster: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation alter --cluster` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for alter on the cluster: an administrator can allow it with `chronik acl add --principal User:alice --operation alter --cluster` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
         $ quota list
-        chronik: not authorized for describe-configs on the cluster: an administrator can allow it with `chronik acl add --principal <PRINCIPAL> --operation describe-configs --cluster` (CLUSTER_AUTHORIZATION_FAILED)
+        chronik: not authorized for describe-configs on the cluster: an administrator can allow it with `chronik acl add --principal User:alice --operation describe-configs --cluster` (CLUSTER_AUTHORIZATION_FAILED)
         [exit 1]
     "#]].assert_eq(&transcript);
 
