@@ -120,7 +120,7 @@ def committed(context: Context) -> dict[int, int]:
 def restores(context: Context, kind: str) -> None:
     page = GUIDE.read_text().partition("## Turning it on")[2]
     try_store, wait, verify, restore, drill, salvage, _ = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
-    name, example = re.search(r'```toml\n"(.*)" = "(.*)"', page).groups()
+    name, example = re.search(r'```toml\n(.*) = "(.*)"', page).groups()
     settings = {
         "log.cleaner.backoff.ms": 100,
         "offsets.topic.num.partitions": 3,

@@ -306,7 +306,7 @@ fn a_denied_share_consumer_works_once_it_has_followed_the_advice() {
     let consume = format!("consume jobs --share-group workers --timeout 3s {ALICE}");
     for _ in 0..4 {
         let (_, output) = node.run(&consume);
-        let Some((_, advice)) = output.split_once("<PRINCIPAL> ") else {
+        let Some((_, advice)) = output.split_once("--principal User:alice ") else {
             break;
         };
         let (right, _) = advice.split_once('`').unwrap();
