@@ -153,11 +153,12 @@ class Administrator(hosts.Hosts):
         self.assertNotIn("warning", self.follow("Add a host"))
         self.assertEqual(self.follow("Renew the certificates").count("(node.pem)"), 4)
         self.assertEqual(self.follow("Restart or upgrade").count("restarted 4 nodes"), 2)
-        new_user, delete_old_user = blocks("Change a password without an outage")
+        new_user, delete_old_user, new_admin_password = blocks("Change a password without an outage")
         self.sh(new_user)
         loads["shop-2"] = self.begin_load(*python, "shop-2")
         counts = {"go": 1, "javascript": 1, "shop": self.end_load(loads.pop("shop"))}
         self.sh(delete_old_user)
+        self.sh(new_admin_password)
         self.assertTrue(self.follow("Restore a deleted topic").endswith("a record\n"))
         counts |= {name: self.end_load(load) for name, load in loads.items()}
 
