@@ -107,7 +107,8 @@ pub struct Entry {
     /// Whether the finding's start is not sent, because it would repeat an earlier alert.
     #[serde(default)]
     pub is_held: bool,
-    /// Whether the entry has ended only to make room for newer ones. Only receivers that keep track of alerts are told.
+    /// Whether this entry was evicted because its code has too many newer findings. The eviction resolves the alert in
+    /// PagerDuty and Alertmanager, and sends no chat message.
     #[serde(default)]
     pub(crate) is_displaced: bool,
     /// The worst severity that has lasted long enough to be confirmed. The finding's code defines the required delay.
@@ -319,7 +320,7 @@ impl Ledger {
     }
 
     fn hold_back_repetitions(&mut self, now: Now) {
-        let told = noise::groups_told_enough(now, self.announced());
+        let at_limit = noise::groups_at_alert_limit(now, self.announced());
         for entry in self
             .entries
             .iter_mut()
@@ -327,7 +328,8 @@ impl Ledger {
         {
             entry.is_held = entry.announced.is_none()
                 && (self.history.is_repetition(now, entry)
-                    || (noise::is_decay(&entry.finding) && told.contains(&entry.finding.subject)));
+                    || (noise::is_about_abandoned_group(&entry.finding)
+                        && at_limit.contains(&entry.finding.subject)));
         }
     }
 
@@ -426,7 +428,8 @@ impl Ledger {
         let idle_groups = noise::idle_groups(self.open());
         let is_unsent = |entry: &&Entry| {
             let is_due = if entry.ended_ms.is_some() {
-                !(noise::is_decay(&entry.finding) && idle_groups.contains(&entry.finding.subject))
+                !(noise::is_about_abandoned_group(&entry.finding)
+                    && idle_groups.contains(&entry.finding.subject))
             } else {
                 entry.announced != entry.confirmed
                     && !entry.is_held

@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn a_vague_word_is_found_only_in_the_prose_of_a_comment() {
         let lines = [
-            "/// Nobody leads.",
+            "/// Nobody is the leader of this partition.",
             "// Refuses strangers.",
             "// Logs `stranger_refused` below the allowed rate.",
             "let user = \"nobody\";",

@@ -137,7 +137,7 @@ struct Topic {
 /// An outstanding record.
 #[derive(Debug)]
 struct Sent {
-    library: Library,
+    producer: Library,
     topic: &'static str,
     partition: i32,
     invoked_ns: u64,
@@ -176,7 +176,7 @@ impl Ledger {
     ) -> Option<(Value, Vec<u8>)> {
         let state = self.topics.get(topic).filter(|topic| !topic.is_paused)?;
         let sent = Sent {
-            library,
+            producer: library,
             topic,
             partition,
             invoked_ns: state.workload.recorder.stamp(),
@@ -248,9 +248,9 @@ impl Ledger {
         sent.is_acked = true;
         self.topics[sent.topic].record_send(id, sent, offset);
         if let Some(topic) = self.topics.get_mut(sent.topic) {
-            topic.written.insert((sent.library, sent.partition));
+            topic.written.insert((sent.producer, sent.partition));
         }
-        let acked = &mut self.work[sent.library as usize].acked;
+        let acked = &mut self.work[sent.producer as usize].acked;
         *acked.entry(sent.topic).or_default() += 1;
         if sent.unread_by.is_empty() {
             self.outstanding.remove(&id);
@@ -385,7 +385,7 @@ impl Ledger {
                 }
                 _ => "was not acknowledged".to_owned(),
             };
-            let producer = sent.library;
+            let producer = sent.producer;
             let topic = sent.topic;
             let partition = sent.partition;
             let record = format!("{id}, sent by {producer} to {topic}-{partition},");
@@ -467,7 +467,7 @@ impl Topic {
             Outcome::Unknown
         };
         let recorder = &self.workload.recorder;
-        recorder.ended(process(sent.library, 0), sent.invoked_ns, outcome, produce);
+        recorder.ended(process(sent.producer, 0), sent.invoked_ns, outcome, produce);
     }
 
     fn record_assignment(&mut self, library: Library, member: u32, partition: i32) {

@@ -167,7 +167,7 @@ impl History {
 }
 
 /// Whether this is one of the findings that follow each other when a group is abandoned.
-pub(super) fn is_decay(finding: &Finding) -> bool {
+pub(super) fn is_about_abandoned_group(finding: &Finding) -> bool {
     [
         code::GROUP_STOPPED,
         code::RECORDS_AT_RISK,
@@ -179,15 +179,15 @@ pub(super) fn is_decay(finding: &Finding) -> bool {
     .any(|code| finding.is(code))
 }
 
-/// The groups that have had two alerts about their decay, and are known to be stopped or have been ignored since.
-pub(super) fn groups_told_enough<'a>(
+/// The groups that have had two of those alerts, and are known to be stopped or have been ignored since.
+pub(super) fn groups_at_alert_limit<'a>(
     now: Now,
     announced: impl Iterator<Item = &'a Entry>,
 ) -> BTreeSet<Subject> {
     let mut of_groups = BTreeMap::<_, Vec<_>>::new();
     for finding in announced
         .map(|entry| &entry.finding)
-        .filter(|finding| is_decay(finding))
+        .filter(|finding| is_about_abandoned_group(finding))
     {
         of_groups.entry(&finding.subject).or_default().push(finding);
     }
@@ -201,8 +201,8 @@ pub(super) fn groups_told_enough<'a>(
     of_groups.into_keys().cloned().collect()
 }
 
-/// The groups that are stopped, or whose offsets expire. The ends of their other findings are no good news,
-/// and wait until the group runs again or is gone.
+/// The groups that are stopped, or whose offsets expire. The end of one of their findings does not mean a recovery, so
+/// it is not sent until the group runs again or is gone.
 pub(super) fn idle_groups<'a>(open: impl Iterator<Item = &'a Entry>) -> BTreeSet<&'a Subject> {
     let findings = open.map(|entry| &entry.finding);
     let idle = findings.filter(|finding| {

@@ -143,7 +143,7 @@ enum Need {
 #[derive(Debug)]
 pub struct Steering {
     cut_off_since: Instant,
-    library: Library,
+    client_library: Library,
     opened_at: Instant,
     need: Need,
     fetches: Intervals,
@@ -185,7 +185,7 @@ impl Steering {
     pub fn new(cut_off: CutOff, library: Library, opened_at: Instant) -> Self {
         Self {
             cut_off_since: cut_off.since,
-            library,
+            client_library: library,
             opened_at,
             need: Need::None,
             fetches: Intervals::default(),
@@ -261,10 +261,10 @@ impl Steering {
         let is_pause = now.since(cut_off.since).as_secs() / ROUND.as_secs() % 2 == 1;
         let is_spared = is_served
             || cut_off.others == Others::Down
-            || (self.library.needs_connection && is_pause);
+            || (self.client_library.needs_connection && is_pause);
         // A new connection normally gets its response, so that clients can still bootstrap from the last survivor.
         let may_close = now.since(self.opened_at) >= CONNECTION_MIN
-            || (self.library.retries_elsewhere && now.since(cut_off.since) < ROUND);
+            || (self.client_library.retries_elsewhere && now.since(cut_off.since) < ROUND);
         if self.need == Need::LosesWrites || (!is_spared && may_close) {
             closes.add(client, now);
             return true;
@@ -272,7 +272,7 @@ impl Steering {
         // Also close the new connections on which librdkafka retries the lookup. Otherwise the client would alternate
         // between two nodes that are both cut off.
         !is_spared
-            && self.library.needs_connection
+            && self.client_library.needs_connection
             && cut_off.others == Others::SomeRespond
             && closes.has(client, now)
     }
@@ -283,7 +283,8 @@ impl Steering {
         let is_due = self
             .throttled_at
             .is_none_or(|at| now.since(at) >= THROTTLE + CONNECTION_MIN);
-        if std::mem::take(&mut self.has_new_error) && is_due && self.library.avoids_throttle {
+        if std::mem::take(&mut self.has_new_error) && is_due && self.client_library.avoids_throttle
+        {
             self.throttled_at = Some(now);
             THROTTLE
         } else {
