@@ -1,8 +1,12 @@
 //! Places the replicas of new partitions, striped across racks and brokers, with live brokers first.
 //!
 //! The first rack, and the first broker in that rack, are chosen at random. Each following partition starts one
-//! position further, so that leaders and replicas are spread evenly. The first replica is always on a live broker. If
-//! at least one live broker is healthy, a broker with a full disk is treated as not live.
+//! position further, so that leaders and replicas are spread evenly. Each time that every broker has been the leader,
+//! the followers shift by one position relative to the leader. A failed broker's leaderships therefore go to many
+//! brokers instead of one.
+//!
+//! The first replica is always on a live broker. If at least one live broker is healthy, a broker with a full disk is
+//! treated as not live.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +14,9 @@ use chronik_types::NodeId;
 
 use crate::image::{BrokerRegistration, MetadataImage};
 use crate::random::Random;
+
+/// The live brokers of a rack, and its other brokers.
+type Rack = [Vec<NodeId>; 2];
 
 /// A broker that replicas may be placed on.
 pub(crate) struct Candidate<'a> {
@@ -57,7 +64,7 @@ pub(crate) fn place(
     random: &mut dyn Random,
 ) -> Vec<Vec<NodeId>> {
     assert!(replicas <= candidates.len(), "the caller checked");
-    let mut racks: BTreeMap<Option<&str>, [Vec<NodeId>; 2]> = BTreeMap::new();
+    let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
     for candidate in candidates {
         let [live, fenced] = racks.entry(candidate.rack).or_default();
         if candidate.active { live } else { fenced }.push(candidate.node);
@@ -65,26 +72,58 @@ pub(crate) fn place(
     let racks: Vec<_> = racks.into_values().collect();
     let first_rack = random.below(racks.len());
     let first_broker = random.below(candidates.len());
+    // Topics with few partitions never shift, so each topic begins with a different shift.
+    let first_shift = random.below(candidates.len() * (candidates.len() - 1).max(1));
+    let largest_rack = racks.iter().map(|[live, _]| live.len()).max().unwrap_or(0);
+    let partitions_per_shift = racks.len() * largest_rack.max(1);
     (0..partitions)
         .map(|partition| {
-            let mut placed = Vec::with_capacity(candidates.len());
             // Each partition starts at the next rack. Once every rack has been first, the starting broker within each
             // rack advances by one.
-            let broker = first_broker + partition / racks.len();
-            for class in [0, 1] {
-                for round in 0..candidates.len() {
-                    for rack in 0..racks.len() {
-                        let nodes = &racks[(first_rack + partition + rack) % racks.len()][class];
-                        if round < nodes.len() {
-                            placed.push(nodes[(broker + round) % nodes.len()]);
-                        }
-                    }
-                }
-            }
+            let start = (
+                first_rack + partition,
+                first_broker + partition / racks.len(),
+            );
+            let shift = first_shift + partition / partitions_per_shift;
+            let mut placed = stripe(&racks, start, shift);
             placed.truncate(replicas);
             placed
         })
         .collect()
+}
+
+/// Orders all brokers for one partition, by taking a broker from each rack in turn. Live brokers come first.
+///
+/// `shift` changes which brokers follow the first one. It first rotates the other racks, and then their brokers.
+fn stripe(racks: &[Rack], (first_rack, first_broker): (usize, usize), shift: usize) -> Vec<NodeId> {
+    let rounds = racks.iter().flatten().map(Vec::len).max().unwrap_or(0);
+    let broker_shift = shift / (racks.len() - 1).max(1);
+    let mut placed = Vec::new();
+    for class in [0, 1] {
+        for round in 0..rounds {
+            for step in 0..racks.len() {
+                let rack = first_rack + shifted(step, shift, racks.len());
+                let nodes = &racks[rack % racks.len()][class];
+                if round >= nodes.len() {
+                    continue;
+                }
+                let distance = match step {
+                    0 => shifted(round, broker_shift, nodes.len()),
+                    _ => round + broker_shift,
+                };
+                placed.push(nodes[(first_broker + distance) % nodes.len()]);
+            }
+        }
+    }
+    placed
+}
+
+/// Rotates the positions `1..len` by `shift`. Position 0 stays where it is.
+const fn shifted(position: usize, shift: usize, len: usize) -> usize {
+    match position {
+        0 => 0,
+        _ => 1 + (position - 1 + shift) % (len - 1),
+    }
 }
 
 #[cfg(test)]
@@ -133,6 +172,40 @@ mod tests {
         for node in (1..=6).map(NodeId::new) {
             assert_eq!(placed.iter().filter(|p| p[0] == node).count(), 2);
         }
+    }
+
+    /// How many partitions each pair of a leader and its successor has.
+    fn successions(placed: impl IntoIterator<Item = Vec<NodeId>>) -> Vec<usize> {
+        let mut pairs = BTreeMap::<_, usize>::new();
+        for replicas in placed {
+            *pairs.entry((replicas[0], replicas[1])).or_default() += 1;
+        }
+        pairs.into_values().collect()
+    }
+
+    #[test]
+    fn the_leaderships_of_a_failed_broker_go_to_all_brokers_of_the_other_racks() {
+        let without_racks = candidates(&[1, 2, 3, 4].map(|node| (node, None, true)));
+        let rack = |node: i32| Some(["a", "b", "c"][node as usize % 3]);
+        let in_racks = candidates(&[1, 2, 3, 4, 5, 6].map(|node| (node, rack(node), true)));
+        for (seed, replicas) in [(1, 2), (2, 3), (3, 4)] {
+            let placed = place(&without_racks, 600, replicas, &mut Seeded(seed));
+            assert_eq!(successions(placed), [50; 12]);
+            let placed = place(&in_racks, 600, replicas, &mut Seeded(seed));
+            assert_eq!(successions(placed), [25; 24]);
+        }
+    }
+
+    #[test]
+    fn the_successors_of_many_small_topics_are_spread_too() {
+        let brokers = candidates(&[1, 2, 3, 4, 5].map(|node| (node, None, true)));
+        let mut random = Seeded(5);
+        let pairs = successions((0..2_000).flat_map(|_| place(&brokers, 1, 3, &mut random)));
+        assert_eq!(pairs.len(), 20);
+        assert!(
+            pairs.iter().all(|count| (70..130).contains(count)),
+            "{pairs:?}"
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! changes that copy, it keeps count of each node's replicas, leaders and bytes. Disk space that one move frees is not
 //! available to other moves, because the moves may run in any order.
 
+mod leaders;
 mod rebalance;
 mod recreation;
 
@@ -17,6 +18,9 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::intent::{MoveCause, PlannedMove};
 use crate::operation::{Disk, Load, Move, NodeChange, Plan, Unplaced, Usage};
 use crate::record::{MetadataRecord, PartitionRegistration};
+
+/// The maximum number of rounds for a pass that repeats until nothing changes.
+const ROUNDS_MAX: usize = 16;
 
 /// A partition's position in [`Planner::partitions`].
 type Index = usize;
@@ -253,13 +257,14 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Moves every replica off these nodes.
+    /// Moves every replica off these nodes, and spreads their leaderships over the remaining nodes.
     pub(crate) fn evacuate(&mut self, leaving: &[NodeId], shrink: Shrink) {
         for id in leaving {
             if let Some(node) = self.nodes.get_mut(id) {
                 node.is_target = false;
             }
         }
+        let leaders: Vec<_> = self.partitions.iter().map(|p| p.replicas[0]).collect();
         for id in leaving {
             let held = self.nodes.get(id).into_iter().flat_map(|n| n.held.values());
             let mut held: Vec<_> = held.flatten().copied().collect();
@@ -281,6 +286,18 @@ impl<'a> Planner<'a> {
                 }
             }
         }
+        // Other partitions keep their leader, because every leader change makes clients retry.
+        let partitions = self.partitions.iter().zip(leaders);
+        let lost_leader: Vec<_> = partitions.map(|(p, led)| p.replicas[0] != led).collect();
+        self.level_leaders(|index| lost_leader[index]);
+        self.spread_successors_of_moves();
+    }
+
+    /// Spreads the successors of the partitions that this plan changes anyway.
+    pub(crate) fn spread_successors_of_moves(&mut self) {
+        let partitions = self.partitions.iter();
+        let is_moving: Vec<_> = partitions.map(|p| p.replicas != p.initial).collect();
+        self.spread_successors(|index| is_moving[index]);
     }
 
     /// Gives every partition of a topic `factor` replicas.

@@ -49,6 +49,12 @@ pub trait CoordinatorShard: Sized + Send + 'static {
     /// Replays the marker that ends a producer's transaction in this log.
     fn replay_marker(&mut self, _producer: ProducerId, _result: TransactionResult) {}
 
+    /// Whether the server refuses a batch above the topic's `max.message.bytes`. A shard that returns false limits the
+    /// size of its batches itself.
+    fn is_limited_by_max_message_bytes() -> bool {
+        true
+    }
+
     /// The kind of batch that the server appends for a decision.
     fn batch_kind(_decision: &Decision<Self::FollowUp>) -> BatchKind {
         BatchKind::Plain

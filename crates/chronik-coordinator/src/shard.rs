@@ -169,6 +169,11 @@ impl CoordinatorShard for GroupShard {
         self.end_pending(producer, result);
     }
 
+    /// A classic group's record holds the subscriptions of all members, and can have many megabytes.
+    fn is_limited_by_max_message_bytes() -> bool {
+        false
+    }
+
     fn batch_kind(decision: &Decision<FollowUp>) -> BatchKind {
         match decision.follow_up.step {
             Step::Commit {

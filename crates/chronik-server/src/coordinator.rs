@@ -46,7 +46,7 @@ use chronik_protocol::Str;
 use chronik_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub(crate) use groups::GroupCoordinator;
+pub(crate) use groups::{BoundsSource, GroupCoordinator};
 pub(crate) use transactions::{MarkerSource, TransactionCoordinator};
 
 use crate::replica::manager::ReplicaManager;

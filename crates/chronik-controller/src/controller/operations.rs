@@ -337,6 +337,7 @@ fn set_replication_factor(
         }
         planner.set_replication_factor(topic, factor);
     }
+    planner.spread_successors_of_moves();
     Ok(queue_whole(
         image,
         planner,

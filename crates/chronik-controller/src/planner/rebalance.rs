@@ -4,19 +4,17 @@
 //! 2. topics: each topic's replica counts differ by at most one between nodes;
 //! 3. totals: the nodes' total replica counts differ by at most one;
 //! 4. bytes: if the nodes differ widely in size, a large partition is exchanged for a small one;
-//! 5. leaders: preferred leaders are spread evenly, which moves no data.
+//! 5. leaders: preferred leaders and their successors are spread evenly, which moves no data.
 //!
 //! No replica is moved from or to a node that is down.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use chronik_types::NodeId;
 
-use super::{Index, Planner};
+use super::{Index, Planner, ROUNDS_MAX};
 
-/// The maximum number of rounds for a pass that repeats until nothing changes.
-const ROUNDS_MAX: usize = 16;
 /// Bytes count as balanced if the fullest and the emptiest node differ by at most this percentage of the mean.
 const BYTES_TOLERANCE_PERCENT: u64 = 20;
 /// An exchange must reduce the difference between two nodes by at least this many bytes.
@@ -48,11 +46,8 @@ impl Planner<'_> {
                 break;
             }
         }
-        for _ in 0..ROUNDS_MAX {
-            if !self.level_leaders() {
-                break;
-            }
-        }
+        self.level_leaders(|_| true);
+        self.spread_successors(|_| true);
         self.report_uneven_topics(&targets);
     }
 
@@ -207,43 +202,6 @@ impl Planner<'_> {
         });
         let (left, large, small) = pairs.min()?;
         (gap.saturating_sub(left) >= BYTES_GAIN_MIN.max(gap / 10)).then_some((large, small))
-    }
-
-    /// Runs one round of moving preferred leaderships to nodes that have fewer of them. Returns whether any preferred
-    /// leader changed.
-    fn level_leaders(&mut self) -> bool {
-        let mut has_changed = false;
-        for topic in 0..self.topics.len() {
-            let range = self.topics[topic].1.clone();
-            let mut led: BTreeMap<NodeId, i64> = BTreeMap::new();
-            for partition in &self.partitions[range.clone()] {
-                *led.entry(partition.replicas[0]).or_default() += 1;
-            }
-            for index in range {
-                let counts = |node: &NodeId| {
-                    let of_topic = led.get(node).copied().unwrap_or(0);
-                    (of_topic, i64::from(self.nodes[node].load.leaders))
-                };
-                let partition = &self.partitions[index];
-                let first = partition.replicas[0];
-                let able = partition.replicas.iter().copied();
-                let best = able.filter(|n| self.nodes[n].is_target).min_by_key(counts);
-                let Some(best) = best.filter(|_| self.nodes[&first].is_target) else {
-                    continue;
-                };
-                let high = counts(&first);
-                let low = counts(&best);
-                let gap = (high.0 - low.0, high.1 - low.1);
-                if gap >= (1, 2) && partition.state.leader.is_some() {
-                    let others = partition.replicas.iter().copied().filter(|n| *n != best);
-                    self.assign(index, std::iter::once(best).chain(others).collect());
-                    *led.entry(first).or_default() -= 1;
-                    *led.entry(best).or_default() += 1;
-                    has_changed = true;
-                }
-            }
-        }
-        has_changed
     }
 
     /// Reports the topics that stay unbalanced because a node lacks capacity. For each such topic, one replica that

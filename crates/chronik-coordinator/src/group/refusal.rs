@@ -30,7 +30,8 @@ impl Refusal {
     pub(crate) fn of_append(failed: AppendFailed) -> Self {
         let message = match failed {
             AppendFailed::TooLarge => {
-                "The change does not fit into one batch of __consumer_offsets."
+                "The change does not fit into one batch of __consumer_offsets. Split the group, or raise \
+                 chronik.memory.budget.bytes."
             }
             _ => "The coordinator cannot write to __consumer_offsets.",
         };

@@ -47,7 +47,7 @@ pub struct Settings {
     /// The maximum number of committed offsets in the shard.
     pub offsets_max: usize,
     /// The maximum size of the batch with one decision's records. A request that needs more is refused before its
-    /// records are built. It should not exceed the partition's `max.message.bytes`.
+    /// records are built.
     pub batch_bytes_max: usize,
     /// The maximum size of the OffsetFetch response for one group, measured in memory before it is encoded.
     pub response_bytes_max: usize,

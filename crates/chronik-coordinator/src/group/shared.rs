@@ -18,6 +18,10 @@ use crate::group::reply::Reply;
 use crate::group::settings::Settings;
 use crate::memory::Charge;
 
+/// The size of a batch whose records could also be spread over several batches. It is Kafka's default
+/// `max.message.bytes`.
+const SPLIT_BATCH_BYTES: usize = 1_048_588;
+
 /// The context that is passed to a group with every call.
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -96,7 +100,7 @@ impl Shared {
     /// can carry instead.
     pub(crate) fn record_if_it_fits(&mut self, record: Result<Record, EncodeError>) -> bool {
         let bytes = self.record_bytes + record.as_ref().map_or(0, |r| self.size_as_next(r));
-        let fits = BatchHeader::SIZE + bytes <= self.settings.batch_bytes_max;
+        let fits = BatchHeader::SIZE + bytes <= self.split_batch_bytes();
         if fits {
             self.record(record);
         }
@@ -105,7 +109,11 @@ impl Shared {
 
     /// Whether the collected records fill at least half of a batch.
     pub(crate) fn is_batch_half_full(&self) -> bool {
-        self.record_bytes >= self.settings.batch_bytes_max / 2
+        self.record_bytes >= self.split_batch_bytes() / 2
+    }
+
+    fn split_batch_bytes(&self) -> usize {
+        self.settings.batch_bytes_max.min(SPLIT_BATCH_BYTES)
     }
 
     fn size_as_next(&self, record: &Record) -> usize {

@@ -5,8 +5,8 @@
 //! request:  version u8, list of (topic id, partition i32)
 //! response: version u8, list of optional (log start offset i64, high watermark i64) in the order of the request
 //! ```
-//! A request is sent to the leader only if this node has no in-sync replica, and if the leader supports level 6 of
-//! `chronik.version`.
+//! A request is sent to the leader only if no in-sync replica on this node knows both offsets, and if the leader
+//! supports level 6 of `chronik.version`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,6 +20,7 @@ use chronik_types::{ChronikVersion, NodeId, Offset, PartitionId, TopicId};
 use super::Broker;
 use super::message_format::MessageFormat;
 use super::node_reports::level_max;
+use crate::coordinator::BoundsSource;
 use crate::peer::{Channel, PeerApiKey};
 
 const FORMAT: MessageFormat = MessageFormat {
@@ -41,9 +42,16 @@ impl Broker {
         let mut found = BTreeMap::new();
         let mut remote = BTreeMap::<NodeId, Vec<Key>>::new();
         for key in partitions {
-            if let Some(bounds) = self.local_bounds(&image, key) {
-                found.insert(key, bounds);
-            } else if let Some(leader) = self.remote_leader(&image, key) {
+            let local = self.local_bounds(&image, key);
+            // Only the leader of a tiered partition is sure to know its start offset.
+            let knows_start = || {
+                self.replicas
+                    .get(key.0, key.1)
+                    .is_ok_and(|held| held.known_start().is_some())
+            };
+            let is_complete = local.is_some() && knows_start();
+            found.extend(local.map(|bounds| (key, bounds)));
+            if !is_complete && let Some(leader) = self.remote_leader(&image, key) {
                 remote.entry(leader).or_default().push(key);
             }
         }
@@ -101,6 +109,12 @@ impl Broker {
         let leader = image.topic_by_id(topic)?.partition(id)?.leader?;
         let can_respond = level_max(image.broker(leader)?) >= ChronikVersion::Maintenance as i16;
         (can_respond && leader != self.config.node_id).then_some(leader)
+    }
+}
+
+impl BoundsSource for Broker {
+    async fn bounds(&self, partitions: BTreeSet<Key>) -> BTreeMap<Key, Bounds> {
+        self.log_bounds(partitions).await
     }
 }
 

@@ -4,6 +4,8 @@
 
 mod backup;
 mod cluster_view;
+mod commits;
+mod lag;
 mod report;
 mod samples;
 
@@ -24,6 +26,7 @@ use chronik_settings::internal_topics::CONSUMER_OFFSETS;
 use chronik_types::{ErrorCode, PartitionId, TransactionMarker};
 
 use self::cluster_view::ClusterView;
+pub(crate) use self::lag::BoundsSource;
 use super::CoordinatorRuntime;
 use super::served_shard::{ServedShard, ShardEvent};
 use super::shard::failed;
@@ -33,6 +36,9 @@ use crate::resources::request_budget::RequestReservation;
 /// The length limit of a group id in diagnostics. A longer id is truncated in the node's log, and `chronik-findings`
 /// does not evaluate a group with such an id.
 const NAME_CHARS_MAX: usize = 512;
+
+/// The size limit of a batch of `__consumer_offsets`, however large the memory budget is.
+const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// The group coordinator's adapter to the runtime.
 pub(crate) struct GroupCoordinator {
@@ -76,6 +82,8 @@ impl GroupCoordinator {
             offsets_retention: groups.offsets_retention,
             offsets_retention_check_interval: groups.offsets_retention_check,
             memory_budget: Arc::new(CoordinatorMemory::new(bytes)),
+            batch_bytes_max: (bytes / 4)
+                .clamp(Settings::default().batch_bytes_max, BATCH_BYTES_MAX),
             hash_seed: env.rng.next_u64(),
             ..Settings::default()
         };

@@ -336,7 +336,9 @@ impl<S: ServedShard> Serving<S> {
             }
         };
         let batch = build(builder, now, records).ok_or(AppendFailed::TooLarge)?;
-        if batch.len() > self.partition.rules().max_message_bytes {
+        if S::is_limited_by_max_message_bytes()
+            && batch.len() > self.partition.rules().max_message_bytes
+        {
             return Err(AppendFailed::TooLarge);
         }
         self.append_with(records.len(), |log, leader_epoch| {

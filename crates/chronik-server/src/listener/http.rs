@@ -34,6 +34,7 @@ use serde_json::Value;
 use self::connections::{Reuse, Tls};
 use self::gateway::{Console, Gateway};
 use self::login::Viewer;
+use crate::broker::Broker;
 use crate::coordinator::client_reason;
 use crate::net::bind::{BindError, bind_http};
 use crate::services::Services;
@@ -168,7 +169,8 @@ async fn groups_page(viewer: MaybeViewer, group: Option<&str>) -> Response {
         return denial;
     }
     let render = async {
-        let mut json = viewer.node.groups.page(&viewer.node.image(), group).await;
+        let node: &Broker = &viewer.node;
+        let mut json = node.groups.page(&node.image(), group, node).await;
         hide_forbidden(&mut json, &viewer);
         format!("{json}\n")
     };

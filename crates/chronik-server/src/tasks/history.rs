@@ -1,11 +1,12 @@
 //! Samples the node's traffic and its groups' lag for the console's charts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_types::CollectBTree;
+
 use crate::broker::Broker;
-use crate::telemetry::history::{GroupTotals, TrafficCounters};
+use crate::telemetry::history::{GROUPS_MAX, GroupTotals, TrafficCounters};
 
 const GROUPS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -27,16 +28,18 @@ pub(crate) async fn sample_groups(node: Arc<Broker>) {
     let clock = &node.env.clock;
     loop {
         clock.sleep_until(clock.now() + GROUPS_INTERVAL).await;
-        let groups = node.groups.commits(&node.image()).await;
-        let mut partitions = BTreeSet::new();
-        for (_, commits) in &groups {
-            partitions.extend(commits.iter().map(|(partition, _)| *partition));
-        }
-        let bounds = node.log_bounds(partitions).await;
-        let mut totals = Vec::new();
-        for (name, commits) in groups {
-            totals.extend(GroupTotals::of(&commits, &bounds).map(|sum| (name, sum)));
-        }
+        let groups = node.groups.commits(&node.image(), GROUPS_MAX).await;
+        let offsets = groups.iter().flat_map(|commits| &commits.offsets);
+        let bounds = node
+            .log_bounds(offsets.map(|(partition, _)| *partition).collect_btree())
+            .await;
+        let totals = groups.iter().filter_map(|commits| {
+            Some((
+                commits.group.to_string(),
+                GroupTotals::of(&commits.offsets, &bounds)?,
+            ))
+        });
+        let totals = totals.collect();
         node.history.groups.lock().record(clock.now(), totals);
     }
 }

@@ -48,10 +48,19 @@ const SERIES: [(MetricType, &str, &str); 5] = [
     ),
 ];
 
+/// How many of [`SERIES`] are counters. The gauges follow them.
+const COUNTERS: usize = 3;
+
+type Values = [u64; SERIES.len()];
+
 /// The traffic counters by topic. A topic has counters from the time that this node first hosts one of its partitions
 /// until the topic is deleted.
 #[derive(Debug, Default)]
-pub(crate) struct Traffic(Mutex<Topics>);
+pub(crate) struct Traffic {
+    topics: Mutex<Topics>,
+    /// The sums over the topics that have no series of their own.
+    rest: Mutex<Values>,
+}
 
 type Topics = BTreeMap<TopicId, (TopicName, Arc<TopicTraffic>)>;
 
@@ -99,31 +108,46 @@ impl Traffic {
     }
 
     /// Adds each topic's series. `sizes` has each topic's bytes in the local logs and in the tiered store. If there are
-    /// too many topics, the first ones by name are kept, so that the same series appear in every scrape.
+    /// too many topics, the first ones by name are kept, so that the same series appear in every scrape. The others are
+    /// summed into series without a label.
     pub(crate) fn add_metrics(&self, scrape: &mut Scrape, sizes: &BTreeMap<TopicId, [u64; 2]>) {
+        let mut rest = self.rest.lock();
         let mut topics: Vec<_> = self
             .lock()
             .iter()
             .map(|(id, (name, traffic))| {
                 let size = sizes.get(id).copied().unwrap_or_default();
-                (name.clone(), traffic.values(size))
+                (name.clone(), traffic.values(size), Arc::clone(traffic))
             })
             .collect();
-        topics.sort_unstable();
+        topics.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let left_out = topics.len().saturating_sub(TOPICS_MAX);
+        rest[COUNTERS..].fill(0);
+        for (rank, (_, values, traffic)) in topics.iter().enumerate() {
+            let before = std::mem::replace(&mut *traffic.last_scraped.lock(), *values);
+            if rank >= TOPICS_MAX {
+                // Only a counter's growth is added. The sum would otherwise jump when a topic joins or leaves it.
+                for (at, sum) in rest.iter_mut().enumerate() {
+                    *sum += values[at] - if at < COUNTERS { before[at] } else { 0 };
+                }
+            }
+        }
         topics.truncate(TOPICS_MAX);
         let help = "Topics on this node that have no series of their own.";
         scrape.gauge("topics_left_out", help, left_out);
         for (at, (kind, name, help)) in SERIES.into_iter().enumerate() {
             let family = scrape.family(kind, name, help);
-            for (topic, values) in &topics {
+            for (topic, values, _) in &topics {
                 family.add(&[("topic", topic.as_str())], values[at]);
+            }
+            if left_out > 0 {
+                family.add(&[], rest[at]);
             }
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, Topics> {
-        self.0.lock()
+        self.topics.lock()
     }
 }
 
@@ -135,6 +159,7 @@ pub(crate) struct TopicTraffic {
     fetched_bytes: AtomicU64,
     /// When the last batch of a migration or a restore was appended.
     imported_at: Mutex<Option<Instant>>,
+    last_scraped: Mutex<Values>,
 }
 
 impl TopicTraffic {
@@ -158,7 +183,7 @@ impl TopicTraffic {
             .fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    fn values(&self, [size, remote]: [u64; 2]) -> [u64; SERIES.len()] {
+    fn values(&self, [size, remote]: [u64; 2]) -> Values {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         [
             count(&self.produced_records),
@@ -220,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_limit_only_the_first_topics_by_name_get_series_and_the_rest_are_counted() {
+    fn beyond_the_limit_only_the_first_topics_by_name_get_series_and_the_rest_are_summed() {
         let traffic = Traffic::default();
         for n in 0..3_000 {
             let (id, name) = topic(n);
@@ -231,5 +256,19 @@ mod tests {
         assert_eq!(series.count(), TOPICS_MAX * SERIES.len());
         assert!(page.contains("{topic=\"t02499\"}") && !page.contains("{topic=\"t02500\"}"));
         assert!(page.contains("\nchronik_topics_left_out 500\n"), "{page}");
+
+        let fetched_by_rest = || {
+            let page = scraped(|scrape| traffic.add_metrics(scrape, &BTreeMap::new()));
+            let mut lines = page.lines();
+            let value =
+                lines.find_map(|line| line.strip_prefix("chronik_topic_fetched_bytes_total "));
+            value.unwrap().to_owned()
+        };
+        for (id, name) in [0, 2_998, 2_999].map(topic) {
+            traffic.of(id, &name).fetched(10);
+        }
+        assert_eq!(fetched_by_rest(), "20");
+        traffic.forget(topic(2_999).0);
+        assert_eq!(fetched_by_rest(), "20", "a counter never falls");
     }
 }

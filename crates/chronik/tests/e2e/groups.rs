@@ -212,6 +212,26 @@ async fn offsets_and_members_survive_a_kill() {
 }
 
 #[tokio::test]
+async fn a_group_whose_record_exceeds_max_message_bytes_settles_and_survives_a_kill() {
+    let dir = data_dir();
+    let node = start(&dir);
+    let assignment = Bytes::from(vec![7; 5 << 20]);
+    let (member, generation) =
+        join_with_assignment(&connect(&node).await, "large", assignment).await;
+    node.kill();
+
+    let node = start(&dir);
+    let membership = Membership {
+        generation,
+        member: &member,
+    };
+    assert_eq!(
+        heartbeat(&connect(&node).await, "large", membership).await,
+        "NONE"
+    );
+}
+
+#[tokio::test]
 async fn a_commit_from_outside_the_current_generation_is_refused() {
     let dir = data_dir();
     let node = start(&dir);
@@ -273,7 +293,7 @@ async fn any_group_name_and_a_megabyte_of_metadata_are_taken_or_refused_and_noth
         member_id: member.clone(),
         assignments: vec![m::sync_group_request::SyncGroupRequestAssignment {
             member_id: member,
-            assignment: blob,
+            assignment: Bytes::from(vec![7; 64 << 20]),
         }],
         ..Default::default()
     };

@@ -149,3 +149,47 @@ proptest! {
         prop_assert_eq!(world.operate_with(REBALANCE, usage, true).moves, []);
     }
 }
+
+/// The partitions of all topics that each of the nodes 1 to 4 leads.
+fn leader_counts(world: &World) -> Vec<usize> {
+    let partitions = || world.image.topics().flat_map(|topic| topic.partitions());
+    let led = |id| partitions().filter(move |(_, s)| s.leader == Some(node(id)));
+    (1..=4).map(|id| led(id).count()).collect()
+}
+
+/// Creates a topic on four nodes in which each leader always has the same followers.
+fn world_with_neighbours(partitions: i32, factor: i32) -> World {
+    let mut world = World::of_nodes(4);
+    world.create(vec![topic("a", partitions, factor as i16)]);
+    let neighbours = |first: i32| (first..first + factor).map(|id| node(id % 4 + 1)).collect();
+    let replicas = (0..partitions).map(|id| ("a".to_owned(), PartitionId::new(id), neighbours(id)));
+    world.accept(Operation::Reassign(replicas.collect()));
+    world.settle();
+    world
+}
+
+#[test]
+fn a_drained_node_leaves_its_leaderships_to_all_others() {
+    for factor in 1..=3 {
+        let mut world = world_with_neighbours(120, factor);
+        let plan = world.accept(Operation::Drain(node(4)));
+        assert_eq!(plan.moves.len(), 30 * factor as usize);
+        world.settle();
+        let led = leader_counts(&world);
+        assert!(spread(led[..3].iter().copied()) <= 2, "{factor}: {led:?}");
+    }
+}
+
+#[test]
+fn a_rebalance_spreads_successors_without_copying_and_only_once() {
+    let mut world = world_with_neighbours(120, 3);
+    assert_eq!(copied(&world.accept(REBALANCE)), 0);
+    world.settle();
+    assert_eq!(leader_counts(&world), [30; 4]);
+    let mut successors = BTreeMap::<_, usize>::new();
+    for (_, state) in world.image.topic("a").unwrap().partitions() {
+        *successors.entry(state.replicas[..2].to_vec()).or_default() += 1;
+    }
+    assert_eq!(successors.into_values().collect::<Vec<_>>(), [15; 8]);
+    assert_eq!(world.accept(REBALANCE).moves, []);
+}

@@ -1,8 +1,5 @@
-//! Groups on `/metrics` and `/groups`: counts, members, committed offsets and lag.
+//! Groups on `/metrics` and `/groups`: counts, members and committed offsets.
 
-mod commits;
-
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,17 +7,17 @@ use chronik_controller::MetadataImage;
 use chronik_coordinator::{GroupShard, GroupState, GroupView, ShardCounts};
 use chronik_metrics::Scrape;
 use chronik_protocol::{Limits, Str, decode_assignment};
-use chronik_types::{Offset, PartitionId};
+use chronik_types::CollectBTree;
 use prometheus_client::metrics::MetricType;
 use serde_json::{Value, json};
 
 use super::GroupCoordinator;
+use super::lag::{AllBounds, BoundsSource};
 
-/// The maximum number of lag series in one scrape. The same limit applies separately to the per-group series. Both are
-/// limited because each series adds load to the operator's Prometheus.
-const SERIES_MAX: usize = 10_000;
+/// The maximum number of series of one kind in a scrape, because each series adds load to the operator's Prometheus.
+pub(super) const SERIES_MAX: usize = 10_000;
 /// The longest group name in a label, in bytes.
-const LABEL_MAX: usize = 255;
+pub(super) const LABEL_MAX: usize = 255;
 /// The limits of one `/groups` page.
 const PAGE: PageLimits = PageLimits {
     groups: 1_000,
@@ -32,13 +29,6 @@ const PAGE: PageLimits = PageLimits {
 const ASSIGNED_MAX: usize = 10_000;
 /// The protocol type whose assignment format Kafka defines.
 const CONSUMER: &str = "consumer";
-
-/// Selects the groups whose offsets are reported.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum OffsetsOf {
-    GroupsWithMembers,
-    GroupsWithout,
-}
 
 /// The remaining capacity of a `/groups` page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,25 +47,22 @@ struct GroupSize {
     members: usize,
 }
 
-/// A group's committed offset for one partition.
-#[derive(Debug)]
-struct GroupOffset {
-    group: Str,
-    topic: String,
-    partition: PartitionId,
-    offset: Offset,
-}
-
 impl GroupCoordinator {
     /// Adds the metrics of the groups that this node coordinates.
-    pub(crate) async fn add_metrics(&self, scrape: &mut Scrape, image: &MetadataImage) {
+    pub(crate) async fn add_metrics(&self, scrape: &mut Scrape) {
+        let mut member_count = 0;
         let mut facts = ShardCounts::default();
         let mut sizes = Vec::new();
         for shard in self.shards() {
             // A shard that is loading or unloading is skipped.
-            let read_state = |shard: &GroupShard| (shard.facts(), group_sizes(shard, SERIES_MAX));
-            if let Ok((of_shard, sizes_of_shard)) = self.runtime.read_state(shard, read_state).await
+            let read_state = |shard: &GroupShard| {
+                let members: usize = shard.sizes().map(|(.., members)| members).sum();
+                (shard.facts(), group_sizes(shard, SERIES_MAX), members)
+            };
+            if let Ok((of_shard, sizes_of_shard, members)) =
+                self.runtime.read_state(shard, read_state).await
             {
+                member_count += members;
                 add(&mut facts, &of_shard);
                 merge_sizes(&mut sizes, sizes_of_shard);
             }
@@ -142,62 +129,19 @@ impl GroupCoordinator {
                 size.members,
             );
         }
-        self.add_lags(scrape, image).await;
-    }
-
-    /// Adds consumer lag, up to [`SERIES_MAX`] series. Groups with members come first.
-    async fn add_lags(&self, scrape: &mut Scrape, image: &MetadataImage) {
-        let help = "High watermark minus committed offset, or minus the log start if that is later; negative if the \
-                    group is beyond the end.";
-        let lags = scrape.family(MetricType::Gauge, "group_lag", help);
-        let mut left = SERIES_MAX;
-        let mut left_out = 0_usize;
-        let mut reported = BTreeSet::new();
-        for of in [OffsetsOf::GroupsWithMembers, OffsetsOf::GroupsWithout] {
-            for shard in self.shards() {
-                // Read one offset more than the limit allows, to detect whether any offsets are left out.
-                let read_state = move |shard: &GroupShard| offsets(shard, of, left + 1);
-                let offsets = self.runtime.read_state(shard, read_state).await;
-                for committed in offsets.unwrap_or_default() {
-                    let topic = &committed.topic;
-                    let partition = committed.partition;
-                    // Skip groups that the first pass has already reported. A group appears in both passes if its last
-                    // member leaves between the passes. Also skip the offsets of a deleted topic, because the
-                    // coordinator removes those offsets along with the topic.
-                    let is_reported =
-                        of == OffsetsOf::GroupsWithout && reported.contains(&committed.group);
-                    let known = image.topic(topic);
-                    let is_there = known.is_some_and(|topic| topic.partition(partition).is_some());
-                    if is_reported || !is_there {
-                        continue;
-                    }
-                    let bounds = self.bounds(image, topic, partition);
-                    let bounds = bounds.filter(|_| left > 0 && committed.group.len() <= LABEL_MAX);
-                    let Some(bounds) = bounds else {
-                        left_out += 1;
-                        continue;
-                    };
-                    left -= 1;
-                    let lag = bounds.lag(committed.offset);
-                    let partition = partition.to_string();
-                    let labels = [
-                        ("group", &*committed.group),
-                        ("topic", topic),
-                        ("partition", &partition),
-                    ];
-                    lags.add(&labels, lag);
-                    if of == OffsetsOf::GroupsWithMembers {
-                        reported.insert(committed.group);
-                    }
-                }
-            }
+        let listed: usize = sizes.iter().map(|size| size.members).sum();
+        if member_count > listed {
+            members.add(&[], member_count - listed);
         }
-        let help = "Above 0 if lag series are missing: too many, too long a group name, or no replica here.";
-        scrape.gauge("group_lag_left_out", help, left_out);
     }
 
     /// Builds the `/groups` page. It shows every group, or only `group` together with its events.
-    pub(crate) async fn page(&self, image: &MetadataImage, group: Option<&str>) -> Value {
+    pub(crate) async fn page(
+        &self,
+        image: &MetadataImage,
+        group: Option<&str>,
+        source: &impl BoundsSource,
+    ) -> Value {
         let shards = match group {
             Some(group) => self.partition_for(image, group).into_iter().collect(),
             None => self.shards(),
@@ -223,11 +167,15 @@ impl GroupCoordinator {
             }
         }
         groups.sort_by(|a, b| a.id.as_str().cmp(b.id.as_str()));
+        let offsets = groups.iter().flat_map(|view| &view.offsets);
+        let keys =
+            offsets.filter_map(|(topic, partition, _)| Some((image.topic(topic)?.id, *partition)));
+        let bounds = self.bounds(keys.collect_btree(), source).await;
         let is_one = group.is_some();
         let mut assigned_left = ASSIGNED_MAX;
         let groups = groups
             .iter()
-            .map(|view| self.group_json(image, view, is_one, &mut assigned_left));
+            .map(|view| Self::group_json(image, &bounds, view, is_one, &mut assigned_left));
         json!({
             "groups": groups.collect::<Vec<_>>(),
             "groups_left_out": limit.left_out,
@@ -238,8 +186,8 @@ impl GroupCoordinator {
     /// Builds the JSON of one group. `limit` is how many more topics and partitions the page may list in member
     /// assignments.
     fn group_json(
-        &self,
         image: &MetadataImage,
+        bounds: &AllBounds,
         view: &GroupView,
         with_events: bool,
         limit: &mut usize,
@@ -263,7 +211,9 @@ impl GroupCoordinator {
             })
         });
         let offsets = view.offsets.iter().map(|(topic, partition, committed)| {
-            let bounds = self.bounds(image, topic, *partition);
+            let bounds = image
+                .topic(topic)
+                .and_then(|topic| bounds.get(&(topic.id, *partition)));
             json!({
                 "topic": topic,
                 "partition": partition.get(),
@@ -297,29 +247,6 @@ impl GroupCoordinator {
         }
         page
     }
-
-    /// Returns the start and end offsets of a partition according to this node's replica, which may be the leader or a
-    /// follower. Returns `None` if the replica is not in the ISR. Such a replica may lack most of the log, so a lag
-    /// computed from its offsets would be too small.
-    fn bounds(
-        &self,
-        image: &MetadataImage,
-        topic: &str,
-        partition: PartitionId,
-    ) -> Option<LogBounds> {
-        let topic = image.topic(topic)?;
-        let held = self.runtime.replicas.get(topic.id, partition).ok()?;
-        let node = self.runtime.replicas.replication().node;
-        let is_in_sync = topic.partition(partition)?.isr.contains(&node);
-        (is_in_sync && held.check_online().is_ok()).then(|| {
-            let offsets = held.log_offsets();
-            LogBounds {
-                log_start: held.known_start().unwrap_or_default(),
-                high_watermark: held.high_watermark(),
-                log_end: offsets.log_end,
-            }
-        })
-    }
 }
 
 /// Returns the groups of a shard that fit within `limit`, and the remaining limit.
@@ -349,43 +276,6 @@ fn group_sizes(shard: &GroupShard, max: usize) -> Vec<GroupSize> {
         members,
     });
     sizes.collect()
-}
-
-/// Returns at most `max` committed offsets of a shard.
-fn offsets(shard: &GroupShard, of: OffsetsOf, max: usize) -> Vec<GroupOffset> {
-    let offsets = shard.offsets_of(of == OffsetsOf::GroupsWithMembers);
-    let offsets = offsets.map(|(group, topic, partition, committed)| GroupOffset {
-        group: group.clone(),
-        topic: topic.to_owned(),
-        partition,
-        offset: committed.offset,
-    });
-    offsets.take(max).collect()
-}
-
-/// The start and end offsets of an in-sync replica's log.
-#[derive(Clone, Copy)]
-struct LogBounds {
-    log_start: Offset,
-    high_watermark: Offset,
-    log_end: Offset,
-}
-
-impl LogBounds {
-    /// Returns the end offset from which a group's lag is computed. This is normally the high watermark. A follower's
-    /// high watermark trails that of the leader, so the group's committed offset may be above it. In that case the
-    /// committed offset is returned instead, so that the lag is 0 rather than negative. The result never exceeds the
-    /// log end offset.
-    fn end(self, committed: Offset) -> Offset {
-        self.high_watermark.max(committed.min(self.log_end))
-    }
-
-    /// The number of unread records that are still in the log. As in Kafka's tools, the number is negative if the
-    /// committed offset is beyond the log end offset. That happens after the topic is deleted and re-created.
-    fn lag(self, committed: Offset) -> i64 {
-        let next = committed.max(self.log_start);
-        self.end(next).get().saturating_sub(next.get())
-    }
 }
 
 /// Returns a consumer's assigned partitions, by topic. Returns `None` if the assignment cannot be decoded or exceeds
@@ -466,16 +356,5 @@ mod tests {
         assert_eq!(assigned(&given, &mut limit), None);
         assert_eq!(assigned(&Bytes::from_static(b"\0"), &mut limit), None);
         assert_eq!(assigned(&Bytes::new(), &mut limit), Some(Vec::new()));
-    }
-
-    #[test]
-    fn only_a_group_that_committed_more_than_the_log_holds_has_a_lag_below_zero() {
-        let bounds = LogBounds {
-            log_start: Offset::new(4),
-            high_watermark: Offset::new(10),
-            log_end: Offset::new(12),
-        };
-        let lags = [0, 7, 10, 11, 12, 15].map(|committed| bounds.lag(Offset::new(committed)));
-        assert_eq!(lags, [6, 3, 0, 0, 0, -3]);
     }
 }

@@ -31,7 +31,11 @@ pub(super) async fn render(node: &Services) -> String {
     node.security.quotas.add_metrics(&mut scrape);
     log_metrics::add(&mut scrape, &node.replicas.logs().stats());
     log_metrics::add_integrity(&mut scrape, &node.replicas.logs().integrity_stats());
-    node.groups.add_metrics(&mut scrape, &node.image()).await;
+    node.groups.add_metrics(&mut scrape).await;
+    let broker: &Broker = node;
+    node.groups
+        .add_lags(&mut scrape, &node.image(), broker)
+        .await;
     node.diagnostics.add_metrics(&mut scrape);
     node.cluster_health.add_metrics(&mut scrape);
     node.shares.add_metrics(&mut scrape);

@@ -50,12 +50,23 @@ async fn until_lag_is_reported(cluster: &Cluster, requested: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lag_is_reported_for_partitions_led_elsewhere_and_after_a_coordinator_failover() {
-    let mut cluster = Cluster::start();
+async fn lag_is_reported_for_partitions_without_a_replica_on_the_coordinator() {
+    let cluster = Cluster::start();
+    let single = chronik_client::NewTopic {
+        replication_factor: Some(1),
+        ..topic("read", 3)
+    };
+    create_with_lag(&cluster, &single).await;
+    until_lag_is_reported(&cluster, 1).await;
+}
+
+/// Creates a topic in each of whose partitions the group `idle` has one record to read.
+async fn create_with_lag(cluster: &Cluster, topic: &chronik_client::NewTopic) {
     let client = cluster.client(1).await;
-    client.create_topic(&topic("read", 3)).await.unwrap();
+    client.create_topic(topic).await.unwrap();
+    let replicas = usize::try_from(topic.replication_factor.unwrap_or(3)).unwrap();
     let reported = cluster
-        .until_metadata_agrees(&[1, 2, 3], &["read"], |reported| reported.in_sync(3))
+        .until_metadata_agrees(&[1, 2, 3], &["read"], |reported| reported.in_sync(replicas))
         .await;
     let leaders: BTreeSet<_> = reported.partitions.values().map(|led| led.leader).collect();
     assert!(leaders.len() > 1, "{reported:?}");
@@ -69,6 +80,12 @@ async fn lag_is_reported_for_partitions_led_elsewhere_and_after_a_coordinator_fa
     let partitions = (0..3).map(|id| ("read".to_owned(), PartitionId::new(id)));
     let start: GroupOffsets = partitions.map(|at| (at, Offset::ZERO)).collect();
     client.set_group_offsets("idle", &start).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lag_is_reported_for_partitions_led_elsewhere_and_after_a_coordinator_failover() {
+    let mut cluster = Cluster::start();
+    create_with_lag(&cluster, &topic("read", 3)).await;
     let coordinator = until_lag_is_reported(&cluster, 1).await;
     // Replica fetches do not count as consumed bytes.
     for id in 1..=3 {
