@@ -7,6 +7,8 @@
 //! - [`files`]: which files are live and which are free, and when one is prepared or removed.
 //! - [`mark`]: how far the journal is known to be synced.
 //! - [`queue`]: collects operations while the previous group commit is being synced.
+//! - [`backlog`]: how much a follower that catches up may have queued.
+//! - `renames`: the durable deletions whose files are still to be renamed.
 //! - [`scan`]: reads the journal after a crash.
 //!
 //! Maintains invariants I1 and I13. I1: a write is acknowledged only after its sync. I13: corruption is distinguished
@@ -14,6 +16,7 @@
 //! if the journal ends before the sync mark. Any other unreadable end is a torn tail. `docs/format.md` has the byte
 //! layout. Out of scope: the task that writes the journal, which is in `manager/journal_writer.rs`.
 
+pub(crate) mod backlog;
 pub(crate) mod file;
 pub(crate) mod files;
 pub(crate) mod frame;
@@ -21,6 +24,7 @@ pub(crate) mod mark;
 pub(crate) mod packing;
 pub(crate) mod queue;
 pub(crate) mod record;
+mod renames;
 pub(crate) mod scan;
 
 use std::path::PathBuf;
@@ -29,14 +33,18 @@ use std::sync::Arc;
 use chronik_io::fs::Disk;
 
 use crate::config::LogManagerOptions;
+use backlog::Backlog;
 use files::Files;
 use queue::Queue;
+use renames::Renames;
 
 /// The state that the journal writer shares with the housekeeper and with the logs, whose type is `L`.
 #[derive(Debug)]
 pub(crate) struct Journal<L> {
     pub(crate) queue: Queue<L>,
     pub(crate) files: Files,
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) renames: Renames,
 }
 
 impl<L> Journal<L> {
@@ -44,6 +52,14 @@ impl<L> Journal<L> {
         Self {
             queue: Queue::new(options.pending_bytes_max),
             files: Files::new(Arc::clone(disk), dir, options.clone()),
+            backlog: Arc::default(),
+            renames: Renames::default(),
         }
+    }
+
+    /// Waits until everything queued before the call is durable and applied.
+    pub(crate) async fn flush(&self) {
+        self.queue.flush().await;
+        self.renames.flush().await;
     }
 }

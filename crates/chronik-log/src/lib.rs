@@ -28,6 +28,7 @@ pub use batch::checksum;
 pub use codec_pool::{CodecPool, CodecPoolBusy};
 pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType};
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
+pub use journal::backlog::BacklogPermit;
 pub use journal::scan::JournalHole;
 pub use log::{
     AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,

@@ -81,6 +81,7 @@ pub use verifier::Damage;
 
 use crate::config::LogConfig;
 use crate::error::FileError;
+use crate::journal::backlog::BacklogPermit;
 use crate::journal::queue;
 use crate::journal::record::{LogId, Record, State as JournalState};
 use crate::producers::ActiveProducer;
@@ -246,6 +247,17 @@ impl PartitionLog {
     /// See [`LogManager::wait_for_journal_space`](crate::LogManager::wait_for_journal_space).
     pub async fn wait_for_journal_space(&self) {
         self.shared.journal.queue.wait_for_journal_space().await;
+    }
+
+    /// Waits until the disk can take `bytes` more of a backlog without delaying other appends for long. The permit is
+    /// valid for all logs of the node; see [`Self::append_backlog`].
+    pub async fn admit_backlog(&self, bytes: usize) -> BacklogPermit {
+        let journal = &self.shared.journal;
+        let pending_bytes = || journal.queue.pending_bytes();
+        journal
+            .backlog
+            .admit(&self.shared.env.clock, bytes as u64, pending_bytes)
+            .await
     }
 
     /// Whether the journal is nearly full and the housekeeper is still busy with a checkpoint or with preparing a file.
@@ -429,16 +441,14 @@ impl PartitionLog {
             Record::Reset { start } => self.apply_reset(&mut state, *start)?,
             Record::LogStart { start } => {
                 state.journaled_start = state.journaled_start.max(*start);
-                self.continue_deletion(&mut state, *start)?;
             }
             Record::State(journaled) => {
                 state.checkpoints.journaled_point = journaled.recovery_point;
                 state.journal.journaled_covered = journaled.covered;
                 state.note_journaled_snapshot();
             }
-            Record::Delete { .. } => self.apply_delete(&mut state)?,
             Record::Create { .. } => state.journal.is_created = true,
-            Record::Epoch { .. } => {}
+            Record::Delete { .. } | Record::Epoch { .. } => {}
         }
         state.check_invariants();
         Ok((state.durable_end > before).then_some(state.durable_end))
@@ -458,15 +468,22 @@ impl PartitionLog {
         record: Record,
         done: Option<tokio::sync::oneshot::Sender<()>>,
     ) -> bool {
+        let entry = self.numbered_entry(state, record);
+        self.shared.journal.queue.push(Entry { done, ..entry })
+    }
+
+    /// Gives an operation the next operation number. The caller must queue the entry before it unlocks the log.
+    fn numbered_entry(self: &Arc<Self>, state: &mut State, record: Record) -> Entry {
         state.journal.assigned += 1;
         self.list_dirty(state);
-        self.shared.journal.queue.push(Entry {
+        Entry {
             log: Arc::clone(self),
             operation: state.journal.assigned,
             record,
-            done,
+            done: None,
+            backlog: None,
             index: 0,
-        })
+        }
     }
 
     /// Queues a record that has no operation number.
@@ -480,6 +497,7 @@ impl PartitionLog {
             operation: 0,
             record,
             done,
+            backlog: None,
             index: 0,
         })
     }

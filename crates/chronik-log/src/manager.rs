@@ -14,6 +14,7 @@
 //! - `cleaner`: compaction, dirtiest log first.
 //! - `expiry`: idle producers, and the memory budget of producer state.
 //! - `integrity`: corrupt logs, and requests for a scrub.
+//! - `renamer`: renames the files of deleted logs and segments, in the journal writer's task.
 //! - `remover`: removes the files of deleted logs and segments.
 //! - `callbacks`: what the tasks report to the server and request from it.
 //! - `checkpoint_files`: the text files Kafka reads, written on a clean stop.
@@ -35,6 +36,7 @@ mod journal_writer;
 mod names;
 mod recovery;
 mod remover;
+mod renamer;
 mod salvaged_logs;
 
 pub use salvaged_logs::SalvagedLogs;
@@ -189,12 +191,14 @@ impl LogManager {
             .map(|log| (log.id(), log))
             .collect();
         let callbacks = Arc::<Callbacks>::default();
+        let (renamer, deletions) = tokio::sync::mpsc::unbounded_channel();
         let writer = Writer::new(
             Arc::clone(&shared),
             Arc::clone(&callbacks),
             (recovered.position, recovered.header),
             logs.clone(),
             recovered.deleting,
+            renamer,
         );
         let logs = Arc::new(Mutex::new(Logs { names, by_id: logs }));
         let (closing, closed) = tokio::sync::watch::channel(false);
@@ -212,7 +216,11 @@ impl LogManager {
             )
         });
         let tasks = Tasks {
-            writer: Mutex::new(Some(spawn_owner(&env.exit, "journal", writer.run()))),
+            writer: Mutex::new(Some(spawn_owner(
+                &env.exit,
+                "journal",
+                writer.run(deletions),
+            ))),
             housekeeper: Mutex::new(Some(spawn_owner(
                 &env.exit,
                 "log housekeeper",
@@ -399,7 +407,7 @@ impl LogManager {
 
     /// Waits until everything appended before the call is durable.
     pub async fn flush(&self) {
-        self.shared.journal.queue.flush().await;
+        self.shared.journal.flush().await;
     }
 
     /// Syncs everything that is durable only in the journal, so that the journal's files can be reused.

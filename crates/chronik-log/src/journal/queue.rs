@@ -10,6 +10,7 @@ use std::time::Duration;
 use chronik_io::sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
+use super::backlog::BacklogPermit;
 use super::record::Record;
 
 /// A queued operation of a log of type `L`.
@@ -21,6 +22,8 @@ pub(crate) struct Entry<L> {
     pub(crate) record: Record,
     /// Notified once the record is durable and applied.
     pub(crate) done: Option<oneshot::Sender<()>>,
+    /// Set for an append of a follower that is catching up.
+    pub(crate) backlog: Option<BacklogPermit>,
     /// The number of entries that were queued before this one; set by [`Queue::push`].
     pub(crate) index: u64,
 }

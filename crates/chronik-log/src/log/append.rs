@@ -11,11 +11,12 @@ use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
 use super::compact::shows_compaction;
 use super::segment::Segment;
-use super::{Gate, OWNER_FILE, PartitionLog, State};
+use super::{Entry, Gate, OWNER_FILE, PartitionLog, State};
 use crate::batch::{Assignment, Batches, Header, headers};
 use crate::config::TimestampType;
 use crate::error::{AppendError, FileError, unless_out_of_space};
 use crate::index::open_if_exists;
+use crate::journal::backlog::BacklogPermit;
 use crate::journal::record::Record;
 use crate::producers::{Producers, Relation, VerificationGuard};
 use crate::transactions::ControlRecord;
@@ -146,7 +147,7 @@ impl PartitionLog {
             leader_epoch,
             stamp: stamped.then(|| now.as_millis()),
         };
-        self.append_placed(state, Batches::placed(&batch, assignment), now)?;
+        self.append_placed(state, Batches::placed(&batch, assignment), now, None)?;
         Ok(Appended {
             base_offset,
             last_offset: base_offset.plus(i64::from(header.last_offset_delta)),
@@ -163,6 +164,17 @@ impl PartitionLog {
         self: &Arc<Self>,
         now: Timestamp,
         batches: Bytes,
+    ) -> Result<Offset, AppendError> {
+        self.append_backlog(now, batches, None)
+    }
+
+    /// [`Self::append_as_follower`] for batches that [`Self::admit_backlog`] may have admitted. The log keeps the permit
+    /// until the batches are durable.
+    pub fn append_backlog(
+        self: &Arc<Self>,
+        now: Timestamp,
+        batches: Bytes,
+        permit: Option<BacklogPermit>,
     ) -> Result<Offset, AppendError> {
         let mut state = self.lock();
         self.check_open(&state)?;
@@ -189,7 +201,7 @@ impl PartitionLog {
             return Err(AppendError::Malformed);
         }
         if bytes > 0 {
-            self.append_placed(&mut state, Batches::verbatim(batches), now)?;
+            self.append_placed(&mut state, Batches::verbatim(batches), now, permit)?;
         }
         Ok(state.log_end)
     }
@@ -210,6 +222,7 @@ impl PartitionLog {
         state: &mut State,
         batches: Batches,
         now: Timestamp,
+        backlog: Option<BacklogPermit>,
     ) -> Result<(), AppendError> {
         let segments = state.segments.len();
         self.check_descriptors(state)?;
@@ -238,7 +251,8 @@ impl PartitionLog {
                     base_offset,
                     batches,
                 };
-                if !self.enqueue(state, record, None) {
+                let entry = self.numbered_entry(state, record);
+                if !self.shared.journal.queue.push(Entry { backlog, ..entry }) {
                     return Err(AppendError::Closed);
                 }
             }

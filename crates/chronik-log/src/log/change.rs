@@ -2,11 +2,11 @@
 //! deletion, and renaming the directory as a stray.
 //!
 //! An operation that removes data is made durable in the journal before it touches any file. First its record is
-//! queued, and the log is marked busy. After the journal sync, the journal writer calls the matching `apply_*` method.
+//! queued, and the log is marked busy. After the journal sync, the journal writer calls the matching `apply_*` method,
+//! or passes a deletion to the renamer.
 //! Dropping a returned future does not cancel the operation.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use chronik_io::WaitCause;
 use chronik_io::task::{blocking, detached, spawn_owner};
@@ -21,9 +21,8 @@ use crate::journal::record::{Record, RecoveryPoint};
 use crate::producers::Producers;
 use crate::shared::remover::WaitsForDirectory;
 
-/// The maximum number of segments that one journal record deletes. The number is limited because all logs wait while
-/// the journal writer renames files.
-const DELETIONS_MAX: usize = 128;
+/// The most segments that are renamed at a time, because the log is locked meanwhile.
+const DELETIONS_MAX: usize = 8;
 
 impl PartitionLog {
     /// Removes all records at and after `to`. A batch that spans `to` is removed entirely. If the log start offset lies
@@ -111,7 +110,7 @@ impl PartitionLog {
         let Some(done) = self.raise_log_start(start)? else {
             // Flush even though this call changed nothing. Another caller may have raised the log start offset, and
             // that caller's journal record may not be durable yet.
-            self.shared.journal.queue.flush().await;
+            self.shared.journal.flush().await;
             return Ok(false);
         };
         done.await.map_err(|_| LogError::Closed)?;
@@ -436,24 +435,39 @@ impl PartitionLog {
         Ok(false)
     }
 
-    /// Deletes a limited number of segments, and queues another journal record to delete the remaining segments. The
-    /// journal writer calls this.
-    pub(super) fn continue_deletion(
-        self: &Arc<Self>,
-        state: &mut State,
-        start: Offset,
-    ) -> Result<(), FileError> {
-        let has_more = self.delete_segments_below(state, start, DELETIONS_MAX)?;
-        // Queue the next record only if the log is open, which excludes a running truncation or reset. A truncation or
-        // reset may lower the log start offset, and a record queued behind it could raise that offset again.
-        if has_more && state.gate == Gate::Open && !self.shared.is_closing.load(Ordering::Relaxed) {
-            let start = start.min(state.log_start);
-            self.enqueue(state, Record::LogStart { start }, None);
+    /// Whether a durable record leaves files that [`Self::rename_deleted_files`] must rename.
+    pub(crate) fn has_files_to_rename(&self, record: &Record) -> bool {
+        match record {
+            Record::Delete { .. } => true,
+            Record::LogStart { start } => {
+                let state = self.lock();
+                state
+                    .segments
+                    .get(1)
+                    .is_some_and(|next| next.base <= *start)
+            }
+            _ => false,
         }
-        Ok(())
     }
 
-    pub(super) fn apply_delete(&self, state: &mut State) -> Result<(), FileError> {
+    /// Renames the directory or the segments that a durable record has deleted. The renamer calls this.
+    pub(crate) fn rename_deleted_files(&self, record: &Record) -> Result<(), FileError> {
+        let Record::LogStart { start } = record else {
+            return self.apply_delete(&mut self.lock());
+        };
+        loop {
+            let mut state = self.lock();
+            // A later truncation or reset may have lowered the log start offset.
+            let start = state.journaled_start.min(*start);
+            if state.gate == Gate::Deleted
+                || !self.delete_segments_below(&mut state, start, DELETIONS_MAX)?
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    fn apply_delete(&self, state: &mut State) -> Result<(), FileError> {
         for mut segment in std::mem::take(&mut state.segments) {
             segment.dirty = false;
             segment.close_if_clean(&self.shared);

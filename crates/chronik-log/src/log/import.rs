@@ -124,7 +124,7 @@ impl PartitionLog {
                 end = (header.next_offset(), at + header.size);
             }
             let run = Batches::verbatim(batches.slice(*at..end.1));
-            self.append_placed(state, run, import.now)?;
+            self.append_placed(state, run, import.now, None)?;
             rest = later;
         }
         Ok(())
@@ -166,7 +166,7 @@ impl PartitionLog {
             leader_epoch: import.leader_epoch,
             stamp: None,
         };
-        self.append_placed(state, Batches::placed(batch, place), import.now)
+        self.append_placed(state, Batches::placed(batch, place), import.now, None)
     }
 }
 

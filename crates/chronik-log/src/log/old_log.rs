@@ -200,7 +200,7 @@ impl PartitionLog {
 
     async fn move_aside(self: &Arc<Self>, kept_as: KeptAs) -> Result<(), LogError> {
         let disk = &self.shared.env.disk;
-        self.shared.journal.queue.flush().await;
+        self.shared.journal.flush().await;
         let _alone = self.shared.housekeeper.checkpointing.lock().await;
         let mut work = self.begin_checkpoint(Scope::Everything)?;
         sync(&self.shared, work.as_mut_slice()).await;

@@ -8,13 +8,13 @@
 //! that log. If a checkpoint does not cover some parked appends, they go back to the journal, so no append waits for
 //! ever.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chronik_io::WaitCause;
 use chronik_io::task::spawn_owner;
-use chronik_types::Instant;
+use chronik_types::{CollectBTree, Instant};
 use tokio::sync::OwnedMutexGuard;
 
 use super::chooser::{Chooser, WAIT_WITH_CHECKPOINT_MAX, Waiting};
@@ -70,7 +70,11 @@ impl Bypass {
         chooser: &Chooser,
         is_known: impl Fn(&Arc<PartitionLog>) -> bool,
     ) {
-        let bytes_min = chooser.bypass_bytes().unwrap_or(u64::MAX);
+        let threshold = |entry: &Entry| {
+            chooser
+                .bypass_bytes_of(entry.backlog.is_some())
+                .unwrap_or(u64::MAX)
+        };
         let now = shared.env.clock.now();
         let is_running = self
             .checkpoint
@@ -85,7 +89,7 @@ impl Bypass {
             });
             return;
         }
-        self.park_large(held, bytes_min, is_known);
+        self.park_large(held, threshold, is_known);
         if is_running {
             return;
         }
@@ -102,7 +106,7 @@ impl Bypass {
             // A log keeps bypassing the journal as long as its parked appends add up to at least half the size
             // threshold. This hysteresis keeps a steady load from alternating between the journal and the bypass.
             let stays = parked.appends[0].operation > parked.tried
-                && bytes_of(&parked.appends) >= bytes_min / 2;
+                && bytes_of(&parked.appends) >= threshold(&parked.appends[0]) / 2;
             if !stays {
                 held.extend(parked.appends.drain(..));
             }
@@ -137,10 +141,11 @@ impl Bypass {
     fn park_large(
         &mut self,
         held: &mut VecDeque<Entry>,
-        bytes_min: u64,
+        threshold: impl Fn(&Entry) -> u64,
         is_known: impl Fn(&Arc<PartitionLog>) -> bool,
     ) {
-        if bytes_of(&*held) < bytes_min {
+        let total = bytes_of(&*held);
+        if held.iter().all(|entry| total < threshold(entry)) {
             return;
         }
         // The bytes per log. The entry is `None` for a log with an operation that only the journal can make durable.
@@ -155,9 +160,15 @@ impl Bypass {
                 _ => None,
             };
         }
+        let is_large = |entry: &&Entry| bytes[&entry.log.id()] >= Some(threshold(entry));
+        let large: BTreeSet<_> = held
+            .iter()
+            .filter(is_large)
+            .map(|entry| entry.log.id())
+            .collect_btree();
         for entry in std::mem::take(held) {
             let id = entry.log.id();
-            if matches!(entry.record, Record::Append { .. }) && bytes[&id] >= Some(bytes_min) {
+            if matches!(entry.record, Record::Append { .. }) && large.contains(&id) {
                 self.logs.entry(id).or_default().appends.push(entry);
             } else {
                 held.push_back(entry);

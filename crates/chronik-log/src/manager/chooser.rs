@@ -36,6 +36,8 @@ const DECAY: f64 = 0.875;
 /// append whose size is the default threshold divided by this number. For that append, the overhead is about half the
 /// cost of writing a second copy to the journal.
 const LOWERING: u64 = 16;
+/// The size threshold is divided by this number for the backlog of a follower that is catching up.
+const BACKLOG_LOWERING: u64 = 4;
 /// The throughput that a trial of `CommitPath::Segments` must reach, as a multiple of the journal's throughput. The
 /// first value applies after the first measurement period, and the second value after the second period.
 const TRIAL: [f64; 2] = [0.8, 1.1];
@@ -185,6 +187,16 @@ impl Chooser {
             CommitPath::Journal => self.bypass_bytes,
             CommitPath::Segments => self.bytes_min(),
         }
+    }
+
+    /// Like [`Self::bypass_bytes`], but lower for a follower's backlog. No client waits for a backlog, so it is better
+    /// written once than written soon.
+    pub(super) fn bypass_bytes_of(&self, is_backlog: bool) -> Option<u64> {
+        let for_backlog = self
+            .bypass_bytes
+            .filter(|_| is_backlog)
+            .map(|bytes| bytes.div_ceil(BACKLOG_LOWERING));
+        self.bypass_bytes().into_iter().chain(for_backlog).min()
     }
 
     /// If a sync of segments should wait, returns the time at which to check again.

@@ -148,7 +148,7 @@ pub(super) async fn checkpoint_detached(
 ) -> Result<(), LogError> {
     let (sender, done) = tokio::sync::oneshot::channel();
     let own = Arc::clone(shared);
-    shared.journal.queue.flush().await;
+    shared.journal.flush().await;
     spawn_owner(&shared.env.exit, "checkpoint", async move {
         let _ = sender.send(checkpoint(&own, scope).await);
     });
@@ -164,7 +164,7 @@ pub(super) async fn checkpoint_only(
 ) -> Result<(), LogError> {
     let (sender, done) = oneshot::channel();
     let own = Arc::clone(shared);
-    shared.journal.queue.flush().await;
+    shared.journal.flush().await;
     spawn_owner(&shared.env.exit, "checkpoint", async move {
         let mut backoff = Backoff::new(&own);
         for step in logs.chunks(STEP_LOGS_MAX as usize) {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Upholds invariant I1: no entry counts as durable before it is synced. Truncations, resets and deletions touch files
-//! only in `apply`, after their journal record is durable. A failed write or sync ends the process.
+//! only after their journal record is durable. A failed write or sync ends the process.
 //!
 //! The end of the last free file is reserved for checkpoint records, because only a checkpoint can free another file.
 //!
@@ -25,6 +25,7 @@ use std::time::Duration;
 use chronik_io::fs::{File, OpenMode, open_waiting_for_descriptor};
 use chronik_io::{ExitCode, WaitCause};
 use chronik_types::{Instant, Offset, TopicName};
+use tokio::sync::mpsc;
 
 use super::bypass::{Bypass, bytes_of, large_bytes};
 use super::callbacks::Callbacks;
@@ -70,6 +71,7 @@ pub(super) struct Writer {
     chooser: Chooser,
     /// Bytes of the state records of `logs`.
     catalog_bytes: usize,
+    renamer: mpsc::UnboundedSender<Entry>,
 }
 
 /// Which file the writer switches to.
@@ -89,6 +91,7 @@ impl Writer {
         (position, header): (Position, FileHeader),
         logs: BTreeMap<LogId, Arc<PartitionLog>>,
         deleting: BTreeMap<String, (LogId, TopicName)>,
+        renamer: mpsc::UnboundedSender<Entry>,
     ) -> Self {
         let catalog_bytes = logs.values().map(|log| state_bytes(log)).sum();
         shared.journal.files.set_catalog_bytes(catalog_bytes);
@@ -116,15 +119,18 @@ impl Writer {
             deleting,
             held: VecDeque::new(),
             bypass: Bypass::default(),
+            renamer,
         }
     }
 
-    /// Runs until the queue is closed and empty.
-    pub(super) async fn run(mut self) {
+    /// Runs until the queue is closed and empty. `deletions` receives what the writer sends to the renamer.
+    pub(super) async fn run(mut self, deletions: mpsc::UnboundedReceiver<Entry>) {
         let mark_file = Arc::clone(&self.mark_file);
+        let shared = Arc::clone(&self.shared);
         let served = tokio::select! {
             biased;
             served = self.serve() => served,
+            Err(error) = super::renamer::run(&shared, deletions) => Err(error),
             never = mark_file.run() => never,
         };
         if let Err(error) = served {
@@ -159,6 +165,7 @@ impl Writer {
                     if self.needs_cover {
                         self.cover().await?;
                     }
+                    self.shared.journal.renames.flush().await;
                     self.mark_file.store().await;
                     return Ok(());
                 }
@@ -433,11 +440,13 @@ impl Writer {
     /// Applies durable entries, and subtracts them from the queue's pending bytes.
     fn complete(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
         let bytes = bytes_of(&entries);
+        // A backlog is no burst. Writeback that was deferred for it would later delay the commits of all logs.
+        let backlog_bytes = bytes_of(entries.iter().filter(|entry| entry.backlog.is_some()));
         let catalog_before = self.catalog_bytes;
         self.apply(entries)?;
         self.release(bytes);
         let shared = &*self.shared;
-        shared.bursts.note_load(bytes);
+        shared.bursts.note_load(bytes - backlog_bytes);
         if self.catalog_bytes != catalog_before
             && shared.journal.files.set_catalog_bytes(self.catalog_bytes)
         {
@@ -492,7 +501,13 @@ impl Writer {
                 advanced.insert(id, (Arc::clone(&entry.log), end));
             }
             self.taken = self.taken.max(entry.index + 1);
-            waiters.extend(entry.done);
+            if entry.log.has_files_to_rename(&entry.record) {
+                self.shared.journal.renames.add_queued();
+                // The renamer ends only together with the writer.
+                let _ = self.renamer.send(entry);
+            } else {
+                waiters.extend(entry.done);
+            }
         }
         if !advanced.is_empty() {
             let advanced: Vec<_> = advanced.into_values().collect();

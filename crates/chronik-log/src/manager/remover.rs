@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use chronik_io::fs::{DESCRIPTOR_RETRY, File, OpenMode, remove_obsolete};
 use chronik_io::sync::Mutex;
+use chronik_io::task::blocking;
 use chronik_types::ByteRate;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -48,6 +49,31 @@ fn report(removed: Result<(), FileError>) {
     }
 }
 
+/// Removes the files of a directory that need not be truncated in steps, and returns the other files. If there are none,
+/// removes the directory too.
+fn remove_small_files(shared: &Shared, dir: &Path) -> Result<Vec<PathBuf>, FileError> {
+    let disk = &*shared.env.disk;
+    let entries = match disk.list(dir) {
+        // An operator may have removed the directory to free space.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
+        listed => listed.map_err(|e| FileError::new("list", dir, e))?,
+    };
+    let mut large_files = Vec::new();
+    for entry in entries {
+        let path = dir.join(entry.name);
+        if entry.len > shared.options.delete_step_bytes {
+            large_files.push(path);
+        } else {
+            remove_obsolete(disk, &path).map_err(|e| FileError::new("remove", &path, e))?;
+        }
+    }
+    if large_files.is_empty() {
+        disk.remove_dir(dir)
+            .map_err(|e| FileError::new("remove", dir, e))?;
+    }
+    Ok(large_files)
+}
+
 impl Remover {
     fn new(shared: Arc<Shared>, bytes_per_second: u64) -> Self {
         Self {
@@ -60,15 +86,22 @@ impl Remover {
     async fn work(mut self) {
         loop {
             let mut backoff = Backoff::new(&self.shared);
-            for deletion in self.shared.remover.take_deletions() {
-                let mut removed = self.remove(&deletion).await;
+            let deletions = self.shared.remover.take_deletions();
+            let synced = self.sync_renames(&deletions).await;
+            // A directory is not emptied unless its rename is durable, because its old name could come back.
+            let is_safe =
+                |deletion: &&Deletion| synced.is_ok() || matches!(deletion, Deletion::File(_));
+            for deletion in deletions.iter().filter(is_safe) {
+                let mut removed = self.remove(deletion).await;
                 while removed.as_ref().is_err_and(FileError::lacks_descriptor) {
                     tokio::time::sleep(DESCRIPTOR_RETRY).await;
-                    removed = self.remove(&deletion).await;
+                    removed = self.remove(deletion).await;
                 }
                 report(removed);
+                tokio::task::coop::consume_budget().await;
                 backoff.pause(&self.shared).await;
             }
+            report(synced);
             tokio::select! {
                 biased;
                 Some(Ok((path, file))) = self.awaiting_regions.join_next() => {
@@ -79,31 +112,40 @@ impl Remover {
         }
     }
 
-    async fn remove(&mut self, deletion: &Deletion) -> Result<(), FileError> {
-        let shared = Arc::clone(&self.shared);
-        match deletion {
-            Deletion::File(path) => self.remove_file(path).await,
-            Deletion::Directory { renamed, was } => {
-                let root = &shared.layout.root;
-                let disk = &shared.env.disk;
-                disk.sync_dir(root)
-                    .await
-                    .map_err(|e| FileError::new("sync", root, e))?;
-                // The rename is now durable, so the journal may drop the deletion record for the old name.
-                shared.remover.add_gone(was.iter().cloned().collect());
-                let dir = root.join(renamed);
-                let entries = match disk.list(&dir) {
-                    // An operator may have removed the directory to free space.
-                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-                    listed => listed.map_err(|e| FileError::new("list", &dir, e))?,
-                };
-                for entry in entries {
-                    self.remove_file(&dir.join(&entry.name)).await?;
-                }
-                disk.remove_dir(&dir)
-                    .map_err(|e| FileError::new("remove", &dir, e))
-            }
+    /// Makes the renames of the directories among `deletions` durable, with one sync. The journal may then drop the
+    /// deletion records for their old names.
+    async fn sync_renames(&self, deletions: &[Deletion]) -> Result<(), FileError> {
+        let old_names = deletions.iter().filter_map(|deletion| match deletion {
+            Deletion::Directory { was, .. } => Some(was.clone()),
+            Deletion::File(_) => None,
+        });
+        let old_names: Vec<_> = old_names.collect();
+        if !old_names.is_empty() {
+            let root = &self.shared.layout.root;
+            let synced = self.shared.env.disk.sync_dir(root).await;
+            synced.map_err(|e| FileError::new("sync", root, e))?;
+            self.shared
+                .remover
+                .add_gone(old_names.into_iter().flatten().collect());
         }
+        Ok(())
+    }
+
+    async fn remove(&mut self, deletion: &Deletion) -> Result<(), FileError> {
+        let dir = match deletion {
+            Deletion::File(path) => return self.remove_file(path).await,
+            Deletion::Directory { renamed, .. } => self.shared.layout.root.join(renamed),
+        };
+        let (shared, path) = (Arc::clone(&self.shared), dir.clone());
+        let large_files = blocking(move || remove_small_files(&shared, &path)).await?;
+        if large_files.is_empty() {
+            return Ok(());
+        }
+        for path in large_files {
+            self.remove_file(&path).await?;
+        }
+        let removed = self.shared.env.disk.remove_dir(&dir);
+        removed.map_err(|e| FileError::new("remove", &dir, e))
     }
 
     async fn remove_file(&mut self, path: &Path) -> Result<(), FileError> {

@@ -258,7 +258,7 @@ async fn a_corrupt_snapshot_allows_no_segment_deletion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_segments_are_deleted_in_several_commits() {
+async fn many_segments_are_deleted_with_one_journal_record() {
     let world = SimWorld::new();
     let (manager, _) = world.open().await;
     let log = manager.create(key("t", 0), DURABILITIES[0], segments_of(100));
@@ -269,9 +269,8 @@ async fn many_segments_are_deleted_in_several_commits() {
     manager.checkpoint().await.unwrap();
     let before = manager.stats().records;
     log.set_log_start(Offset::new(299)).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(log.segments().len(), 1);
-    assert_eq!(manager.stats().records - before, 3);
+    assert_eq!(manager.stats().records - before, 1);
     assert_eq!(log.size_bytes(), log.segments()[0].bytes);
 }
 

@@ -128,7 +128,7 @@ async fn retention_syncs_only_the_log_that_it_waits_for() {
     assert!(retain().await.unwrap().freed > 0);
 }
 
-/// Deletes 40 partitions, and returns how long it takes to remove their directories. `commit` is the duration of each
+/// Deletes 40 partitions one after the other, and returns how long it takes to remove their directories. `commit` is the duration of each
 /// journal commit.
 async fn time_to_delete(commit: Duration) -> Duration {
     let world = SimWorld::new();
@@ -142,15 +142,15 @@ async fn time_to_delete(commit: Duration) -> Duration {
     world.disk.inject("/data", slow(Duration::from_millis(50)));
     let entries = || world.disk.list("/data".as_ref()).unwrap().len();
     let began = Instant::now();
-    let left = entries() - 40;
     for log in &logs[1..=40] {
+        let left = entries() - 1;
         manager
             .delete(log.key().topic_id, log.key().partition)
             .await
             .unwrap();
-    }
-    while entries() > left {
-        write_one(&manager, &logs[0]).await;
+        while entries() > left {
+            write_one(&manager, &logs[0]).await;
+        }
     }
     began.elapsed()
 }

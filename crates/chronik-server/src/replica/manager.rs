@@ -176,8 +176,10 @@ impl ReplicaManager {
         if image.has_level(ChronikVersion::ReplicationWindow) {
             self.fetchers.enable_windows(|| self.config.memory_budget());
         }
-        let deleted = delta.topics.iter().filter(|(_, change)| change.deleted);
-        let gone = deleted.flat_map(|(id, _)| self.retire_topic(*id)).collect();
+        let mut gone = Vec::new();
+        for (id, _) in delta.topics.iter().filter(|(_, change)| change.deleted) {
+            gone.extend(self.retire_topic(*id).await);
+        }
         // The deletion must be durable before a new topic of the same name reuses the directory.
         self.delete_logs(gone).await;
         let broker_epoch = self.broker_epoch(image);

@@ -21,7 +21,7 @@ pub(crate) mod follower_session;
 pub(crate) mod isr_proposals;
 mod recently_fenced;
 pub(crate) mod throttle;
-mod unsynced;
+mod waiting_backlog;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;

@@ -6,9 +6,13 @@ use std::sync::Arc;
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_log::{PartitionKey, PartitionLog};
 use chronik_types::{PartitionId, TopicId, TopicName};
+use tokio::task::coop::consume_budget;
 
 use super::ReplicaManager;
 use crate::replica::replication::TopicIdPartition;
+
+/// The most logs that are deleted concurrently. More tasks would delay the requests that are queued behind them.
+const DELETIONS_AT_ONCE: usize = 256;
 
 const AFTER_UNCLEAN_ELECTION: &str =
     "the replica is corrupt, and may have records that an unclean election has given up";
@@ -17,20 +21,19 @@ const REASSIGNED: &str =
 
 impl ReplicaManager {
     /// Stops the partitions of a deleted topic. Returns their keys, so that the caller can delete their logs.
-    pub(super) fn retire_topic(&self, topic: TopicId) -> Vec<TopicIdPartition> {
+    pub(super) async fn retire_topic(&self, topic: TopicId) -> Vec<TopicIdPartition> {
         self.unopened_mut().retain(|(id, _)| *id != topic);
         self.traffic.forget(topic);
-        let mut partitions = self.partitions.write();
-        let first = (topic, PartitionId::new(0));
-        let last = (topic, PartitionId::new(i32::MAX));
-        let keys: Vec<TopicIdPartition> = partitions
-            .range(first..=last)
+        let all = (topic, PartitionId::new(0))..=(topic, PartitionId::new(i32::MAX));
+        let keys: Vec<_> = self
+            .partitions
+            .read()
+            .range(all)
             .map(|(key, _)| *key)
             .collect();
         for key in &keys {
-            if let Some(partition) = partitions.remove(key) {
-                partition.retire();
-            }
+            consume_budget().await;
+            self.retire_partition(*key);
         }
         keys
     }
@@ -196,15 +199,17 @@ impl ReplicaManager {
 
     /// Deletes logs concurrently, so that the deletions share the journal's group commits.
     pub(super) async fn delete_logs(&self, keys: Vec<TopicIdPartition>) {
-        let mut deletions = tokio::task::JoinSet::new();
-        for (topic, partition) in keys {
-            let logs = self.logs.clone();
-            deletions.spawn(async move {
-                if let Err(error) = logs.delete(topic, partition).await {
-                    tracing::error!(event = "log_not_deleted", %topic, %partition, %error, "cannot delete a log");
-                }
-            });
+        for step in keys.chunks(DELETIONS_AT_ONCE) {
+            let mut deletions = tokio::task::JoinSet::new();
+            for &(topic, partition) in step {
+                let logs = self.logs.clone();
+                deletions.spawn(async move {
+                    if let Err(error) = logs.delete(topic, partition).await {
+                        tracing::error!(event = "log_not_deleted", %topic, %partition, %error, "cannot delete a log");
+                    }
+                });
+            }
+            while deletions.join_next().await.is_some() {}
         }
-        while deletions.join_next().await.is_some() {}
     }
 }

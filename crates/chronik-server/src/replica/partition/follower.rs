@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_controller::PartitionRegistration;
-use chronik_log::{AppendError, LogError, PartitionLog};
+use chronik_log::{AppendError, BacklogPermit, LogError, PartitionLog};
 use chronik_protocol::BatchIter;
 use chronik_replication::{
     Checked, EpochRefused, FetchPosition, FetchedBatches, Follower, FollowerEffect, FollowerLog,
@@ -200,15 +200,16 @@ impl Partition {
         NextFetch::From(position)
     }
 
-    /// Applies the leader's response. Records are appended before this returns.
+    /// Applies the leader's response. Records are appended before this returns. `permit` is set for a backlog.
     pub(crate) fn on_fetch_response(
         self: &Arc<Self>,
         leader: NodeId,
         epoch: LeaderEpoch,
         part: &ReplicaFetchPartition,
+        permit: Option<&BacklogPermit>,
     ) -> AfterFetch {
         let state = &mut *self.lock();
-        let after = self.apply_response(state, leader, epoch, part);
+        let after = self.apply_response(state, leader, epoch, part, permit);
         let is_applied = matches!(after, AfterFetch::Appended | AfterFetch::Nothing);
         match &part.cleanup {
             Some(notice) if is_applied && self.has_caught_up(notice) => {
@@ -224,6 +225,7 @@ impl Partition {
         leader: NodeId,
         epoch: LeaderEpoch,
         part: &ReplicaFetchPartition,
+        permit: Option<&BacklogPermit>,
     ) -> AfterFetch {
         let now = self.replication.clock.now();
         let isr = &state.followed_isr;
@@ -279,7 +281,7 @@ impl Partition {
                 // A follower outside the ISR uses the disk reserve only for records that let it join the ISR.
                 let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
                 let appended = if self.has_disk_space(&records, is_compacted, may_use_reserve) {
-                    self.append_replicated(records)
+                    self.append_replicated(records, permit)
                 } else {
                     Err(NotAppended::NoSpace)
                 };
@@ -324,9 +326,13 @@ impl Partition {
         }
     }
 
-    fn append_replicated(&self, records: Bytes) -> Result<(), NotAppended> {
+    fn append_replicated(
+        &self,
+        records: Bytes,
+        permit: Option<&BacklogPermit>,
+    ) -> Result<(), NotAppended> {
         let wall = self.replication.clock.latest_wall();
-        let appended = self.log.append_as_follower(wall, records);
+        let appended = self.log.append_backlog(wall, records, permit.cloned());
         appended.map(drop).map_err(|error| {
             tracing::warn!(
                 event = "copy_not_appended",

@@ -19,14 +19,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_io::{Env, task};
+use chronik_log::BacklogPermit;
 use chronik_raft::TransportFuture;
 use chronik_types::{BrokerEpoch, CollectBTree, Durability, Instant, LeaderEpoch, NodeId, Offset};
 use tokio::task::JoinHandle;
 
 use super::follower_session::PARKED_MAX;
 use super::throttle::{ThrottleSet, ThrottleShare, Throttles};
-use super::unsynced::Unsynced;
-use super::wire::{Begin, FollowerOffsets, Grant, ReplicaFetchRequest, Window, decode_parts};
+use super::waiting_backlog::WaitingBacklog;
+use super::wire::{
+    Begin, FollowerOffsets, Grant, ReplicaFetchPartition, ReplicaFetchRequest, Window, decode_parts,
+};
 use super::{DirtySet, TopicIdPartition};
 use crate::peer::{Channel, PeerApiKey, Peers};
 use crate::replica::partition::{AfterFetch, NextFetch, Partition};
@@ -201,8 +204,7 @@ struct Session {
     /// The bytes of records received so far. `at_last_request` is this count at the time of the last request.
     received: u64,
     at_last_request: u64,
-    /// The backlog appends that are not synced yet, each identified by its partition and log end offset.
-    unsynced: Unsynced<(TopicIdPartition, Offset)>,
+    backlog: WaitingBacklog,
     /// Whether to send a request although no partition has changed. The leader may be waiting for a grant or a
     /// confirmation.
     needs_request: bool,
@@ -280,7 +282,7 @@ impl Fetcher {
                         session.grant_at = Some(now + JOURNAL_POLL);
                     }
                     request.window = window.map(|bytes| Window {
-                        received: session.confirmable(),
+                        received: session.backlog.confirmable(session.received),
                         bytes,
                     });
                     session.at_last_request = session.received;
@@ -294,14 +296,23 @@ impl Fetcher {
             }
             let pause = session.pauses.first().map(|(at, _)| *at);
             let pause = pause.into_iter().chain(session.grant_at).min();
+            let can_receive = !session.backlog.is_full();
             let response = async {
-                match session.in_flight.front_mut() {
+                match session.in_flight.front_mut().filter(|_| can_receive) {
                     Some(response) => response.await,
                     None => std::future::pending().await,
                 }
             };
             let response = tokio::select! {
                 response = response => response,
+                (parts, permit) = session.backlog.next() => {
+                    for part in &parts {
+                        session.apply_part(self, share, part, permit.as_ref());
+                    }
+                    // The leader sends more of the backlog only after a request has confirmed these records.
+                    session.needs_request |= permit.is_some();
+                    continue;
+                }
                 () = self.source.dirty.marked(), if can_send => continue,
                 () = clock.sleep_until(pause.unwrap_or_default()), if can_send && pause.is_some() => continue,
             };
@@ -343,16 +354,6 @@ impl Session {
     fn is_journal_low_on_space(&self) -> bool {
         let any = self.streams.values().next();
         any.is_some_and(|stream| stream.partition.log.is_journal_low_on_space())
-    }
-
-    fn confirmable(&mut self) -> u64 {
-        self.unsynced.confirmable(self.received, |(key, end)| {
-            self.streams.get(key).is_some_and(|stream| {
-                let log = &stream.partition.log;
-                let offsets = stream.partition.log.offsets();
-                offsets.durable_end < offsets.log_end.min(*end) && !log.is_offline()
-            })
-        })
     }
 
     fn end_pauses(&mut self, now: Instant) {
@@ -441,8 +442,6 @@ impl Session {
     ) -> Result<(), String> {
         let parts = decode_parts(bytes).map_err(|error| error.to_string())?;
         self.has_response = true;
-        let leader = fetcher.leader;
-        let now = fetcher.env.clock.now();
         // A response without records uses up a parked request, so send a new request to replace it. No replacement is
         // needed if the leader responded only because too many requests were parked.
         let has_window = fetcher.windows.memory_budget.get().is_some();
@@ -456,59 +455,83 @@ impl Session {
             .sum::<u64>();
         self.needs_request |=
             has_window && self.received - self.at_last_request >= UNCONFIRMED_BYTES_MAX;
+        let mut waiting = Vec::new();
+        let mut waiting_streams = BTreeSet::new();
+        let mut log = None;
         for part in parts {
-            let Some(key) = self.by_index.get(&part.index).copied() else {
+            let stream = self
+                .by_index
+                .get(&part.index)
+                .and_then(|key| self.streams.get(key));
+            let Some(partition) = stream.map(|stream| &stream.partition) else {
                 continue;
             };
-            let stream = self.streams.get_mut(&key);
-            let stream = stream.filter(|s| s.is_open && s.number == part.number);
-            let Some(stream) = stream else { continue };
-            stream.backlog_end = stream.backlog_end.or(part.answer.high_watermark);
-            let is_backlog = stream.partition.receives_backlog(&part);
-            if is_backlog {
-                let throttles = stream.partition.backlog_throttles(stream.backlog_end);
-                share.spend(now, throttles, part.records.len());
-                stream.partition.count_backlog(part.records.len(), now);
-            }
-            let log = &stream.partition.log;
-            let awaits_sync = has_window
-                && !part.records.is_empty()
-                && log.durability() == Durability::QuorumFsync;
-
-            let after = stream
-                .partition
-                .on_fetch_response(leader, stream.epoch, &part);
-            // If a batch had a wrong CRC and the same leader now sends it intact, count a corrupt network message. The
-            // batch cannot have been corrupt on the leader's disk, because the leader would then have handed over the
-            // leadership.
-            if after == AfterFetch::Appended && stream.corrupt_in.take() == Some(stream.epoch) {
-                fetcher.peers.corrupt_messages().add(leader);
-            }
-            if matches!(after, AfterFetch::Corrupt(_)) {
-                stream.corrupt_in = Some(stream.epoch);
-            }
-            match after {
-                // Send the next request without waiting for the sync, because the leader sends more of a throttled
-                // backlog only after it gets that request.
-                AfterFetch::Appended if awaits_sync && is_backlog => {
-                    self.unsynced
-                        .push((key, log.offsets().log_end), position, part.records.len());
-                    self.changed.insert(key);
-                }
-                // Send no request yet, because the leader uses only the synced offset. The sync marks the partition
-                // dirty when it completes, which triggers the request.
-                AfterFetch::Appended if awaits_sync => {}
-                AfterFetch::Appended => {
-                    self.changed.insert(key);
-                }
-                AfterFetch::Nothing => {}
-                AfterFetch::Changing => stream.is_open = false,
-                AfterFetch::Pause(until) | AfterFetch::Corrupt(until) => {
-                    stream.is_open = false;
-                    self.pauses.insert((until, key));
-                }
+            let is_behind_others =
+                self.backlog.has_stream(part.index) || waiting_streams.contains(&part.index);
+            if is_behind_others || has_window && partition.receives_backlog(&part) {
+                log = Some(Arc::clone(&partition.log));
+                waiting_streams.insert(part.index);
+                waiting.push(part);
+            } else {
+                self.apply_part(fetcher, share, &part, None);
             }
         }
+        if let Some(log) = log {
+            self.backlog.push(position, waiting, log);
+        }
         Ok(())
+    }
+
+    /// Applies one partition's part of a response, unless its stream has been closed.
+    fn apply_part(
+        &mut self,
+        fetcher: &Fetcher,
+        share: &mut ThrottleShare,
+        part: &ReplicaFetchPartition,
+        permit: Option<&BacklogPermit>,
+    ) {
+        let leader = fetcher.leader;
+        let Some(key) = self.by_index.get(&part.index).copied() else {
+            return;
+        };
+        let stream = self.streams.get_mut(&key);
+        let stream = stream.filter(|s| s.is_open && s.number == part.number);
+        let Some(stream) = stream else { return };
+        stream.backlog_end = stream.backlog_end.or(part.answer.high_watermark);
+        if stream.partition.receives_backlog(part) {
+            let now = fetcher.env.clock.now();
+            let throttles = stream.partition.backlog_throttles(stream.backlog_end);
+            share.spend(now, throttles, part.records.len());
+            stream.partition.count_backlog(part.records.len(), now);
+        }
+        let awaits_sync = fetcher.windows.memory_budget.get().is_some()
+            && !part.records.is_empty()
+            && stream.partition.log.durability() == Durability::QuorumFsync;
+        let after = stream
+            .partition
+            .on_fetch_response(leader, stream.epoch, part, permit);
+        // If a batch had a wrong CRC and the same leader now sends it intact, count a corrupt network message. The
+        // batch cannot have been corrupt on the leader's disk, because the leader would then have handed over the
+        // leadership.
+        if after == AfterFetch::Appended && stream.corrupt_in.take() == Some(stream.epoch) {
+            fetcher.peers.corrupt_messages().add(leader);
+        }
+        if matches!(after, AfterFetch::Corrupt(_)) {
+            stream.corrupt_in = Some(stream.epoch);
+        }
+        match after {
+            // Send no request yet, because the leader uses only the synced offset. The sync marks the partition
+            // dirty when it completes, which triggers the request.
+            AfterFetch::Appended if awaits_sync => {}
+            AfterFetch::Appended => {
+                self.changed.insert(key);
+            }
+            AfterFetch::Nothing => {}
+            AfterFetch::Changing => stream.is_open = false,
+            AfterFetch::Pause(until) | AfterFetch::Corrupt(until) => {
+                stream.is_open = false;
+                self.pauses.insert((until, key));
+            }
+        }
     }
 }

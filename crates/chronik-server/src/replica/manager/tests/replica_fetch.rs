@@ -43,7 +43,7 @@ async fn a_log_is_not_truncated_while_its_durability_changes() {
     let ((), after) = tokio::join!(
         biased;
         apply_records(&manager, &mut image, vec![in_memory]),
-        async { follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(0), &diverging_at_offset_one()) },
+        async { follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(0), &diverging_at_offset_one(), None) },
     );
     assert_eq!(follower_replica.log.durability(), Durability::QuorumMemory);
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
@@ -160,7 +160,7 @@ async fn a_new_leader_epoch_waits_for_a_truncation_from_the_previous_epoch() {
     held.log.append(batch()).unwrap();
     held.log.append(batch()).unwrap();
     assert_eq!(
-        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &diverging_at_offset_one()),
+        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &diverging_at_offset_one(), None),
         AfterFetch::Changing
     );
     let again = MetadataRecord::PartitionChanged {
@@ -201,7 +201,7 @@ async fn a_response_from_an_older_leader_epoch_does_not_stop_a_follower() {
         cleanup: None,
     };
     let is_fetching_after = |epoch| {
-        follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(epoch), &fenced);
+        follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(epoch), &fenced, None);
         matches!(follower_replica.next_fetch(OTHER), NextFetch::From(_))
     };
     assert!(is_fetching_after(0));
@@ -298,7 +298,7 @@ async fn a_follower_with_a_full_disk_still_advances_its_log_start() {
         records: third.into(),
         cleanup: None,
     };
-    let after = follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(0), &part);
+    let after = follower_replica.on_fetch_response(OTHER, LeaderEpoch::new(0), &part, None);
     assert!(matches!(after, AfterFetch::Pause(_)), "{after:?}");
     assert_eq!(
         follower_replica.log.offsets().log_start,

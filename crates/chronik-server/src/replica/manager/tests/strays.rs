@@ -96,7 +96,7 @@ async fn a_log_ahead_of_its_leader_is_kept_as_a_stray_when_its_partition_is_reas
             records: Bytes::new(),
             cleanup: None,
         };
-        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &part);
+        held.on_fetch_response(OTHER, LeaderEpoch::new(1), &part, None);
         let left = moved_away(&manager, &mut image, held.key(), dir.path()).await;
         assert_eq!(left, (false, kept));
     }

@@ -1,0 +1,41 @@
+//! Renames the files of deleted partitions and segments, once the deletion is durable. The remover then deletes them.
+//!
+//! The renames run on a thread of their own, because thousands of them take seconds, and every append waits for the
+//! journal writer. The queue needs no limit: it holds at most one entry for each deletion that the journal has accepted.
+
+use std::convert::Infallible;
+
+use chronik_io::task::blocking;
+use tokio::sync::mpsc;
+
+use crate::error::FileError;
+use crate::log::{Entry, Shared};
+
+/// The most entries that are passed to the thread at once.
+const BATCH_MAX: usize = 64;
+
+/// Finishes the deletions that the journal writer sends. Returns only if a rename fails.
+pub(super) async fn run(
+    shared: &Shared,
+    mut deletions: mpsc::UnboundedReceiver<Entry>,
+) -> Result<Infallible, FileError> {
+    loop {
+        let mut batch = Vec::new();
+        let count = deletions.recv_many(&mut batch, BATCH_MAX).await;
+        if count == 0 {
+            // The journal writer has ended, and is about to drop this future.
+            return std::future::pending().await;
+        }
+        blocking(move || batch.into_iter().try_for_each(finish)).await?;
+        shared.journal.renames.add_done(count);
+    }
+}
+
+fn finish(entry: Entry) -> Result<(), FileError> {
+    entry.log.rename_deleted_files(&entry.record)?;
+    if let Some(done) = entry.done {
+        // The caller may have stopped waiting.
+        let _ = done.send(());
+    }
+    Ok(())
+}
