@@ -17,7 +17,7 @@ use chronik_types::{
     AsideCause, BrokerEpoch, ChronikVersion, ClusterId, DirectoryId, DiskFault, Durability,
     LogIndex, NodeId, PartitionId, ProducerId, TopicId, TopicName, Uuid,
 };
-use imbl::{OrdMap, Vector};
+use imbl::{OrdMap, OrdSet, Vector};
 
 pub use apply::ApplyOutcome;
 pub use levels::Capability;
@@ -56,6 +56,8 @@ pub struct MetadataImage {
     pub(crate) moves: OrdMap<(TopicId, PartitionId), PlannedMove>,
     /// The number of replicas on each broker, derived from `topics`. A broker without replicas has no entry.
     pub(crate) replica_counts: OrdMap<NodeId, usize>,
+    /// The partitions without a leader, derived from `topics`.
+    pub(crate) leaderless: OrdSet<(TopicId, PartitionId)>,
 }
 
 /// A broker's registration and status.
@@ -278,8 +280,20 @@ impl MetadataImage {
         self.replica_counts.get(&node).copied().unwrap_or(0)
     }
 
-    /// Keeps [`Self::replica_count`] current when a partition's replicas change.
-    pub(crate) fn count_replicas(&mut self, before: &[NodeId], after: &[NodeId]) {
+    /// Updates the fields that are derived from `topics`, when a partition is created, changed or deleted.
+    pub(crate) fn index_partition(
+        &mut self,
+        key: (TopicId, PartitionId),
+        before: Option<&PartitionRegistration>,
+        after: Option<&PartitionRegistration>,
+    ) {
+        if after.is_some_and(|state| state.leader.is_none()) {
+            self.leaderless.insert(key);
+        } else if before.is_some_and(|state| state.leader.is_none()) {
+            self.leaderless.remove(&key);
+        }
+        let [before, after] =
+            [before, after].map(|state| state.map_or(&[][..], |state| &state.replicas));
         if before == after {
             return;
         }

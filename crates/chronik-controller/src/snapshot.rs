@@ -142,8 +142,8 @@ impl MetadataImage {
                     .collisions
                     .insert(topic.name.collision_key(), topic.name.clone());
             }
-            for (_, state) in topic.partitions() {
-                image.count_replicas(&[], &state.replicas);
+            for (partition, state) in topic.partitions() {
+                image.index_partition((topic.id, partition), None, Some(state));
             }
             image.topics.insert(topic.id, topic);
         }

@@ -54,8 +54,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_io::sync::{Mutex, MutexGuard};
 use chronik_types::{
-    Durability, LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, TopicName, TopicPartition,
-    debug_check,
+    Durability, LeaderEpoch, Offset, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
+    TopicPartition, debug_check,
 };
 
 pub use append::{AppendAsLeader, Appended};
@@ -356,6 +356,14 @@ impl PartitionLog {
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.lock().size_bytes()
+    }
+
+    /// When the active segment was last written, by the wall clock.
+    #[must_use]
+    pub fn last_append_time(&self) -> Option<Timestamp> {
+        Some(Timestamp::from_millis(
+            self.lock().segments.back()?.written_at,
+        ))
     }
 
     /// The segments, oldest first.

@@ -51,6 +51,7 @@ pub(super) fn advance(
     let is_active = |node| image.is_active(node);
     let mut copying = 0;
     let mut queued = Vec::new();
+    let mut queued_copies = 0;
     let mut has_rebalanced = false;
     for (topic, id, planned) in image.planned_moves() {
         let Some(topic) = image.topic_by_id(topic) else {
@@ -60,6 +61,10 @@ pub(super) fn advance(
             continue;
         };
         let target = planned.target.as_slice();
+        // Thousands of moves may be waiting for a slot, and every step passes them.
+        if queued_copies >= concurrent_max && adds_replica(state, target) {
+            continue;
+        }
         let mut new = target.iter().filter(|node| !state.isr.contains(node));
         let copies = new
             .clone()
@@ -70,6 +75,7 @@ pub(super) fn advance(
             && new
                 .all(|node| can_replicate(image, *node) || state.former_replicas().contains(node));
         if state.target_replicas() != target {
+            queued_copies += usize::from(can_run && copies);
             queued.extend(can_run.then_some((topic, id, state, target, copies)));
         } else if state.reassignment.is_some() {
             copying += usize::from(copies && can_run);
@@ -117,6 +123,11 @@ pub(super) fn advance(
         advanced.removed = complete_removals(controller, image, records);
     }
     advanced
+}
+
+/// Whether a move has not begun and needs a copy on a node that never had one.
+fn adds_replica(state: &PartitionRegistration, target: &[NodeId]) -> bool {
+    state.reassignment.is_none() && target.iter().any(|node| !state.replicas.contains(node))
 }
 
 /// Moves the leadership of all partitions, other than those in `except`, to their preferred replicas. The first

@@ -13,11 +13,9 @@ use crate::record::{MetadataRecord, PartitionRegistration};
 impl MetadataImage {
     /// The partitions that have no leader and may get one without an operator.
     pub fn pending_elections(&self) -> impl Iterator<Item = PendingElection> {
-        self.topics().flat_map(move |topic| {
-            let leaderless = topic
-                .partitions()
-                .filter(|(_, state)| state.leader.is_none());
-            leaderless.filter_map(move |(id, state)| self.pending_election(topic, id, state))
+        self.leaderless.iter().filter_map(move |(topic, id)| {
+            let topic = self.topic_by_id(*topic)?;
+            self.pending_election(topic, *id, topic.partition(*id)?)
         })
     }
 

@@ -287,7 +287,7 @@ impl MetadataImage {
             return;
         };
         for (partition, state) in topic.partitions() {
-            self.count_replicas(&state.replicas, &[]);
+            self.index_partition((id, partition), Some(state), None);
             delta.cluster |= self.moves.remove(&(id, partition)).is_some();
         }
         if self.names.get(&topic.name) == Some(&id) {
@@ -344,8 +344,7 @@ impl MetadataImage {
             })
             .partitions
             .insert(partition);
-        let before = before.as_ref().map_or(&[][..], |before| &before.replicas);
-        self.count_replicas(before, &registration.replicas);
+        self.index_partition((id, partition), before.as_deref(), Some(registration));
     }
 
     fn replay_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {

@@ -57,13 +57,11 @@ impl LogManager {
         self.shared.journal.files.removed_file()
     }
 
-    /// Returns a segment that is being written although its file was removed. With many logs, each `round` checks a
+    /// Returns a segment that is being written although its file was removed. With many logs, each call checks a
     /// different subset. May block.
     #[must_use]
-    pub fn removed_segment(&self, round: usize) -> Option<PathBuf> {
-        let logs = self.shared.housekeeper.dirty();
-        let mut parts = logs.chunks(CHECKED_LOGS_MAX);
-        let part = parts.nth(round.checked_rem(parts.len())?)?;
-        part.iter().find_map(|log| log.removed_segment())
+    pub fn removed_segment(&self) -> Option<PathBuf> {
+        let logs = self.shared.housekeeper.next_dirty(CHECKED_LOGS_MAX);
+        logs.iter().find_map(|log| log.removed_segment())
     }
 }

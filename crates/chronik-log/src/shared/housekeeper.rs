@@ -2,6 +2,7 @@
 //! No other lock is taken while a synchronous lock of this state is held.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -17,6 +18,8 @@ pub(crate) struct HousekeeperState<L> {
     /// The logs that need a checkpoint. The references are weak to avoid a cycle: the logs point to this state, and are
     /// owned by the manager and the journal writer.
     dirty: Mutex<BTreeMap<LogId, Weak<L>>>,
+    /// Where [`Self::next_dirty`] continues.
+    last_returned: Mutex<Option<LogId>>,
     /// A checkpoint acquires this lock before it takes a log's unsynced files, and holds the lock until the journal has
     /// recorded the sync. The lock is also held while journal files are freed.
     pub(crate) checkpointing: Arc<tokio::sync::Mutex<()>>,
@@ -35,6 +38,7 @@ impl<L> HousekeeperState<L> {
         Self {
             work: Notify::new(),
             dirty: Mutex::default(),
+            last_returned: Mutex::default(),
             checkpointing: Arc::default(),
             flush_requests: Mutex::default(),
             since_checkpoint: AtomicU64::new(0),
@@ -73,6 +77,30 @@ impl<L> HousekeeperState<L> {
         // keeps the log's allocation alive.
         dirty.retain(|_, log| log.strong_count() > 0);
         dirty.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Returns up to `count` dirty logs. Each call continues after the logs that the previous call returned.
+    pub(crate) fn next_dirty(&self, count: usize) -> Vec<Arc<L>> {
+        let start = self
+            .last_returned
+            .lock()
+            .take()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let (logs, last) = {
+            let dirty = self.dirty.lock();
+            let mut rest = dirty.range((start, Bound::Unbounded));
+            let part: Vec<_> = rest.by_ref().take(count).collect();
+            let last = part
+                .last()
+                .filter(|_| rest.next().is_some())
+                .map(|(id, _)| **id);
+            (
+                part.iter().filter_map(|(_, log)| log.upgrade()).collect(),
+                last,
+            )
+        };
+        *self.last_returned.lock() = last;
+        logs
     }
 
     /// Removes a log from the dirty logs. Does nothing if the entry belongs to a newer log of the same partition.

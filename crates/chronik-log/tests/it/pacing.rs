@@ -128,8 +128,8 @@ async fn retention_syncs_only_the_log_that_it_waits_for() {
     assert!(retain().await.unwrap().freed > 0);
 }
 
-/// Deletes 40 partitions one after the other, and returns how long it takes to remove their directories. `commit` is the duration of each
-/// journal commit.
+/// Deletes 40 partitions one after the other, and returns how long it takes to remove their directories. `commit` is
+/// the duration of each journal commit.
 async fn time_to_delete(commit: Duration) -> Duration {
     let world = SimWorld::new();
     let (manager, logs) = in_a_checkpoint(&world).await;
@@ -139,7 +139,7 @@ async fn time_to_delete(commit: Duration) -> Duration {
         max: time,
     };
     world.disk.inject("*.journal", slow(commit));
-    world.disk.inject("/data", slow(Duration::from_millis(50)));
+    world.disk.inject("/data", slow(Duration::from_millis(200)));
     let entries = || world.disk.list("/data".as_ref()).unwrap().len();
     let began = Instant::now();
     for log in &logs[1..=40] {

@@ -53,8 +53,7 @@ impl Commits {
         self.sent = sent;
         let mut longest_awaited = Duration::ZERO;
         let before = std::mem::take(&mut self.uncommitted);
-        let mut keys = replication.deadlines.partitions();
-        keys.retain(|key| !before.contains_key(key));
+        let mut keys = replication.unsampled.take();
         keys.extend(before.keys());
         let mut longest = BTreeMap::<NodeId, Duration>::new();
         for key in keys {
@@ -62,7 +61,7 @@ impl Commits {
                 .replicas
                 .get(key.0, key.1)
                 .ok()
-                .and_then(|partition| partition.commit_waits(now))
+                .and_then(|partition| partition.sample_commit_waits(now))
             else {
                 continue;
             };

@@ -29,9 +29,9 @@ use chronik_settings::NodeConfig;
 use chronik_types::{BrokerEpoch, ChronikVersion, NodeId, Offset, PartitionId, TopicId, Uuid};
 use tokio::task::coop::consume_budget;
 
+use self::roles::TopicSettings;
 use crate::replica::partition::{Partition, PartitionError};
 use crate::replica::replication::fetcher::Fetchers;
-use crate::replica::replication::throttle::ThrottleLists;
 use crate::replica::replication::{Replication, TopicIdPartition};
 use crate::telemetry::topic_metrics::Traffic;
 
@@ -207,13 +207,14 @@ impl ReplicaManager {
                 }
             }
         }
+        self.put_busy_partitions_first(&mut changed);
         for of_topic in changed.chunk_by(|(a, _), (b, _)| a.id == b.id) {
-            let lists = ThrottleLists::of(image, of_topic[0].0);
+            let mut settings = TopicSettings::of(image, of_topic[0].0);
             for (topic, partition) in of_topic {
                 // Yield regularly, because a replica fetcher that this loop wakes may be unable to run until the loop
                 // yields.
                 consume_budget().await;
-                self.apply_partition(image, topic, *partition, &lists, broker_epoch)
+                self.apply_partition(image, topic, *partition, &mut settings, broker_epoch)
                     .await;
             }
         }
@@ -224,6 +225,7 @@ impl ReplicaManager {
         }
         if !delta.brokers.is_empty() {
             for partition in self.all() {
+                consume_budget().await;
                 partition.check_followers();
             }
         }

@@ -242,6 +242,8 @@ struct State {
     is_confirmed: bool,
     /// The deadline of the next ISR check.
     isr_check_at: Option<Instant>,
+    /// Whether the partition is in [`Replication::unsampled`].
+    is_unsampled: bool,
     /// The high watermark at the time when this replica last began or stopped following. It is read only while the
     /// replica is neither leader nor follower.
     committed: Offset,
@@ -312,6 +314,7 @@ impl Partition {
                 had_unclean_election: false,
                 is_confirmed: false,
                 isr_check_at: None,
+                is_unsampled: false,
                 committed: Offset::ZERO,
                 high_watermarks,
             }),

@@ -75,6 +75,8 @@ pub(crate) struct Replication {
     pub(crate) proposals: Proposals,
     /// The deadlines of the leaders' ISR checks.
     pub(crate) deadlines: Deadlines,
+    /// The partitions that may have begun to wait for a follower since the health monitor last sampled them.
+    pub(crate) unsampled: DirtySet<TopicIdPartition>,
     pub(crate) read_threads: ReadThreads,
     pub(crate) bulk: BulkTransfers,
     /// The throttles for replicas that are not in sync.
@@ -115,6 +117,7 @@ impl Replication {
             recently_fenced: RwLock::default(),
             proposals: Proposals::default(),
             deadlines: Deadlines::default(),
+            unsampled: DirtySet::default(),
             throttles: Arc::default(),
             changes: PartitionChanges::default(),
             rebuilds: DirtySet::default(),

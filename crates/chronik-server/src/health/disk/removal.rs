@@ -12,14 +12,14 @@ use crate::broker::Broker;
 /// Checks periodically for removed files. Never returns.
 pub(super) async fn watch(node: &Broker) {
     let logs = node.replicas.logs();
-    for round in 0.. {
+    loop {
         tokio::time::sleep(DiskMonitor::INTERVAL).await;
         let mut removed = logs
             .removed_journal_file()
             .or_else(|| removed_metadata_log(node));
         if removed.is_none() && logs.disk_activity().appended_bytes > 0 {
             let logs = logs.clone();
-            removed = task::blocking(move || logs.removed_segment(round)).await;
+            removed = task::blocking(move || logs.removed_segment()).await;
         }
         if let Some(path) = removed {
             let reason = format!(

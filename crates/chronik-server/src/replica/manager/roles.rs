@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chronik_controller::{MetadataImage, PartitionRegistration, TopicImage};
 use chronik_log::{PartitionKey, PartitionLog};
-use chronik_settings::topic::{log_config, produce_rules};
+use chronik_settings::topic::{ProduceConfig, log_config, produce_rules};
 use chronik_types::{BrokerEpoch, PartitionId};
 
 use super::ReplicaManager;
@@ -12,7 +12,48 @@ use crate::replica::partition::{CurrentLeader, Partition, registration};
 use crate::replica::replication::TopicIdPartition;
 use crate::replica::replication::throttle::{ThrottleLists, ThrottledReplicas};
 
+/// A partition counts as busy for this long after an append, in milliseconds.
+const BUSY_MS: i64 = 10_000;
+
+/// The settings that the partitions of a topic share. They are read once for each metadata change.
+pub(super) struct TopicSettings {
+    throttle_lists: ThrottleLists,
+    rules: Option<Arc<ProduceConfig>>,
+}
+
+impl TopicSettings {
+    pub(super) fn of(image: &MetadataImage, topic: &TopicImage) -> Self {
+        Self {
+            throttle_lists: ThrottleLists::of(image, topic),
+            rules: None,
+        }
+    }
+
+    /// The rules of a topic's partitions differ only in the effective `min.insync.replicas`.
+    fn rules(
+        &mut self,
+        min_isr: usize,
+        read: impl FnOnce() -> ProduceConfig,
+    ) -> Arc<ProduceConfig> {
+        self.rules.take_if(|rules| rules.min_isr.0 != min_isr);
+        Arc::clone(self.rules.get_or_insert_with(|| Arc::new(read())))
+    }
+}
+
 impl ReplicaManager {
+    /// Reorders the changed partitions so that those with recent appends get their roles first. Their producers are
+    /// waiting, and thousands of role changes take a noticeable time.
+    pub(super) fn put_busy_partitions_first(&self, changed: &mut [(&TopicImage, PartitionId)]) {
+        let since = self.replication.clock.wall().as_millis() - BUSY_MS;
+        changed.sort_by_cached_key(|(topic, id)| {
+            let appended = self
+                .logs
+                .get(topic.id, *id)
+                .and_then(|log| log.last_append_time());
+            appended.is_none_or(|at| at.as_millis() < since)
+        });
+    }
+
     /// Opens a partition that is assigned to this node, and makes it a leader or a follower. The role is assigned only
     /// once this process has a `broker_epoch`.
     pub(super) async fn apply_partition(
@@ -20,7 +61,7 @@ impl ReplicaManager {
         image: &MetadataImage,
         topic: &TopicImage,
         id: PartitionId,
-        lists: &ThrottleLists,
+        settings: &mut TopicSettings,
         broker_epoch: Option<BrokerEpoch>,
     ) {
         let Some(state) = topic.partition(id) else {
@@ -34,16 +75,22 @@ impl ReplicaManager {
             self.remove_damaged_log(key, &topic.name, state).await;
         }
         let held = self.get(topic.id, id).ok();
+        // The rules are staged again, because the effective `min.insync.replicas` depends on the number of replicas,
+        // which may have changed.
+        let read_rules = || produce_rules(image, &self.config, topic, id);
+        let rules = settings.rules(image.min_isr(&topic.name, state), read_rules);
         if let Some(held) = &held {
-            // Recompute the produce rules, because the effective `min.insync.replicas` depends on the number of
-            // replicas, which may have changed.
-            let rules = produce_rules(image, &self.config, topic, id);
-            held.stage_rules(Arc::new(rules));
+            held.stage_rules(Arc::clone(&rules));
         }
-        let Some(partition) = held.or_else(|| self.open(image, topic, id)) else {
+        let Some(partition) = held.or_else(|| self.open(image, topic, id, rules)) else {
             return;
         };
-        partition.set_throttled(ThrottledReplicas::of(image, topic, lists, id));
+        partition.set_throttled(ThrottledReplicas::of(
+            image,
+            topic,
+            &settings.throttle_lists,
+            id,
+        ));
         if let Some(broker_epoch) = broker_epoch {
             // The error is ignored, because a log that cannot be read now is checked again at its next change of role.
             let _ = partition.log.reject_later_epoch(state.leader_epoch);
@@ -89,6 +136,7 @@ impl ReplicaManager {
         image: &MetadataImage,
         topic: &TopicImage,
         id: PartitionId,
+        rules: Arc<ProduceConfig>,
     ) -> Option<Arc<Partition>> {
         let durability = image.durability(&topic.name);
         let config = log_config(image, &self.config, &topic.name);
@@ -123,7 +171,7 @@ impl ReplicaManager {
             topic.name.clone(),
             id,
             log,
-            Arc::new(produce_rules(image, &self.config, topic, id)),
+            rules,
             Arc::clone(&self.replication),
             self.traffic.of(topic.id, &topic.name),
         )))

@@ -392,15 +392,17 @@ impl Partition {
     /// Schedules the next ISR check.
     pub(super) fn schedule_isr_check(&self, state: &mut State) {
         let Ok(leader) = state.leader() else { return };
-        let Some(next) = leader.next_check() else {
-            return;
-        };
         // Move the deadline only to an earlier time. Moving it to a later time would update the timer queue on every
         // append. A check that runs too early costs little.
-        if state.isr_check_at.is_none_or(|at| next < at) {
+        if let Some(next) = leader.next_check()
+            && state.isr_check_at.is_none_or(|at| next < at)
+        {
             let deadlines = &self.replication.deadlines;
             deadlines.set(state.isr_check_at, next, self.key());
             state.isr_check_at = Some(next);
+        }
+        if state.isr_check_at.is_some() && !std::mem::replace(&mut state.is_unsampled, true) {
+            self.replication.unsampled.mark(self.key());
         }
     }
 }

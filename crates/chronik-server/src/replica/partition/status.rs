@@ -90,6 +90,23 @@ impl Partition {
         })
     }
 
+    /// [`Self::commit_waits`] for a partition that the health monitor has taken from `Replication::unsampled`. The
+    /// partition is put back at once if it has an ISR deadline and a follower lags, and otherwise at its next change.
+    pub(crate) fn sample_commit_waits(&self, now: Instant) -> Option<CommitWaits> {
+        let has_deadline = {
+            let mut state = self.lock();
+            state.is_unsampled = false;
+            state.isr_check_at.is_some()
+        };
+        let waits = self.commit_waits(now)?;
+        let is_lagging =
+            |lag: &FollowerLag| !lag.time.is_zero() && (lag.is_awaited || lag.can_catch_up);
+        if has_deadline && waits.followers.iter().any(is_lagging) {
+            self.replication.unsampled.mark(self.key());
+        }
+        Some(waits)
+    }
+
     /// Exposes the replica to the simulation, which compares the logs of replicas.
     pub(crate) fn inspect(&self) -> Replica {
         Replica {

@@ -33,12 +33,6 @@ impl Deadlines {
         }
     }
 
-    /// Returns the partitions that have a deadline. Every partition that has begun to wait for a follower has a
-    /// deadline.
-    pub(crate) fn partitions(&self) -> Vec<TopicIdPartition> {
-        self.lock().iter().map(|(_, key)| *key).collect()
-    }
-
     /// Waits for the next deadlines, and takes all that are due.
     pub(crate) async fn due(&self, clock: &Clock) -> Vec<TopicIdPartition> {
         loop {
