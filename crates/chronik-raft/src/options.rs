@@ -110,7 +110,7 @@ impl RaftTiming {
     #[must_use]
     pub fn for_round_trip(longest: Duration) -> Self {
         Self {
-            heartbeat: longest,
+            heartbeat: longest * 2,
             election_min: longest * 8 / 3,
             election_max: longest * 16 / 3,
             append_timeout: Duration::from_secs(10),
