@@ -261,6 +261,14 @@ pub trait File: Debug + Send + Sync + 'static {
     fn commit_uncached(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
         self.commit(bufs, offset)
     }
+    /// Starts overwriting synced blocks without a change of thread. When the future completes, these bytes are durable,
+    /// but no others need be. Several such writes may be in flight, and reach the device in any order.
+    ///
+    /// Returns `None`, and writes nothing, if that is not possible now; use [`File::commit_uncached`] then. Dropping
+    /// the future may block until the write has ended.
+    fn start_durable_write(&self, _bufs: &[Bytes], _offset: u64) -> Option<IoFuture<()>> {
+        None
+    }
     /// Hints that the file's synced pages can be dropped from the page cache. Does not wait.
     fn drop_cached(&self) {}
 }

@@ -18,7 +18,7 @@ pub(crate) struct Counters {
     records: AtomicU64,
     journal_bytes: AtomicU64,
     sync_micros: AtomicU64,
-    /// When the current journal commit began, in nanoseconds. The value is 0 if no commit is running.
+    /// When the oldest journal commit in flight began, in nanoseconds. The value is 0 if no commit is running.
     commit_began: AtomicU64,
     /// When the current sync for large appends began, in nanoseconds; 0 if there is none. Large appends bypass the
     /// journal and are synced in their segments.
@@ -93,9 +93,9 @@ pub struct LogStats {
 }
 
 impl Counters {
-    /// Records the start of a journal commit; [`Self::end_commit`] records its end.
-    pub(crate) fn begin_commit(&self, now: Instant) {
-        let began = now.as_nanos().max(1);
+    /// Records when the oldest journal commit in flight began, or that there is none.
+    pub(crate) fn set_commit_began(&self, began: Option<Instant>) {
+        let began = began.map_or(0, |began| began.as_nanos().max(1));
         self.commit_began.store(began, Ordering::Relaxed);
     }
 
@@ -112,8 +112,7 @@ impl Counters {
         oldest.map(Instant::from_nanos)
     }
 
-    pub(crate) fn end_commit(&self, bytes: u64, records: u64, took: Duration) {
-        self.commit_began.store(0, Ordering::Relaxed);
+    pub(crate) fn count_commit(&self, bytes: u64, records: u64, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.journal_commits.fetch_add(1, Ordering::Relaxed);
         self.records.fetch_add(records, Ordering::Relaxed);

@@ -424,7 +424,9 @@ impl<'a> Testbed<'a> {
                 &[
                     "-fq",
                     "-o/dev/null",
-                    "-efdatasync",
+                    "-efdatasync,io_submit",
+                    // Without asynchronous writes, the journal uses `fdatasync` too.
+                    "-einject=io_submit:error=EAGAIN",
                     "-einject=fdatasync:delay_enter=60s",
                     &process,
                 ],

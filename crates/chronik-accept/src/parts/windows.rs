@@ -1,4 +1,4 @@
-//! Checks that there is one `fdatasync` per group commit, whatever the number of partitions. The journal syncs that
+//! Checks that there is one sync per group commit, whatever the number of partitions. The journal syncs that
 //! `strace` sees are compared with the group commits that the node counts. The same trace is used to check the number
 //! of system calls per produce request.
 
@@ -64,7 +64,7 @@ impl Counted {
     fn evaluate(self, partitions: i32, outcome: &mut Outcome) {
         let per_thousand = |count: u64| count as f64 * 1e3 / self.requests as f64;
         outcome.check_target(
-            format!("`fdatasync` of the journal, load over {partitions} partitions"),
+            format!("syncs of the journal, load over {partitions} partitions"),
             "one per commit window",
             format!(
                 "{} in {} windows; per 1,000 acknowledged requests {:.1}, and {:.1} of other files",
@@ -142,7 +142,7 @@ impl Strace {
                 "-f",
                 "-y",
                 "-e",
-                "trace=%desc,%network,%file",
+                "trace=%desc,%network,%file,io_submit",
                 "-p",
                 &pid.to_string(),
                 "-o",
@@ -184,7 +184,7 @@ impl Drop for Strace {
 }
 
 /// Counts the syncs of the journal and of other files. A call that is split over two lines of the trace counts once. A
-/// file that is being filled with zeros is not yet part of the journal.
+/// write with `RWF_DSYNC` is a sync. A file that is being filled with zeros is not yet part of the journal.
 fn syncs(trace: &str) -> (u64, u64) {
     let mut journal = 0;
     let mut other = 0;
@@ -194,6 +194,8 @@ fn syncs(trace: &str) -> (u64, u64) {
         if line.contains("pwritev(") {
             let data = line.split('"').nth(1).unwrap_or_default();
             is_zeroed.insert(file, data.starts_with(r"\0\0\0\0"));
+        } else if line.contains("io_submit(") {
+            journal += u64::from(line.contains("RWF_DSYNC"));
         } else if line.contains("fdatasync(") || line.contains("fsync(") {
             if file.contains("/journal/") && is_zeroed.get(file) != Some(&true) {
                 journal += 1;
@@ -209,7 +211,8 @@ fn syncs(trace: &str) -> (u64, u64) {
 /// on timing.
 fn io_calls(trace: &str) -> u64 {
     let is_io = |line: &&str| {
-        line.contains('(') && !line.contains("anon_inode:") && !line.contains("resumed>")
+        let wakes = line.contains("anon_inode:") && !line.contains("io_submit(");
+        line.contains('(') && !wakes && !line.contains("resumed>")
     };
     trace.lines().filter(is_io).count() as u64
 }

@@ -24,6 +24,8 @@ use super::pool::{Pool, Urgency};
 use super::{DirEntry, DirLock, Disk, File, IoFuture, OpenMode, Space};
 
 #[cfg(target_os = "linux")]
+mod aio;
+#[cfg(target_os = "linux")]
 pub(super) mod direct;
 #[cfg(target_os = "linux")]
 mod page_cache;
@@ -56,6 +58,8 @@ pub struct RealDisk {
     pool: Arc<Pool>,
     #[cfg(target_os = "linux")]
     direct_buffer: Arc<direct::Buffer>,
+    #[cfg(target_os = "linux")]
+    aio: Arc<aio::Aio>,
     #[cfg(target_os = "linux")]
     preallocation: Arc<preallocation::Preallocation>,
 }
@@ -116,6 +120,8 @@ impl Disk for RealDisk {
             pool: Arc::clone(&self.pool),
             #[cfg(target_os = "linux")]
             direct_buffer: Arc::clone(&self.direct_buffer),
+            #[cfg(target_os = "linux")]
+            aio: Arc::clone(&self.aio),
             #[cfg(target_os = "linux")]
             preallocation: Arc::clone(&self.preallocation),
             #[cfg(target_os = "linux")]
@@ -253,6 +259,8 @@ struct RealFile {
     pool: Arc<Pool>,
     #[cfg(target_os = "linux")]
     direct_buffer: Arc<direct::Buffer>,
+    #[cfg(target_os = "linux")]
+    aio: Arc<aio::Aio>,
     #[cfg(target_os = "linux")]
     preallocation: Arc<preallocation::Preallocation>,
     /// The state for `O_DIRECT` writes. It is created on first use, because few files need it.
@@ -453,6 +461,12 @@ impl File for RealFile {
             }
             sync_data(&fd)
         })
+    }
+
+    #[cfg(target_os = "linux")]
+    fn start_durable_write(&self, bufs: &[Bytes], offset: u64) -> Option<IoFuture<()>> {
+        let fd = self.direct.get()?.for_asynchronous_write(bufs, offset)?;
+        self.aio.submit(fd.as_fd(), bufs, offset)
     }
 
     #[cfg(target_os = "linux")]

@@ -476,9 +476,11 @@ impl Shared {
             return Box::pin(std::future::pending());
         }
         drop(state);
+        // The delay runs from now, so that the delays of several syncs overlap even if they are awaited in turn.
+        let ends = (!delay.is_zero()).then(|| tokio::time::Instant::now() + delay);
         Box::pin(async move {
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
+            if let Some(ends) = ends {
+                tokio::time::sleep_until(ends).await;
             }
             loop {
                 let changed = shared.changed.notified();

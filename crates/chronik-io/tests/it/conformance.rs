@@ -87,6 +87,7 @@ suite![
     a_resident_read_returns_the_same_bytes_as_a_read,
     a_commit_is_a_write_and_a_sync,
     an_uncached_commit_replaces_cached_bytes_at_any_size_and_position,
+    durable_writes_overlap_and_replace_cached_bytes,
     a_dropped_commit_still_writes,
     two_handles_see_one_file,
     a_handle_that_only_reads_cannot_write,
@@ -229,6 +230,35 @@ async fn an_uncached_commit_replaces_cached_bytes_at_any_size_and_position(fixtu
         let found = read_up_to(&*file, 0, FILE_BYTES + 1).unwrap();
         assert!(found == expected, "{len} bytes at {at}");
     }
+}
+
+async fn durable_writes_overlap_and_replace_cached_bytes(fixture: Fixture) {
+    let file = fixture.create("f");
+    let block = |byte| vec![Bytes::from(vec![byte; 4000]), Bytes::from(vec![byte; 96])];
+    file.write_at(&[vec![0; 4 * 4096].into()], 0).unwrap();
+    file.commit_uncached(block(1), 0).await.unwrap();
+    assert_eq!(content(&*file)[4096], 0);
+    let is_supported = matches!(
+        fixture.disk.kind(&fixture.dir),
+        Some("ext4" | "xfs" | "sim")
+    );
+    let mut writes = Vec::new();
+    for byte in [2, 3, 4] {
+        let offset = u64::from(byte - 1) * 4096;
+        // The disk declines for a moment after a submission that has blocked.
+        let mut write = file.start_durable_write(&block(byte), offset);
+        let mut pauses = 0..3_000;
+        while is_supported && write.is_none() {
+            pauses.next().expect("no write is accepted");
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            write = file.start_durable_write(&block(byte), offset);
+        }
+        writes.push(write.unwrap_or_else(|| file.commit_uncached(block(byte), offset)));
+    }
+    for write in writes.into_iter().rev() {
+        write.await.unwrap();
+    }
+    assert!(content(&*file) == [1, 2, 3, 4].map(|byte| block(byte).concat()).concat());
 }
 
 async fn a_dropped_commit_still_writes(fixture: Fixture) {

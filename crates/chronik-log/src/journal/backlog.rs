@@ -1,9 +1,9 @@
-//! Limits the backlog that followers have appended and not yet synced. A backlog is the committed records that a replica
-//! lacks.
+//! Limits the backlog that followers have appended and not yet synced. A backlog is the committed records that a
+//! replica lacks.
 //!
-//! All logs share one disk, so every commit waits behind the unsynced backlog. The limit therefore grows only as long as
-//! the backlog is synced promptly. It is never below the pending bytes of other appends, so that a catch-up gets half of
-//! a saturated disk.
+//! All logs share one disk, so every commit waits behind the unsynced backlog. The limit therefore grows only as long
+//! as the backlog is synced promptly. It is never below the pending bytes of other appends, so that a catch-up gets
+//! half of a saturated disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +124,8 @@ mod tests {
 
     const PART: u64 = 512 << 10;
 
-    /// Catches up on a disk that syncs all unsynced bytes together, and returns the bytes and the time of the last sync.
+    /// Catches up on a disk that syncs all unsynced bytes together, and returns the bytes and the time of the last
+    /// sync.
     fn last_sync(latency_ms: u64, mib_per_second: u64, other_bytes: u64) -> (u64, Duration) {
         let mut limit = Limit::default();
         let mut now = Instant::default();

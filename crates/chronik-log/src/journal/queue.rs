@@ -159,6 +159,13 @@ impl<L> Queue<L> {
         self.lock().wanted = ANY;
     }
 
+    /// Waits until there is an entry that the writer has not taken.
+    pub(crate) async fn wait_for_entries(&self) {
+        while self.len() == 0 {
+            self.work.notified().await;
+        }
+    }
+
     /// The number of entries that the writer has not taken yet.
     pub(crate) fn len(&self) -> usize {
         self.lock().entries.len()

@@ -168,8 +168,8 @@ impl PartitionLog {
         self.append_backlog(now, batches, None)
     }
 
-    /// [`Self::append_as_follower`] for batches that [`Self::admit_backlog`] may have admitted. The log keeps the permit
-    /// until the batches are durable.
+    /// [`Self::append_as_follower`] for batches that [`Self::admit_backlog`] may have admitted. The log keeps the
+    /// permit until the batches are durable.
     pub fn append_backlog(
         self: &Arc<Self>,
         now: Timestamp,

@@ -12,9 +12,11 @@
 //!
 //! While the segment path is chosen, the size threshold is lower, so smaller appends [bypass](super::bypass) the
 //! journal too. A segment sync may then wait for more appends. In a burst, all appends go to the journal until the
-//! device is saturated. A small journal commit may also wait for more appends (see the `gather` module).
+//! device is saturated. A small journal commit may also wait for more appends (see the `gather` module),
+//! or start before the previous one has ended (see the `overlap` module).
 
 mod gather;
+mod overlap;
 
 use std::time::Duration;
 
@@ -22,6 +24,8 @@ use chronik_types::Instant;
 
 pub(super) use self::gather::ENOUGH_BYTES;
 use self::gather::Gather;
+use self::overlap::Overlap;
+pub(super) use self::overlap::{IN_FLIGHT_MAX, PENDING_BYTES_MAX};
 
 /// The minimum duration of a measurement period, and its minimum number of commits.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -152,6 +156,7 @@ pub(super) struct Chooser {
     /// Whether the writeback of segments is deferred.
     is_burst: bool,
     pub(super) gather: Gather,
+    pub(super) overlap: Overlap,
     last_end: Option<Instant>,
     period: Period,
     load: Option<Load>,
@@ -163,6 +168,7 @@ impl Chooser {
             bypass_bytes,
             is_burst: false,
             gather: Gather::default(),
+            overlap: Overlap::default(),
             last_end: None,
             period: Period::default(),
             load: None,
@@ -171,6 +177,12 @@ impl Chooser {
 
     pub(super) fn set_burst(&mut self, is_burst: bool) {
         self.is_burst = is_burst;
+    }
+
+    /// Whether a commit may start beside one in flight. It may not while waiting for more appends pays off, because
+    /// that load needs fewer commits rather than earlier ones.
+    pub(super) fn may_overlap(&self, now: Instant) -> bool {
+        !self.gather.is_on() && self.overlap.is_useful(now, self.gather.commit_time())
     }
 
     fn commit_path(&self) -> CommitPath {

@@ -2,7 +2,7 @@
 //! writes them as frames, syncs once, advances the logs' durable ends, and calls the listener.
 //!
 //! ```text
-//! wait ─ work ─► fits? ─ yes ─► commit (write + one fdatasync) ─► apply ─► listener ─► wait
+//! wait ─ work ─► fits? ─ yes ─► commit (one durable write) ─► apply ─► listener ─► wait
 //!   │                  └ no ──► next file (state of all partitions first), or wait for a file or a checkpoint
 //!   └─ idle for a while after a commit ─► one empty frame that records the commit as durable ─► wait
 //! ```
@@ -15,21 +15,23 @@
 //! An append that fits into no journal file is not journaled. Such an append becomes durable once a checkpoint has
 //! synced its segment, so even a very large batch needs no extra journal space. Large appends also skip the journal
 //! deliberately (see the `bypass` module). The `chooser` module sets the size threshold for the bypass, and may let a
-//! small commit wait for more appends.
+//! small commit wait for more appends. The `commits` module writes the commits, of which a few may overlap.
+
+mod commits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chronik_io::fs::{File, OpenMode, open_waiting_for_descriptor};
 use chronik_io::{ExitCode, WaitCause};
-use chronik_types::{Instant, Offset, TopicName};
+use chronik_types::{Offset, TopicName};
 use tokio::sync::mpsc;
 
-use super::bypass::{Bypass, bytes_of, large_bytes};
+use self::commits::InFlight;
+use super::bypass::{Bypass, bytes_of};
 use super::callbacks::Callbacks;
-use super::chooser::{Chooser, Commit, CommitPath, ENOUGH_BYTES};
+use super::chooser::{Chooser, ENOUGH_BYTES};
 use crate::error::FileError;
 use crate::journal::file::{FRAMES_AT, FileHeader};
 use crate::journal::frame::{FRAME_ALIGN, frame_bytes};
@@ -65,7 +67,10 @@ pub(super) struct Writer {
     deleting: BTreeMap<String, (LogId, TopicName)>,
     /// Entries taken from the queue and not yet written.
     held: VecDeque<Entry>,
-    /// The highest queue index that has been completed, plus one. Entries with a lower index may still be in `held`.
+    /// The commits that are being written, oldest first.
+    in_flight: VecDeque<InFlight>,
+    /// The highest queue index that has been completed, plus one. Entries with a lower index may still be in `held` or
+    /// `in_flight`.
     taken: u64,
     bypass: Bypass,
     chooser: Chooser,
@@ -118,6 +123,7 @@ impl Writer {
             logs,
             deleting,
             held: VecDeque::new(),
+            in_flight: VecDeque::new(),
             bypass: Bypass::default(),
             renamer,
         }
@@ -141,6 +147,7 @@ impl Writer {
 
     async fn serve(&mut self) -> Result<(), FileError> {
         loop {
+            self.wait_for_turn().await?;
             let idle = self.needs_cover.then_some(self.shared.options.idle_cover);
             let due = self
                 .bypass
@@ -162,6 +169,7 @@ impl Writer {
                 Next::Closed => {
                     self.bypass.release_all(&mut self.held);
                     self.write_held().await?;
+                    self.finish_all().await?;
                     if self.needs_cover {
                         self.cover().await?;
                     }
@@ -177,21 +185,20 @@ impl Writer {
         let clock = &self.shared.env.clock;
         let queue = &self.shared.journal.queue;
         let is_append = |entry: &Entry| matches!(entry.record, Record::Append { .. });
-        let mut began = clock.now();
         if let Some((count, wait_limit)) = self.chooser.gather.wait(entries.len())
+            && self.in_flight.is_empty()
             && !entries.is_empty()
             && entries.iter().all(is_append)
             && queue.pending_bytes() < ENOUGH_BYTES
         {
+            let began = clock.now();
             queue.gather((count, ENOUGH_BYTES), wait_limit).await;
             let mut added = queue.take();
-            let since = std::mem::replace(&mut began, clock.now());
             self.chooser
                 .gather
-                .on_waited(began.since(since), entries.len(), added.len());
+                .on_waited(clock.now().since(began), entries.len(), added.len());
             entries.append(&mut added);
         }
-        let count = entries.len();
         let logs = &self.logs;
         self.chooser.set_burst(self.shared.bursts.is_deferring());
         self.bypass.route(entries, &mut self.held);
@@ -199,17 +206,10 @@ impl Writer {
             .plan(&self.shared, &mut self.held, &self.chooser, |log| {
                 is_known(logs, log)
             });
-        let commits = !self.held.is_empty();
-        self.write_held().await?;
-        if commits {
-            let time = self.shared.env.clock.now().since(began);
-            let queued = self.shared.journal.queue.len();
-            self.chooser.gather.on_committed(time, count, queued);
-        }
-        Ok(())
+        self.write_held().await
     }
 
-    /// Writes all held entries, in several commits if they span files.
+    /// Starts writing all held entries, in several commits if they span files.
     async fn write_held(&mut self) -> Result<(), FileError> {
         let mut blocked = None;
         // Whether the housekeeper has been woken since the writer last made progress.
@@ -245,6 +245,7 @@ impl Writer {
             self.commit(chosen).await?;
             return Ok(true);
         }
+        self.finish_all().await?;
         let front = &self.held[0];
         let log = Arc::clone(&front.log);
         let bytes = front.record.encoded_bytes_max();
@@ -319,14 +320,6 @@ impl Writer {
         self.release(bytes);
     }
 
-    /// Bytes at the end of the last file that only checkpoint records may use.
-    fn reserve(&self, file_bytes: u64) -> u64 {
-        (file_bytes / 10)
-            .max(8 * FRAME_ALIGN)
-            .max(frame_bytes(self.catalog_bytes))
-            .next_multiple_of(FRAME_ALIGN)
-    }
-
     /// The space that is left in the current file, excluding `reserve` bytes at its end.
     fn fit_below(&self, reserve: u64) -> Fit {
         let limit = self.position.file.bytes.saturating_sub(reserve);
@@ -339,7 +332,7 @@ impl Writer {
         let reserve = if self.shared.journal.files.has_next() {
             FRAME_ALIGN
         } else {
-            self.reserve(self.position.file.bytes)
+            reserve(self.position.file.bytes, self.catalog_bytes)
         };
         let mut fit = self.fit_below(reserve);
         let mut bytes = 0;
@@ -374,69 +367,6 @@ impl Writer {
         matches!(entry.record, Record::State(_)) && is_known(&self.logs, &entry.log)
     }
 
-    /// Writes and syncs the entries, and then applies them.
-    async fn commit(&mut self, mut entries: Vec<Entry>) -> Result<(), FileError> {
-        let reserved = self.reserve_descriptors(&entries).await;
-        let began = self.shared.env.clock.now();
-        let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
-        for entry in &mut entries {
-            entry.log.note_written(entry.operation, &mut entry.record);
-            frames.add(entry.log.id(), entry.operation, &entry.record);
-        }
-        self.write(frames, 0).await?;
-        self.measure(CommitPath::Journal, Some(began), &entries);
-        drop(reserved);
-        self.complete(entries)?;
-        let bypassed = self.bypass.take_durable();
-        if bypassed.is_empty() {
-            return Ok(());
-        }
-        let counter = &self.shared.stats.bypassed_bytes;
-        counter.fetch_add(bytes_of(&bypassed), Ordering::Relaxed);
-        let began = self.bypass.take_began();
-        self.measure(CommitPath::Segments, began, &bypassed);
-        self.complete(bypassed)
-    }
-
-    /// Reserves file descriptors for the truncations and resets among `entries`, and waits if no descriptor is free.
-    /// The reservation comes before the commit, because a truncation or reset cannot be postponed once its record is
-    /// durable.
-    async fn reserve_descriptors(&self, entries: &[Entry]) -> Vec<Arc<dyn File>> {
-        /// The descriptors that a truncation opens temporarily, in addition to the segment that it leaves open.
-        const TRANSIENT: usize = 4;
-        let opens_files =
-            |entry: &&Entry| matches!(entry.record, Record::Truncate { .. } | Record::Reset { .. });
-        let wanted = match entries.iter().filter(opens_files).count() {
-            0 => 0,
-            count => TRANSIENT + count.min(self.shared.options.open_files_max / 8),
-        };
-        let mut reserved = Vec::new();
-        for _ in 0..wanted {
-            let opened = open_waiting_for_descriptor(
-                &*self.shared.env.disk,
-                &self.position.file.path,
-                OpenMode::Read,
-            );
-            reserved.extend(opened.await);
-        }
-        reserved
-    }
-
-    /// Reports a finished commit to the chooser.
-    fn measure(&mut self, commit_path: CommitPath, began: Option<Instant>, entries: &[Entry]) {
-        let now = self.shared.env.clock.now();
-        let bytes = bytes_of(entries);
-        let bytes_min = self.chooser.bytes_min().filter(|min| bytes >= *min);
-        let commit = Commit {
-            commit_path,
-            began: began.unwrap_or(now),
-            bytes,
-            pending_bytes: self.shared.journal.queue.pending_bytes(),
-            large_bytes: bytes_min.map_or(0, |min| large_bytes(entries, min)),
-        };
-        self.chooser.on_committed(now, commit);
-    }
-
     /// Applies durable entries, and subtracts them from the queue's pending bytes.
     fn complete(&mut self, entries: Vec<Entry>) -> Result<(), FileError> {
         let bytes = bytes_of(&entries);
@@ -457,7 +387,11 @@ impl Writer {
 
     fn release(&self, bytes: u64) {
         let held = self.held.iter().map(|entry| entry.index);
-        let durable = held.chain(self.bypass.oldest()).min();
+        let in_flight = self.in_flight.iter().flat_map(|commit| &commit.entries);
+        let durable = held
+            .chain(in_flight.map(|entry| entry.index))
+            .chain(self.bypass.oldest())
+            .min();
         self.shared
             .journal
             .queue
@@ -539,6 +473,7 @@ impl Writer {
     async fn rotate(&mut self, switch: Switch) -> Result<bool, FileError> {
         /// The largest record that is not an append.
         const SMALL_RECORD_BYTES: usize = 512;
+        self.finish_all().await?;
         self.forget_deleted();
         // Repeat the delete records in the new file, but skip any partition that was created again. Operations of the
         // recreated partition may be in older files, and a later delete record would cancel those operations.
@@ -548,10 +483,11 @@ impl Writer {
             catalog.push((*id, Record::Delete { name: name.clone() }));
         }
         let deleting_bytes: usize = catalog.iter().map(|(_, r)| r.encoded_bytes_max()).sum();
-        let catalog_bytes = deleting_bytes + self.catalog_bytes;
+        let state_bytes = self.catalog_bytes;
+        let catalog_bytes = deleting_bytes + state_bytes;
         let fits = |file_bytes: u64, record_bytes: usize| {
             let needed = FRAMES_AT + frame_bytes(catalog_bytes) * 2 + frame_bytes(record_bytes);
-            needed + self.reserve(file_bytes) <= file_bytes
+            needed + reserve(file_bytes, state_bytes) <= file_bytes
         };
         let files = &self.shared.journal.files;
         let file = match switch {
@@ -599,61 +535,6 @@ impl Writer {
         Ok(true)
     }
 
-    /// Writes and syncs frames at the current position. The first `before` bytes of the buffer, such as a file header,
-    /// are written in front of that position.
-    async fn write(&mut self, mut frames: Frames, before: u64) -> Result<(), FileError> {
-        frames.close_frame(false);
-        let next_sequence = frames.next_sequence();
-        let started = self.shared.env.clock.now();
-        self.shared.stats.begin_commit(started);
-        let bytes = frames.bytes;
-        let file = &self.position.file;
-        // Recovery would not find a frame that is unaligned or lies beyond the preallocated bytes.
-        assert!(
-            self.position.at.is_multiple_of(FRAME_ALIGN) && self.position.at + bytes <= file.bytes,
-            "{bytes} bytes at {} do not fit a journal file of {}",
-            self.position.at,
-            file.bytes
-        );
-        assert_eq!(
-            self.durable_frames, self.position.frame_sequence,
-            "a group commit begins before the last one is durable"
-        );
-        let _writing = self
-            .shared
-            .env
-            .waits
-            .begin(WaitCause::JournalWrite, started);
-        file.file
-            .commit_uncached(frames.out, self.position.at - before)
-            .await
-            .map_err(|e| FileError::new("write and sync", &file.path, e))?;
-        self.position.at += bytes;
-        self.position.frame_sequence = next_sequence;
-        self.durable_frames = next_sequence;
-        if frames.records > 0 {
-            self.mark.next_frame = next_sequence;
-            self.mark_file.set(self.mark.numbers());
-        }
-        self.needs_cover = true;
-        let took = self.shared.env.clock.now().since(started);
-        self.shared.stats.end_commit(bytes, frames.records, took);
-        self.shared.housekeeper.note_journaled(bytes);
-        let begins = self
-            .shared
-            .journal
-            .files
-            .note_use(self.position.at, self.position.file.bytes);
-        if begins || self.shared.is_checkpoint_due() {
-            self.shared.housekeeper.wake();
-        }
-        if !self.shared.journal.files.has_next() && self.position.at * 2 > self.position.file.bytes
-        {
-            self.shared.housekeeper.wake();
-        }
-        Ok(())
-    }
-
     fn forget_deleted(&mut self) {
         for dir_name in self.shared.remover.take_gone() {
             self.deleting.remove(&dir_name);
@@ -663,6 +544,14 @@ impl Writer {
     fn frame_max(&self) -> usize {
         self.shared.options.journal_frame_bytes_max
     }
+}
+
+/// Bytes at the end of the last file that only checkpoint records may use.
+fn reserve(file_bytes: u64, catalog_bytes: usize) -> u64 {
+    (file_bytes / 10)
+        .max(8 * FRAME_ALIGN)
+        .max(frame_bytes(catalog_bytes))
+        .next_multiple_of(FRAME_ALIGN)
 }
 
 /// Whether the journal has recorded the creation of this exact log instance. Another instance may have the same id.

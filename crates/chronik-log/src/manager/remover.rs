@@ -49,8 +49,8 @@ fn report(removed: Result<(), FileError>) {
     }
 }
 
-/// Removes the files of a directory that need not be truncated in steps, and returns the other files. If there are none,
-/// removes the directory too.
+/// Removes the files of a directory that need not be truncated in steps, and returns the other files. If there are
+/// none, removes the directory too.
 fn remove_small_files(shared: &Shared, dir: &Path) -> Result<Vec<PathBuf>, FileError> {
     let disk = &*shared.env.disk;
     let entries = match disk.list(dir) {

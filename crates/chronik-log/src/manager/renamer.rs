@@ -1,7 +1,8 @@
 //! Renames the files of deleted partitions and segments, once the deletion is durable. The remover then deletes them.
 //!
 //! The renames run on a thread of their own, because thousands of them take seconds, and every append waits for the
-//! journal writer. The queue needs no limit: it holds at most one entry for each deletion that the journal has accepted.
+//! journal writer. The queue needs no limit: it holds at most one entry for each deletion that the journal has
+//! accepted.
 
 use std::convert::Infallible;
 

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_io::Rng;
 use chronik_io::fs::SimDisk;
+use chronik_io::fs::sim::Fault;
 use chronik_log::{LogConfig, LogManager, LogManagerOptions, MaintenanceOptions, PartitionLog};
 use chronik_protocol::Codec;
 use chronik_types::{Durability, Offset};
@@ -47,6 +49,10 @@ enum Op {
     Compact,
     Checkpoint,
     Flush,
+    /// Lets commits start and finish, and treats the logs that are durable by then as acknowledged.
+    Wait {
+        millis: u8,
+    },
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -66,6 +72,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => Just(Op::Compact),
         2 => Just(Op::Checkpoint),
         3 => Just(Op::Flush),
+        10 => (1..6_u8).prop_map(|millis| Op::Wait { millis }),
     ]
 }
 
@@ -100,6 +107,17 @@ impl Model {
             let last = moments.pop();
             moments.clear();
             moments.extend(last);
+        }
+    }
+
+    /// Marks the appends below `durable_end` as durable. All other operations are acknowledged when they return.
+    fn acknowledge_appends(&mut self, partition: usize, durable_end: Offset) {
+        if let Some(moments) = self.logs.get_mut(&partition) {
+            let lost = moments
+                .iter()
+                .take_while(|moment| end_of(moment) < durable_end.get())
+                .count();
+            moments.drain(..lost);
         }
     }
 
@@ -339,6 +357,15 @@ impl Node {
                 self.manager.flush().await;
                 model.acknowledge_all();
             }
+            Op::Wait { millis } => {
+                tokio::time::sleep(Duration::from_millis(millis.into())).await;
+                for log in self.manager.all() {
+                    model.acknowledge_appends(
+                        log.key().partition.get() as usize,
+                        log.offsets().durable_end,
+                    );
+                }
+            }
         }
     }
 
@@ -444,6 +471,11 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
             ..tiny()
         },
     };
+    // In half of the runs the journal is slow, so that its commits overlap and reach the disk in any order.
+    if (seed / 6).is_multiple_of(2) {
+        let (min, max) = (Duration::from_millis(1), Duration::from_millis(12));
+        world.disk.inject("*.journal", Fault::SlowSync { min, max });
+    }
     let mut model = Model::default();
     let mut topic_generations = BTreeMap::new();
     for (ops, crash_at, crash_recovery_at) in rounds {
@@ -461,7 +493,7 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
         for op in &ops {
             tokio::select! {
                 () = node.run(&mut model, op) => {}
-                () = tokio::time::sleep(std::time::Duration::from_secs(3600)) => {
+                () = tokio::time::sleep(Duration::from_secs(3600)) => {
                     panic!("{op:?} hangs: {:?}", node.manager.stats());
                 }
                 () = world.disk.stopped() => break,

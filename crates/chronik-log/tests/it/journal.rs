@@ -262,3 +262,71 @@ async fn the_frames_show_a_corrupt_header_in_a_directory_without_a_sync_mark() {
         "{refusal}"
     );
 }
+
+/// A log on a disk whose commits take 10 ms, after enough commits for the writer to have noticed that.
+async fn on_a_slow_disk(world: &SimWorld) -> (chronik_log::LogManager, Arc<PartitionLog>) {
+    let options = chronik_log::LogManagerOptions {
+        journal_first_file_bytes: 4 << 20,
+        ..options()
+    };
+    let (manager, _) = world.open_with(options).await;
+    let log = manager.create(key("t", 0), Durability::QuorumFsync, LogConfig::default());
+    let log = log.unwrap();
+    let sync = Duration::from_millis(10);
+    world.disk.inject(
+        "*.journal",
+        Fault::SlowSync {
+            min: sync,
+            max: sync,
+        },
+    );
+    for _ in 0..50 {
+        log.durable(write(&log, 1, b"x").last_offset.next()).await;
+    }
+    (manager, log)
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_during_a_write_waits_only_for_its_own_write() {
+    let world = SimWorld::new();
+    let (_manager, log) = on_a_slow_disk(&world).await;
+    write(&log, 1, b"first");
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    let began = tokio::time::Instant::now();
+    log.durable(write(&log, 1, b"second").last_offset.next())
+        .await;
+    assert_eq!(began.elapsed(), Duration::from_millis(10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_that_overtakes_another_is_not_durable_before_it_and_leaves_no_hole() {
+    let mut ends = std::collections::BTreeSet::new();
+    for seed in 0..40 {
+        let world = SimWorld::new();
+        let (manager, log) = on_a_slow_disk(&world).await;
+        let commits = || world.disk.counters("*.journal").syncs;
+        let before = commits();
+        world.disk.inject_times("*.journal", Fault::HungSync, 1);
+        for value in [&b"hangs"[..], b"overtakes"] {
+            write(&log, 1, value);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(commits() - before, 2);
+        assert_eq!(log.offsets().durable_end, Offset::new(50));
+        assert!(manager.writing_for() >= Some(Duration::from_millis(100)));
+        world.disk.crash(&chronik_io::Rng::seeded(seed));
+        world.disk.heal_all();
+        let (manager, report) = world.open().await;
+        assert_eq!((report.hole, report.offline), (None, Vec::new()));
+        let key = key("t", 0);
+        ends.insert(
+            manager
+                .get(key.topic_id, key.partition)
+                .unwrap()
+                .offsets()
+                .log_end
+                .get(),
+        );
+    }
+    assert_eq!(Vec::from_iter(ends), [50, 51, 52]);
+}

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use chronik_client::Connection;
+use chronik_io::fs::{Disk as _, RealDisk};
 use chronik_protocol::Codec;
 use chronik_testkit::Launcher;
 
@@ -51,6 +52,47 @@ fn a_checkpoint_of_many_partitions_needs_neither_sync_file_range_nor_syncfs() {
         assert_eq!(node.terminate(), Some(0), "{call}");
         let trace = std::fs::read_to_string(trace).unwrap();
         assert!(trace.contains("(INJECTED)"), "{call} was never called");
+    }
+}
+
+#[tokio::test]
+async fn the_journal_uses_threads_where_asynchronous_writes_are_refused() {
+    let test = "a journal without asynchronous writes";
+    if Command::new("strace").arg("-V").output().is_err() {
+        return skip(test, "strace is not installed");
+    }
+    for call in ["io_setup", "io_submit"] {
+        let dir = data_dir();
+        let (data, trace) = (dir.path().join("data"), dir.path().join("trace"));
+        if !matches!(RealDisk::new().kind(dir.path()), Some("ext4" | "xfs")) {
+            return skip(test, "only ext4 and XFS have them");
+        }
+        let mut launcher = Launcher::new(BINARY, &data);
+        launcher.wrapper([
+            "strace",
+            "-Df",
+            "--seccomp-bpf",
+            &format!("--trace={call}"),
+            &format!("--inject={call}:error=EPERM"),
+            &format!("--output={}", trace.display()),
+        ]);
+        let node = Node(launcher.start().unwrap());
+        let connection = Connection::connect(&node.kafka).await.unwrap();
+        create_topic(&connection, "t", &[]).await;
+        for offset in 0..3 {
+            let appended = produce(&connection, "t", batch(Codec::None, b"value")).await;
+            assert_eq!(appended.unwrap(), (0, offset), "{call}");
+        }
+        node.kill();
+        assert!(
+            std::fs::read_to_string(trace)
+                .unwrap()
+                .contains("(INJECTED)"),
+            "{call} was never called"
+        );
+        let node = Node::start(&data);
+        let connection = Connection::connect(&node.kafka).await.unwrap();
+        assert_eq!(read_all(&connection, "t").await.len(), 3);
     }
 }
 

@@ -67,7 +67,11 @@ fn pipelined_requests_share_their_reads_and_syncs() {
         // Only these system calls are counted. Timers cause other system calls, whose number depends on the test's
         // duration.
         let writes = ["pwritev", "writev", "sendto"].map(count).iter().sum();
-        [count("recvfrom"), count("fdatasync"), writes]
+        [
+            count("recvfrom"),
+            count("fdatasync") + count("io_submit"),
+            writes,
+        ]
     };
     let [reads, syncs, writes] = cost(&node, count);
     assert!(

@@ -116,7 +116,9 @@ fn slow_down_disk(testbed: &Testbed<'_>, node: usize) -> Result<Program, Failure
         &[
             "-fq",
             "-o/dev/null",
-            "-efdatasync",
+            "-efdatasync,io_submit",
+            // Without asynchronous writes, the journal uses `fdatasync` too.
+            "-einject=io_submit:error=EAGAIN",
             "-einject=fdatasync:delay_enter=500ms",
             &process,
         ],

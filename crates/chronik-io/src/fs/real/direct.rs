@@ -7,7 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf as _, Bytes};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
@@ -45,7 +45,11 @@ enum Descriptor {
 
 /// The direct writes of one file.
 #[derive(Debug, Default)]
-pub(super) struct Direct(Mutex<Descriptor>);
+pub(super) struct Direct {
+    descriptor: Mutex<Descriptor>,
+    /// Whether the filesystem completes direct writes asynchronously. Set by the first write that succeeds.
+    is_asynchronous: OnceLock<bool>,
+}
 
 impl Direct {
     /// Writes `bufs` with `O_DIRECT`. Returns false if the caller must write all of `bufs` with a buffered write
@@ -57,10 +61,9 @@ impl Direct {
         bufs: &[Bytes],
         offset: u64,
     ) -> io::Result<bool> {
-        let len: usize = bufs.iter().map(Bytes::len).sum();
-        if !len.is_multiple_of(BLOCK_BYTES) || !offset.is_multiple_of(BLOCK_BYTES as u64) {
+        let Some(len) = whole_blocks(bufs, offset) else {
             return Ok(false);
-        }
+        };
         let Some(fd) = self.descriptor(file) else {
             return Ok(false);
         };
@@ -77,15 +80,36 @@ impl Direct {
             // Direct writes do not work on this file, for example because the device's block size is larger. Use
             // buffered writes from now on.
             Err(errno) if super::is_unsupported(errno) => {
-                *self.0.lock() = Descriptor::Refused;
+                *self.descriptor.lock() = Descriptor::Refused;
                 Ok(false)
+            }
+            Ok(true) => {
+                let kind = || super::name_of(&rustix::fs::fstatfs(file).ok()?);
+                self.is_asynchronous
+                    .get_or_init(|| matches!(kind(), Some("ext4" | "xfs")));
+                Ok(true)
             }
             written => Ok(written?),
         }
     }
 
+    /// Returns the descriptor for an asynchronous write of `bufs`, if an earlier direct write has shown that it works.
+    pub(super) fn for_asynchronous_write(
+        &self,
+        bufs: &[Bytes],
+        offset: u64,
+    ) -> Option<Arc<OwnedFd>> {
+        whole_blocks(bufs, offset)?;
+        match &*self.descriptor.lock() {
+            Descriptor::Open(fd) if self.is_asynchronous.get() == Some(&true) => {
+                Some(Arc::clone(fd))
+            }
+            Descriptor::Open(_) | Descriptor::Unopened | Descriptor::Refused => None,
+        }
+    }
+
     fn descriptor(&self, file: &OwnedFd) -> Option<Arc<OwnedFd>> {
-        let known = self.0.lock().clone();
+        let known = self.descriptor.lock().clone();
         match known {
             Descriptor::Open(fd) => return Some(fd),
             Descriptor::Refused => return None,
@@ -93,7 +117,7 @@ impl Direct {
         }
         let opened = reopen(file, OpenOptions::new().write(true));
         let opened = opened.map(|file| Arc::new(OwnedFd::from(file)));
-        *self.0.lock() = match &opened {
+        *self.descriptor.lock() = match &opened {
             Ok(fd) => Descriptor::Open(Arc::clone(fd)),
             Err(error) => match Errno::from_io_error(error) {
                 Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Descriptor::Unopened,
@@ -103,6 +127,12 @@ impl Direct {
         };
         opened.ok()
     }
+}
+
+/// Returns the length of a write if it covers whole blocks.
+fn whole_blocks(bufs: &[Bytes], offset: u64) -> Option<usize> {
+    let len: usize = bufs.iter().map(Bytes::len).sum();
+    (len.is_multiple_of(BLOCK_BYTES) && offset.is_multiple_of(BLOCK_BYTES as u64)).then_some(len)
 }
 
 /// Opens the same file with `O_DIRECT`. Fails if the filesystem does not support the flag, or if there is no `/proc`.

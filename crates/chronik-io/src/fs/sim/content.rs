@@ -133,6 +133,27 @@ impl Content {
         }
     }
 
+    /// Completes a write that makes only its own bytes durable. `number` is that of its change.
+    pub(super) fn make_write_durable(&mut self, number: u64) {
+        let Some(at) = self
+            .pending
+            .iter()
+            .position(|change| change.number == number)
+        else {
+            return;
+        };
+        let own = self.pending[at].range();
+        let is_apart =
+            |older: &Change| older.range().end <= own.start || own.end <= older.range().start;
+        if !self.pending.range(..at).all(is_apart) {
+            // Linux first writes the older changes to the same range.
+            return self.make_durable(number);
+        }
+        if let Some(change) = self.pending.remove(at) {
+            change.apply(&mut self.durable);
+        }
+    }
+
     /// Completes a failed sync: the changes stay in the cache as clean pages, but never become durable.
     pub(super) fn drop_dirty(&mut self, upto: u64) {
         self.take_pending(upto);
@@ -217,6 +238,14 @@ impl Content {
 }
 
 impl Change {
+    /// The bytes that the change may affect.
+    fn range(&self) -> std::ops::Range<u64> {
+        match &self.kind {
+            ChangeKind::Write { offset, data } => *offset..offset + data.len() as u64,
+            ChangeKind::Len { from, to } => *from.min(to)..u64::MAX,
+        }
+    }
+
     fn apply(&self, to: &mut Vec<u8>) {
         match &self.kind {
             ChangeKind::Write { offset, data } => overwrite(to, *offset, data),

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use rustix::io::Errno;
 
+use super::content::Content;
 use super::fault::Fault;
 use super::tree::InodeId;
 use super::{Shared, State, check_len};
@@ -53,7 +54,33 @@ impl SimFile {
         }
     }
 
-    fn sync_from(&self, mut state: MutexGuard<'_, State>) -> IoFuture<()> {
+    fn write_and_sync(
+        &self,
+        bufs: &[Bytes],
+        offset: u64,
+        make_durable: fn(&mut Content, u64),
+    ) -> IoFuture<()> {
+        let Ok(mut state) = self.live() else {
+            return Box::pin(std::future::pending());
+        };
+        if !self.writable {
+            return Box::pin(std::future::ready(Err(Errno::BADF.into())));
+        }
+        if let Err(error) = state.write(self.inode, bufs, offset) {
+            return Box::pin(std::future::ready(Err(error)));
+        }
+        match self.shared.count_op(&mut state) {
+            Ok(()) => self.sync_from(state, make_durable),
+            Err(_) => Box::pin(std::future::pending()),
+        }
+    }
+
+    /// Starts a sync of the changes so far. `make_durable` decides which of them it covers.
+    fn sync_from(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        make_durable: fn(&mut Content, u64),
+    ) -> IoFuture<()> {
         let inode = self.inode;
         let upto = state.tree.inode(inode).content().snapshot();
         let seen = Arc::clone(&self.failed_syncs_seen);
@@ -66,7 +93,7 @@ impl SimFile {
                 inode.failed_syncs += 1;
                 inode.content().drop_dirty(upto);
             } else {
-                inode.content().make_durable(upto);
+                make_durable(inode.content(), upto);
             }
             // A failure is reported once to each handle that was open when it happened.
             let failed = inode.failed_syncs;
@@ -157,25 +184,18 @@ impl File for SimFile {
 
     fn sync(&self) -> IoFuture<()> {
         match self.live() {
-            Ok(state) => self.sync_from(state),
+            Ok(state) => self.sync_from(state, Content::make_durable),
             Err(_) => Box::pin(std::future::pending()),
         }
     }
 
     fn commit(&self, bufs: Vec<Bytes>, offset: u64) -> IoFuture<()> {
-        let Ok(mut state) = self.live() else {
-            return Box::pin(std::future::pending());
-        };
-        if !self.writable {
-            return Box::pin(std::future::ready(Err(Errno::BADF.into())));
-        }
-        if let Err(error) = state.write(self.inode, &bufs, offset) {
-            return Box::pin(std::future::ready(Err(error)));
-        }
-        match self.shared.count_op(&mut state) {
-            Ok(()) => self.sync_from(state),
-            Err(_) => Box::pin(std::future::pending()),
-        }
+        self.write_and_sync(&bufs, offset, Content::make_durable)
+    }
+
+    fn start_durable_write(&self, bufs: &[Bytes], offset: u64) -> Option<IoFuture<()>> {
+        let bytes = Bytes::from(bufs.concat());
+        Some(self.write_and_sync(&[bytes], offset, Content::make_write_durable))
     }
 }
 

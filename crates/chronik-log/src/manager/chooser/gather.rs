@@ -50,10 +50,18 @@ fn number(count: usize) -> i64 {
 }
 
 impl Gather {
+    pub(super) const fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// The usual duration of a commit.
+    pub(super) const fn commit_time(&self) -> Duration {
+        Duration::from_micros(self.commit_us.unsigned_abs())
+    }
+
     /// Returns how many more appends a group commit of `count` appends should wait for, and the longest time to wait.
     pub(in crate::manager) fn wait(&self, count: usize) -> Option<(usize, Duration)> {
-        let wait_limit = Duration::from_micros(self.commit_us.unsigned_abs());
-        (count < self.expected && self.is_on).then(|| (self.expected - count, wait_limit))
+        (count < self.expected && self.is_on).then(|| (self.expected - count, self.commit_time()))
     }
 
     /// Records that a group commit of `count` appends has waited for `time`, during which `added` appends joined it.

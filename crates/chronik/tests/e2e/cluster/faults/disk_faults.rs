@@ -19,7 +19,9 @@ impl Injection {
         strace.args([
             "-f",
             "-o/dev/null",
-            &format!("-e{call}"),
+            &format!("-e{call},io_submit"),
+            // Without asynchronous writes, the journal uses `fdatasync` too.
+            "-einject=io_submit:error=EAGAIN",
             &format!("-einject={call}:{effect}"),
             &format!("-p{}", cluster.node(id).pid()),
         ]);
