@@ -133,7 +133,7 @@ def classic_group(binary: str) -> Figures:
         members, began = [Consumer(settings) for _ in range(pick(24, 2))], time.monotonic()
         for member in members:
             member.subscribe(topics)
-        while not all(member.poll(0.01) is None and member.assignment() for member in members):
+        while not all([member.poll(0.01) is None and member.assignment() for member in members]):
             assert time.monotonic() < began + 60, "the group does not settle"
         seconds = time.monotonic() - began
         for member in members:

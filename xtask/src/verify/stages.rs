@@ -623,21 +623,24 @@ fn on_platform(run: &Run, check: fn(&Path, Duration) -> Result<(), String>) -> R
 }
 
 fn measure(run: &Run) -> Result<(), String> {
-    const SCRIPTS: [(&str, &[&str]); 8] = [
+    const SCRIPTS: [(&str, &[&str]); 10] = [
         ("backup", &[]),
         ("container", &["connections=20", "paused=5"]),
         ("groups", &[]),
+        ("grown", &[]),
         ("migration", &["catch-up", "lag"]),
         ("replication", &[]),
         ("restore", &[]),
         ("tables", &["backfill"]),
         ("tiering", &[]),
+        ("volume", &[]),
     ];
     let target = crate::process::target();
     all(SCRIPTS.map(|(script, parts)| {
         let needed = match script {
             "container" => Some("/sys/fs/cgroup/memory"),
             "replication" => Some("/dev/net/tun"),
+            "volume" => Some("/usr/include/fuse3"),
             _ => None,
         };
         if let Some(path) = needed.filter(|path| !Path::new(path).exists()) {

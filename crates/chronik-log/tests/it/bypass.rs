@@ -144,3 +144,30 @@ async fn a_saturated_disk_tries_the_bypass_and_a_power_cut_at_any_switch_loses_n
         assert!(read_all(&*after_power_cut(&world).await) == written);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_is_written_once_and_more_is_admitted_only_after_its_sync() {
+    let world = SimWorld::new();
+    let (manager, [behind, small]) = two_logs(&world).await;
+    let hang = world.disk.inject("*/large-0/*.log", Fault::HungSync);
+    let permit = behind.admit_backlog(512 << 10).await;
+    // The batch is too small to bypass the journal as an ordinary append.
+    let records = placed(batch(1, &LARGE[..5_000], 0, None), 0, 0);
+    let end = behind.append_backlog(
+        chronik_types::Timestamp::from_millis(0),
+        records,
+        Some(permit),
+    );
+    let next = || tokio::time::timeout(A_WHILE / 2, behind.admit_backlog(512 << 10));
+    assert!(next().await.is_err());
+    small
+        .durable(write(&small, 1, b"passes").last_offset.next())
+        .await;
+    world.disk.heal(hang);
+    next().await.unwrap();
+    assert!(manager.stats().bypassed_bytes >= 5_000);
+    assert_eq!(
+        after_power_cut(&world).await.offsets().log_end,
+        end.unwrap()
+    );
+}

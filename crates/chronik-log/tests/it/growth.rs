@@ -12,6 +12,7 @@ use chronik_protocol::Codec;
 use chronik_types::{Durability, Offset, Timestamp};
 
 use crate::compact::{compacted, keyed};
+use crate::paused_disk::PausedDisk;
 use crate::support::*;
 
 const NOW: i64 = 1_700_000_000_000;
@@ -272,6 +273,76 @@ async fn many_segments_are_deleted_with_one_journal_record() {
     assert_eq!(log.segments().len(), 1);
     assert_eq!(manager.stats().records - before, 1);
     assert_eq!(log.size_bytes(), log.segments()[0].bytes);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_become_durable_while_a_deletion_renames_files() {
+    let world = RealWorld::new();
+    let disk = Arc::new(PausedDisk::at("deleted"));
+    let opened = LogManager::open(&env(disk.clone()), world.path(), options()).await;
+    let (manager, _) = opened.unwrap();
+    let [old, live] = ["old", "live"].map(|name| {
+        manager
+            .create(key(name, 0), DURABILITIES[0], segments_of(100))
+            .unwrap()
+    });
+    for _ in 0..3 {
+        write(&old, 1, b"value");
+    }
+    manager.checkpoint().await.unwrap();
+    for deletes_partition in [false, true] {
+        let (paused, resume) = disk.hold_next();
+        let (deleter, old) = (manager.clone(), Arc::clone(&old));
+        let deletion = tokio::spawn(async move {
+            if deletes_partition {
+                deleter
+                    .delete(old.key().topic_id, old.key().partition)
+                    .await
+            } else {
+                old.set_log_start(Offset::new(2)).await.map(drop)
+            }
+        });
+        paused.await.unwrap();
+        let durable = live.durable(write(&live, 1, b"value").last_offset.next());
+        tokio::time::timeout(Duration::from_secs(30), durable)
+            .await
+            .unwrap();
+        assert!(!deletion.is_finished());
+        resume.send(()).unwrap();
+        deletion.await.unwrap().unwrap();
+    }
+    assert!(!world.file("old-0").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn partitions_that_are_deleted_together_share_the_syncs_of_their_directory() {
+    let world = SimWorld::new();
+    let (manager, _) = world.open().await;
+    for partition in 0..200 {
+        let log = manager.create(key("t", partition), DURABILITIES[0], LogConfig::default());
+        write(&log.unwrap(), 1, b"value");
+    }
+    manager.checkpoint().await.unwrap();
+    let sync = Duration::from_millis(10);
+    world.disk.inject(
+        "/data",
+        Fault::SlowSync {
+            min: sync,
+            max: sync,
+        },
+    );
+    let before = world.disk.counters("/data").syncs;
+    for log in manager.all() {
+        manager
+            .delete(log.key().topic_id, log.key().partition)
+            .await
+            .unwrap();
+    }
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let entries = world.disk.list(Path::new("/data")).unwrap();
+    assert!(entries.iter().all(|entry| !entry.name.starts_with("t-")));
+    let syncs = world.disk.counters("/data").syncs - before;
+    assert!(syncs <= 10, "{syncs}");
 }
 
 #[tokio::test(start_paused = true)]

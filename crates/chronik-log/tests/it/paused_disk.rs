@@ -1,4 +1,5 @@
-//! A real disk that can pause readers just before they open an index, or another kind of file.
+//! A real disk that can pause readers just before they open an index, or another kind of file. It can also pause the
+//! rename of a deleted file or directory.
 
 use std::collections::VecDeque;
 use std::io;
@@ -38,17 +39,21 @@ impl PausedDisk {
             .push_back((notify_paused, resumed));
         (paused, resume)
     }
+
+    fn pause(&self) {
+        let held = self.holds.lock().unwrap().pop_front();
+        if let Some((notify_paused, resume)) = held {
+            notify_paused.send(()).unwrap();
+            resume.recv().unwrap();
+        }
+    }
 }
 
 impl Disk for PausedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let extension = self.extension.unwrap_or("index");
         if path.extension().is_some_and(|found| found == extension) && mode == OpenMode::Read {
-            let held = self.holds.lock().unwrap().pop_front();
-            if let Some((notify_paused, resume)) = held {
-                notify_paused.send(()).unwrap();
-                resume.recv().unwrap();
-            }
+            self.pause();
         }
         self.inner.open(path, mode)
     }
@@ -66,6 +71,9 @@ impl Disk for PausedDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        if self.extension == Some("deleted") && to.to_string_lossy().contains("delete") {
+            self.pause();
+        }
         self.inner.rename(from, to)
     }
 
