@@ -82,7 +82,8 @@ impl Planner<'_> {
         let best = (position + 1..replicas.len())
             .filter(is_suitable)
             .min_by_key(|at| counts(replicas[*at]))?;
-        let (high, low) = (counts(*current), counts(replicas[best]));
+        let high = counts(*current);
+        let low = counts(replicas[best]);
         ((high.0 - low.0, high.1 - low.1) >= (1, 2)).then_some(best)
     }
 }

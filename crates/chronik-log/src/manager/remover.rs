@@ -136,7 +136,8 @@ impl Remover {
             Deletion::File(path) => return self.remove_file(path).await,
             Deletion::Directory { renamed, .. } => self.shared.layout.root.join(renamed),
         };
-        let (shared, path) = (Arc::clone(&self.shared), dir.clone());
+        let shared = Arc::clone(&self.shared);
+        let path = dir.clone();
         let large_files = blocking(move || remove_small_files(&shared, &path)).await?;
         if large_files.is_empty() {
             return Ok(());

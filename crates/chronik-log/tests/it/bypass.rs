@@ -159,10 +159,9 @@ async fn a_backlog_is_written_once_and_more_is_admitted_only_after_its_sync() {
         Some(permit),
     );
     let next = || tokio::time::timeout(A_WHILE / 2, behind.admit_backlog(512 << 10));
+    let passing_end = write(&small, 1, b"passes").last_offset.next();
     assert!(next().await.is_err());
-    small
-        .durable(write(&small, 1, b"passes").last_offset.next())
-        .await;
+    assert_eq!(small.offsets().durable_end, passing_end);
     world.disk.heal(hang);
     next().await.unwrap();
     assert!(manager.stats().bypassed_bytes >= 5_000);

@@ -473,7 +473,8 @@ async fn rounds(rounds: Vec<(Vec<Op>, u64, u64)>, seed: u64) {
     };
     // In half of the runs the journal is slow, so that its commits overlap and reach the disk in any order.
     if (seed / 6).is_multiple_of(2) {
-        let (min, max) = (Duration::from_millis(1), Duration::from_millis(12));
+        let min = Duration::from_millis(1);
+        let max = Duration::from_millis(12);
         world.disk.inject("*.journal", Fault::SlowSync { min, max });
     }
     let mut model = Model::default();

@@ -292,7 +292,8 @@ async fn appends_become_durable_while_a_deletion_renames_files() {
     manager.checkpoint().await.unwrap();
     for deletes_partition in [false, true] {
         let (paused, resume) = disk.hold_next();
-        let (deleter, old) = (manager.clone(), Arc::clone(&old));
+        let deleter = manager.clone();
+        let old = Arc::clone(&old);
         let deletion = tokio::spawn(async move {
             if deletes_partition {
                 deleter

@@ -63,7 +63,8 @@ async fn the_journal_uses_threads_where_asynchronous_writes_are_refused() {
     }
     for call in ["io_setup", "io_submit"] {
         let dir = data_dir();
-        let (data, trace) = (dir.path().join("data"), dir.path().join("trace"));
+        let data = dir.path().join("data");
+        let trace = dir.path().join("trace");
         if !matches!(RealDisk::new().kind(dir.path()), Some("ext4" | "xfs")) {
             return skip(test, "only ext4 and XFS have them");
         }

@@ -29,7 +29,8 @@ impl GroupCoordinator {
         let mut seen = BTreeSet::new();
         for have_members in [true, false] {
             for shard in self.shards() {
-                let (image, left) = (Arc::clone(image), groups_max - groups.len());
+                let image = Arc::clone(image);
+                let left = groups_max - groups.len();
                 let read_state = move |shard: &GroupShard| read(shard, &image, have_members, left);
                 let read = self.runtime.read_state(shard, read_state).await;
                 // A group appears in both passes if its last member leaves between them.
