@@ -332,7 +332,7 @@ impl LogManager {
     ) -> Result<Option<String>, LogError> {
         let log = self.get(topic_id, partition).ok_or(LogError::NotFound)?;
         // Checkpoint first, or records that are only in the journal would be missing from the stray directory.
-        self.checkpoint().await?;
+        self.checkpoint_only(vec![Arc::clone(&log)]).await?;
         log.keep_old_log_as_stray().await?;
         let renamed = log.leave_directory().await?;
         // The rename must be durable before the deletion is journaled. If the directory of a deleted log still has its

@@ -100,7 +100,7 @@ impl Default for RaftTiming {
 
 impl RaftTiming {
     /// Returns the timeout of a heartbeat, which is half of the leader's lease. Only one heartbeat is in flight at a
-    /// time, so a slower response would let the lease expire.
+    /// time, so its successor must be sent before the followers' election timeout ends.
     pub(crate) fn heartbeat_timeout(&self) -> Duration {
         self.election_max / 2
     }

@@ -30,8 +30,7 @@ impl Refusal {
     pub(crate) fn of_append(failed: AppendFailed) -> Self {
         let message = match failed {
             AppendFailed::TooLarge => {
-                "The change does not fit into one batch of __consumer_offsets. Split the group, or raise \
-                 chronik.memory.budget.bytes."
+                "The change does not fit into one batch of __consumer_offsets. Split the group."
             }
             _ => "The coordinator cannot write to __consumer_offsets.",
         };

@@ -450,21 +450,17 @@ impl PartitionLog {
         }
     }
 
-    /// Renames the directory or the segments that a durable record has deleted. The renamer calls this.
-    pub(crate) fn rename_deleted_files(&self, record: &Record) -> Result<(), FileError> {
+    /// Renames the directory, or some of the segments, that a durable record has deleted. Returns whether more segments
+    /// are left. The renamer calls this.
+    pub(crate) fn rename_deleted_files(&self, record: &Record) -> Result<bool, FileError> {
+        let mut state = self.lock();
         let Record::LogStart { start } = record else {
-            return self.apply_delete(&mut self.lock());
+            return self.apply_delete(&mut state).map(|()| false);
         };
-        loop {
-            let mut state = self.lock();
-            // A later truncation or reset may have lowered the log start offset.
-            let start = state.journaled_start.min(*start);
-            if state.gate == Gate::Deleted
-                || !self.delete_segments_below(&mut state, start, DELETIONS_MAX)?
-            {
-                return Ok(());
-            }
-        }
+        // A later truncation or reset may have lowered the log start offset.
+        let start = state.journaled_start.min(*start);
+        Ok(state.gate != Gate::Deleted
+            && self.delete_segments_below(&mut state, start, DELETIONS_MAX)?)
     }
 
     fn apply_delete(&self, state: &mut State) -> Result<(), FileError> {

@@ -15,7 +15,7 @@
 //! An append that fits into no journal file is not journaled. Such an append becomes durable once a checkpoint has
 //! synced its segment, so even a very large batch needs no extra journal space. Large appends also skip the journal
 //! deliberately (see the `bypass` module). The `chooser` module sets the size threshold for the bypass, and may let a
-//! small commit wait for more appends. The `commits` module writes the commits, of which a few may overlap.
+//! small commit wait for more appends. The `commits` module writes the commits, of which two may overlap.
 
 mod commits;
 
@@ -69,6 +69,8 @@ pub(super) struct Writer {
     held: VecDeque<Entry>,
     /// The commits that are being written, oldest first.
     in_flight: VecDeque<InFlight>,
+    /// The lowest queue index of a commit that has left `held` and is not in `in_flight`.
+    starting: Option<u64>,
     /// The highest queue index that has been completed, plus one. Entries with a lower index may still be in `held` or
     /// `in_flight`.
     taken: u64,
@@ -124,6 +126,7 @@ impl Writer {
             deleting,
             held: VecDeque::new(),
             in_flight: VecDeque::new(),
+            starting: None,
             bypass: Bypass::default(),
             renamer,
         }
@@ -390,6 +393,7 @@ impl Writer {
         let in_flight = self.in_flight.iter().flat_map(|commit| &commit.entries);
         let durable = held
             .chain(in_flight.map(|entry| entry.index))
+            .chain(self.starting)
             .chain(self.bypass.oldest())
             .min();
         self.shared

@@ -1,6 +1,6 @@
 //! Renames the files of deleted partitions and segments, once the deletion is durable. The remover then deletes them.
 //!
-//! The renames run on a thread of their own, because thousands of them take seconds, and every append waits for the
+//! The renames run on the blocking pool, because thousands of them take seconds, and every append waits for the
 //! journal writer. The queue needs no limit: it holds at most one entry for each deletion that the journal has
 //! accepted.
 
@@ -27,16 +27,24 @@ pub(super) async fn run(
             // The journal writer has ended, and is about to drop this future.
             return std::future::pending().await;
         }
-        blocking(move || batch.into_iter().try_for_each(finish)).await?;
+        // Returning from the thread between two steps gives others the time to take a log's lock, which is not fair.
+        while !batch.is_empty() {
+            batch = blocking(move || rename_step(batch)).await?;
+        }
         shared.journal.renames.add_done(count);
     }
 }
 
-fn finish(entry: Entry) -> Result<(), FileError> {
-    entry.log.rename_deleted_files(&entry.record)?;
-    if let Some(done) = entry.done {
-        // The caller may have stopped waiting.
-        let _ = done.send(());
+/// Renames some files of each entry, and returns the entries that have more.
+fn rename_step(entries: Vec<Entry>) -> Result<Vec<Entry>, FileError> {
+    let mut unfinished = Vec::new();
+    for entry in entries {
+        if entry.log.rename_deleted_files(&entry.record)? {
+            unfinished.push(entry);
+        } else if let Some(done) = entry.done {
+            // The caller may have stopped waiting.
+            let _ = done.send(());
+        }
     }
-    Ok(())
+    Ok(unfinished)
 }

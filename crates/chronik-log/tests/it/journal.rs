@@ -267,6 +267,7 @@ async fn the_frames_show_a_corrupt_header_in_a_directory_without_a_sync_mark() {
 async fn on_a_slow_disk(world: &SimWorld) -> (chronik_log::LogManager, Arc<PartitionLog>) {
     let options = chronik_log::LogManagerOptions {
         journal_first_file_bytes: 4 << 20,
+        bypass_bytes: Some(16 << 10),
         ..options()
     };
     let (manager, _) = world.open_with(options).await;
@@ -329,4 +330,34 @@ async fn a_commit_that_overtakes_another_is_not_durable_before_it_and_leaves_no_
         );
     }
     assert_eq!(Vec::from_iter(ends), [50, 51, 52]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_waits_for_a_commit_that_starts_behind_one_in_flight() {
+    let world = SimWorld::new();
+    let (manager, log) = on_a_slow_disk(&world).await;
+    let other = manager.create(
+        key("other", 0),
+        Durability::QuorumFsync,
+        LogConfig::default(),
+    );
+    let other = other.unwrap();
+    manager.flush().await;
+    write(&log, 1, b"in flight");
+    tokio::time::sleep(Duration::from_millis(2)).await;
+    assert!(log.begin_log_start(Offset::new(10)).unwrap());
+    let mut flush = std::pin::pin!(manager.flush());
+    assert!(
+        tokio::time::timeout(Duration::ZERO, &mut flush)
+            .await
+            .is_err()
+    );
+    write(&other, 1, &[7; 20_000]);
+    flush.await;
+    world.disk.crash_losing_unsynced();
+    let (manager, _) = world.open().await;
+    let log = manager
+        .get(log.key().topic_id, log.key().partition)
+        .unwrap();
+    assert_eq!(log.offsets().log_start, Offset::new(10));
 }

@@ -43,7 +43,7 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 /// The group coordinator's adapter to the runtime.
 pub(crate) struct GroupCoordinator {
     runtime: CoordinatorRuntime<GroupShard>,
-    /// Allows one `/groups` page at a time, because each page copies the state that it shows.
+    /// Allows one `/groups` page or lag scrape at a time, because each copies the state that it shows.
     page: tokio::sync::Mutex<()>,
     /// The metadata that was last passed to the shards.
     cluster: Mutex<Arc<ClusterView>>,

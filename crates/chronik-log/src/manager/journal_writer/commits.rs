@@ -55,6 +55,7 @@ impl Writer {
             && entries
                 .iter()
                 .all(|entry| matches!(entry.record, Record::Append { .. }));
+        self.starting = entries.iter().map(|entry| entry.index).min();
         let in_flight_max = if is_small { IN_FLIGHT_MAX } else { 1 };
         while self.in_flight.len() >= in_flight_max {
             self.finish_oldest().await?;
@@ -70,6 +71,7 @@ impl Writer {
         self.chooser.overlap.on_started(write.began);
         let file = &self.position.file.file;
         if is_small && let Some(io) = file.start_durable_write(&bufs, offset) {
+            self.starting = None;
             self.in_flight.push_back(InFlight { io, write, entries });
             return Ok(());
         }
@@ -77,6 +79,7 @@ impl Writer {
         self.shared.stats.set_commit_began(Some(write.began));
         self.write_and_sync(bufs, offset).await?;
         drop(reserved);
+        self.starting = None;
         self.finish_commit(write, entries)
     }
 

@@ -1,9 +1,8 @@
 //! Reads the committed offsets of all groups, for the lag metric and the console's charts.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chronik_controller::MetadataImage;
+use chronik_controller::{MetadataImage, TopicImage};
 use chronik_coordinator::GroupShard;
 use chronik_protocol::Str;
 use chronik_types::Offset;
@@ -26,18 +25,22 @@ impl GroupCoordinator {
         groups_max: usize,
     ) -> Vec<GroupCommits> {
         let mut groups = Vec::new();
-        let mut seen = BTreeSet::new();
-        for have_members in [true, false] {
-            for shard in self.shards() {
-                let image = Arc::clone(image);
-                let left = groups_max - groups.len();
-                let read_state = move |shard: &GroupShard| read(shard, &image, have_members, left);
-                let read = self.runtime.read_state(shard, read_state).await;
-                // A group appears in both passes if its last member leaves between them.
-                let read = read.unwrap_or_default().into_iter();
-                groups.extend(read.filter(|commits| seen.insert(commits.group.clone())));
-            }
+        let mut without_members = Vec::new();
+        for shard in self.shards() {
+            let image = Arc::clone(image);
+            let read_state = move |shard: &GroupShard| {
+                [true, false].map(|have_members| read(shard, &image, have_members, groups_max))
+            };
+            let [with, without] = self
+                .runtime
+                .read_state(shard, read_state)
+                .await
+                .unwrap_or_default();
+            groups.extend(with);
+            without_members.extend(without);
         }
+        groups.extend(without_members);
+        groups.truncate(groups_max);
         groups
     }
 }
@@ -49,12 +52,13 @@ fn read(
     groups_max: usize,
 ) -> Vec<GroupCommits> {
     let mut groups = Vec::<GroupCommits>::new();
+    let mut known: Option<&TopicImage> = None;
     for (group, topic, partition, committed) in shard.offsets_of(have_members) {
+        known = known
+            .filter(|known| known.name.as_str() == topic)
+            .or_else(|| image.topic(topic));
         // The offsets of a deleted topic are skipped, because the coordinator is about to remove them.
-        let Some(topic) = image
-            .topic(topic)
-            .filter(|topic| topic.partition(partition).is_some())
-        else {
+        let Some(topic) = known.filter(|topic| topic.partition(partition).is_some()) else {
             continue;
         };
         let offset = ((topic.id, partition), committed.offset);

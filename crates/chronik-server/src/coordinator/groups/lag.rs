@@ -11,6 +11,7 @@ use chronik_controller::MetadataImage;
 use chronik_metrics::{Family, Scrape};
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use prometheus_client::metrics::MetricType;
+use tokio::task::coop::consume_budget;
 
 use super::GroupCoordinator;
 use super::report::{LABEL_MAX, SERIES_MAX};
@@ -60,11 +61,14 @@ impl GroupCoordinator {
         image: &Arc<MetadataImage>,
         source: &impl BoundsSource,
     ) {
+        let _alone = self.page.lock().await;
         let groups = self.commits(image, usize::MAX).await;
-        let offsets = groups.iter().flat_map(|commits| &commits.offsets);
-        let bounds = self
-            .bounds(offsets.map(|(key, _)| *key).collect_btree(), source)
-            .await;
+        let mut partitions = BTreeSet::new();
+        for commits in &groups {
+            consume_budget().await;
+            partitions.extend(commits.offsets.iter().map(|(key, _)| *key));
+        }
+        let bounds = self.bounds(partitions, source).await;
         let help = "High watermark minus committed offset, or minus the log start if that is later; negative if the \
                     group is beyond the end.";
         let mut series = LagSeries::new(
@@ -73,6 +77,7 @@ impl GroupCoordinator {
         );
         let mut left_out = 0;
         for commits in &groups {
+            consume_budget().await;
             let lags = commits.offsets.iter().filter_map(|(key, committed)| {
                 let topic = image.topic_by_id(key.0)?.name.as_str();
                 Some((topic, key.1, bounds.get(key)?.lag(*committed)))

@@ -130,6 +130,9 @@ impl ReplicaManager {
     async fn set_aside(&self, logs: Vec<Arc<PartitionLog>>, reason: &'static str) {
         let mut kept = tokio::task::JoinSet::new();
         for log in logs {
+            if kept.len() == DELETIONS_AT_ONCE {
+                kept.join_next().await;
+            }
             let manager = self.logs.clone();
             kept.spawn(async move {
                 let PartitionKey {

@@ -204,7 +204,7 @@ struct Session {
     /// The bytes of records received so far. `at_last_request` is this count at the time of the last request.
     received: u64,
     at_last_request: u64,
-    backlog: WaitingBacklog,
+    backlog: WaitingBacklog<BacklogPermit>,
     /// Whether to send a request although no partition has changed. The leader may be waiting for a grant or a
     /// confirmation.
     needs_request: bool,
@@ -307,10 +307,10 @@ impl Fetcher {
                 response = response => response,
                 (parts, permit) = session.backlog.next() => {
                     for part in &parts {
-                        session.apply_part(self, share, part, permit.as_ref());
+                        session.apply_part(self, share, part, is_backlog(part).then_some(&permit));
                     }
                     // The leader sends more of the backlog only after a request has confirmed these records.
-                    session.needs_request |= permit.is_some();
+                    session.needs_request = true;
                     continue;
                 }
                 () = self.source.dirty.marked(), if can_send => continue,
@@ -455,29 +455,29 @@ impl Session {
             .sum::<u64>();
         self.needs_request |=
             has_window && self.received - self.at_last_request >= UNCONFIRMED_BYTES_MAX;
-        let mut waiting = Vec::new();
-        let mut waiting_streams = BTreeSet::new();
-        let mut log = None;
-        for part in parts {
+        let Some(any_log) = self
+            .streams
+            .values()
+            .next()
+            .map(|stream| Arc::clone(&stream.partition.log))
+        else {
+            return Ok(());
+        };
+        let parts = parts.into_iter().map(|part| {
+            // Only a `quorum-fsync` log syncs its appends, and without a window nothing would limit the waiting
+            // records.
             let stream = self
                 .by_index
                 .get(&part.index)
                 .and_then(|key| self.streams.get(key));
-            let Some(partition) = stream.map(|stream| &stream.partition) else {
-                continue;
-            };
-            let is_behind_others =
-                self.backlog.has_stream(part.index) || waiting_streams.contains(&part.index);
-            if is_behind_others || has_window && partition.receives_backlog(&part) {
-                log = Some(Arc::clone(&partition.log));
-                waiting_streams.insert(part.index);
-                waiting.push(part);
-            } else {
-                self.apply_part(fetcher, share, &part, None);
-            }
-        }
-        if let Some(log) = log {
-            self.backlog.push(position, waiting, log);
+            let is_synced =
+                |stream: &Stream| stream.partition.log.durability() == Durability::QuorumFsync;
+            let must_wait = has_window && is_backlog(&part) && stream.is_some_and(is_synced);
+            (part, must_wait)
+        });
+        let admit = |bytes| async move { any_log.admit_backlog(bytes).await };
+        for part in self.backlog.add(position, parts, admit) {
+            self.apply_part(fetcher, share, &part, None);
         }
         Ok(())
     }
@@ -534,4 +534,13 @@ impl Session {
             }
         }
     }
+}
+
+/// Whether a part begins with records that were committed before the leader sent them.
+fn is_backlog(part: &ReplicaFetchPartition) -> bool {
+    let base_offset = part
+        .records
+        .first_chunk()
+        .map(|bytes| Offset::new(i64::from_be_bytes(*bytes)));
+    base_offset.is_some_and(|base| Some(base) < part.answer.high_watermark)
 }
