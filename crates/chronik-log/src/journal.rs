@@ -52,7 +52,7 @@ impl<L> Journal<L> {
         Self {
             queue: Queue::new(options.pending_bytes_max),
             files: Files::new(Arc::clone(disk), dir, options.clone()),
-            backlog: Arc::default(),
+            backlog: Arc::new(Backlog::new(options.pending_bytes_max)),
             renames: Renames::default(),
         }
     }

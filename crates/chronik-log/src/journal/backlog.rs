@@ -1,9 +1,9 @@
 //! Limits the backlog that followers have appended and not yet synced. A backlog is the committed records that a
 //! replica lacks.
 //!
-//! All logs share one disk, so every commit waits behind the unsynced backlog. The limit therefore grows only as long
-//! as the backlog is synced promptly. It is never below the pending bytes of other appends, so that a catch-up gets
-//! half of a saturated disk.
+//! All logs share one disk, so a journal commit can wait behind the unsynced backlog. The limit therefore grows while
+//! commits are prompt, and is halved by each slow one. It is never below the pending bytes of other appends, so that a
+//! catch-up gets half of a saturated disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use chronik_types::Instant;
 use tokio::sync::Notify;
 
 const LIMIT_MIN: u64 = 512 << 10;
-const LIMIT_MAX: u64 = 8 << 20;
-/// A sync is prompt if it takes at most this much longer than the fastest one, or at most twice as long.
+const LIMIT_MAX: u64 = 16 << 20;
+/// A commit is prompt if it takes at most this much longer than the fastest one, or at most twice as long.
 const DELAY_MAX: Duration = Duration::from_millis(20);
 /// After this long without a backlog, the disk is measured again.
 const FORGET: Duration = Duration::from_secs(10);
 
 /// The unsynced backlog of a node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Backlog {
     /// Held by the caller that is admitted next. Tokio's mutex is fair, so the leaders take turns.
     turn: tokio::sync::Mutex<()>,
@@ -38,10 +38,23 @@ struct Admitted {
     backlog: Arc<Backlog>,
     clock: Clock,
     bytes: u64,
-    since: Instant,
 }
 
 impl Backlog {
+    /// A backlog takes at most half of `pending_bytes_max`, the limit for all appends.
+    pub(crate) fn new(pending_bytes_max: u64) -> Self {
+        Self {
+            turn: tokio::sync::Mutex::default(),
+            limit: Mutex::new(Limit::new(pending_bytes_max / 2)),
+            synced: Notify::new(),
+        }
+    }
+
+    /// Records the duration of a journal commit.
+    pub(crate) fn on_commit(&self, took: Duration) {
+        self.limit.lock().on_commit(took);
+    }
+
     /// Waits until `bytes` may be appended. `pending_bytes` returns the unsynced bytes of all appends.
     pub(crate) async fn admit(
         self: &Arc<Self>,
@@ -61,40 +74,48 @@ impl Backlog {
             backlog: Arc::clone(self),
             clock: clock.clone(),
             bytes,
-            since: clock.now(),
         }))
     }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        let now = self.clock.now();
         self.backlog
             .limit
             .lock()
-            .on_synced(now, self.bytes, now.since(self.since));
+            .on_synced(self.clock.now(), self.bytes);
         self.backlog.synced.notify_one();
     }
 }
 
 /// The limit on unsynced bytes, and its measurements. No I/O.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Limit {
-    /// How far the limit is above [`LIMIT_MIN`].
-    extra: u64,
+    bytes: u64,
+    bytes_max: u64,
     unsynced: u64,
-    fastest: Option<Duration>,
+    fastest_commit: Duration,
     last_synced: Instant,
 }
 
 impl Limit {
+    fn new(bytes_max: u64) -> Self {
+        Self {
+            bytes: LIMIT_MIN,
+            bytes_max: bytes_max.clamp(LIMIT_MIN, LIMIT_MAX),
+            unsynced: 0,
+            fastest_commit: Duration::MAX,
+            last_synced: Instant::default(),
+        }
+    }
+
     /// A part of any size is admitted if nothing is unsynced.
     fn admit(&mut self, now: Instant, bytes: u64, pending_bytes: u64) -> bool {
         if self.unsynced == 0 && now.since(self.last_synced) > FORGET {
-            *self = Self::default();
+            *self = Self::new(self.bytes_max);
         }
         let others = pending_bytes.saturating_sub(self.unsynced);
-        let limit = (LIMIT_MIN + self.extra).max(others).min(LIMIT_MAX);
+        let limit = self.bytes.max(others).min(self.bytes_max);
         let fits = self.unsynced == 0 || self.unsynced + bytes <= limit;
         if fits {
             self.unsynced += bytes;
@@ -102,19 +123,17 @@ impl Limit {
         fits
     }
 
-    fn on_synced(&mut self, now: Instant, bytes: u64, took: Duration) {
+    fn on_commit(&mut self, took: Duration) {
+        self.fastest_commit = self.fastest_commit.min(took);
+        if took > self.fastest_commit + self.fastest_commit.max(DELAY_MAX) {
+            self.bytes = (self.bytes / 2).max(LIMIT_MIN);
+        }
+    }
+
+    fn on_synced(&mut self, now: Instant, bytes: u64) {
         self.unsynced -= bytes;
         self.last_synced = now;
-        // Smaller parts take a shorter path to the disk, so their time says little about that of large ones.
-        if bytes >= LIMIT_MIN / 2 {
-            self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
-        }
-        let fastest = self.fastest.unwrap_or(took);
-        self.extra = if took <= fastest + fastest.max(DELAY_MAX) {
-            (self.extra + bytes / 16).min(LIMIT_MAX - LIMIT_MIN)
-        } else {
-            self.extra.saturating_sub(bytes / 2)
-        };
+        self.bytes = (self.bytes + bytes / 16).min(self.bytes_max);
     }
 }
 
@@ -124,13 +143,12 @@ mod tests {
 
     const PART: u64 = 512 << 10;
 
-    /// Catches up on a disk that syncs all unsynced bytes together, and returns the bytes and the time of the last
-    /// sync.
-    fn last_sync(latency_ms: u64, mib_per_second: u64, other_bytes: u64) -> (u64, Duration) {
-        let mut limit = Limit::default();
+    /// Catches up on a disk on which each commit waits for all unsynced bytes. Returns the backlog's bytes and the
+    /// commit's duration for each round, after the first 200.
+    fn rounds(latency_ms: u64, mib_per_second: u64, other_bytes: u64) -> Vec<(u64, Duration)> {
+        let mut limit = Limit::new(u64::MAX);
         let mut now = Instant::default();
-        let mut last = (0, Duration::ZERO);
-        for _ in 0..500 {
+        let round = || {
             let mut bytes = 0;
             while limit.admit(now, PART, other_bytes + bytes) {
                 bytes += PART;
@@ -139,23 +157,41 @@ mod tests {
                 latency_ms + (other_bytes + bytes) * 1000 / (mib_per_second << 20),
             );
             now = now + took;
-            (0..bytes / PART).for_each(|_| limit.on_synced(now, PART, took));
-            last = (bytes, took);
-        }
-        last
+            limit.on_commit(took);
+            limit.on_synced(now, bytes);
+            (bytes, took)
+        };
+        std::iter::repeat_with(round)
+            .take(400)
+            .collect::<Vec<_>>()
+            .split_off(200)
     }
 
     #[test]
-    fn a_backlog_delays_a_slow_disk_briefly_and_keeps_a_fast_one_busy() {
-        let (_, took) = last_sync(3, 40, 0);
-        assert!(took < Duration::from_millis(45), "{took:?}");
-        assert_eq!(last_sync(1, 1000, 0).0, LIMIT_MAX);
-        let (bytes, _) = last_sync(60, 125, 0);
-        assert!(bytes >= LIMIT_MAX / 2, "{bytes}");
+    fn a_backlog_delays_a_slow_disk_briefly_and_keeps_a_fast_or_distant_one_busy() {
+        assert!(
+            rounds(3, 40, 0)
+                .iter()
+                .all(|(_, took)| *took < Duration::from_millis(45))
+        );
+        assert!(
+            rounds(1, 1000, 0)
+                .iter()
+                .all(|(bytes, _)| *bytes == LIMIT_MAX)
+        );
+        assert!(
+            rounds(60, 125, 0)
+                .iter()
+                .all(|(bytes, _)| *bytes >= 4 << 20)
+        );
     }
 
     #[test]
     fn a_backlog_gets_half_of_a_disk_that_other_appends_saturate() {
-        assert!(last_sync(3, 40, 4 << 20).0 >= 4 << 20);
+        assert!(
+            rounds(3, 40, 4 << 20)
+                .iter()
+                .all(|(bytes, _)| *bytes >= 4 << 20)
+        );
     }
 }

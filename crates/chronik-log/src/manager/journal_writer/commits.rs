@@ -263,11 +263,9 @@ impl Writer {
         shared
             .stats
             .set_commit_began(self.in_flight.front().map(|commit| commit.write.began));
-        shared.stats.count_commit(
-            write.bytes,
-            write.records,
-            shared.env.clock.now().since(write.began),
-        );
+        let took = shared.env.clock.now().since(write.began);
+        shared.stats.count_commit(write.bytes, write.records, took);
+        shared.journal.backlog.on_commit(took);
         shared.housekeeper.note_journaled(write.bytes);
         let files = &shared.journal.files;
         let begins_use = files.note_use(self.position.at, self.position.file.bytes);
