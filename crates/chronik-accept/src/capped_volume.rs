@@ -1,5 +1,5 @@
-//! An ext4 volume that is throttled to the throughput and IOPS caps of a baseline AWS gp3 volume. The volume adds no
-//! latency.
+//! An ext4 volume that is throttled to the throughput and IOPS caps of a baseline AWS gp3 volume, and may add latency.
+//! `tests/measure/capped-volume` sets it up.
 //!
 //! The volume consists of two stacked loop devices. The upper device is mounted and the lower device is throttled, so
 //! writes are counted after the kernel has merged them, as on a cloud volume. Dirty pages are limited to a small
@@ -8,15 +8,15 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{Failure, tools};
+use crate::{Failure, Setup, tools};
 
 const THROTTLE: &str = "/sys/fs/cgroup/blkio/blkio.throttle";
 const CAPS: [(&str, u64); 2] = [("write_bps_device", 125 << 20), ("write_iops_device", 3000)];
-const DIRTY_BYTES_MAX: u64 = 192 << 20;
-const VOLUME_BYTES: u64 = 16 << 30;
 
 /// A throttled volume, which is unmounted when dropped.
+#[derive(Debug)]
 pub(crate) struct CappedVolume {
+    script: PathBuf,
     path: PathBuf,
     /// The mounted loop device, such as `/dev/loop0`.
     device: String,
@@ -30,26 +30,48 @@ impl CappedVolume {
         has_caps && tools::is_root() && tools::is_installed("losetup", "--version")
     }
 
-    /// Creates the volume's image file and mount point in `folder`, and mounts the volume.
-    pub(crate) fn mount(folder: &Path) -> Result<Self, Failure> {
-        let image = folder.join("image");
-        let path = folder.join("volume");
-        let created = std::fs::File::create(&image).and_then(|file| file.set_len(VOLUME_BYTES));
-        created.map_err(Failure::io(image.display()))?;
-        std::fs::create_dir(&path).map_err(Failure::io(path.display()))?;
-        let mut volume = Self {
+    pub(crate) fn is_latency_possible() -> bool {
+        Self::is_possible()
+            && tools::run(Command::new("pkg-config").args(["--exists", "fuse3"])).is_ok()
+    }
+
+    /// Mounts a new volume on `path`, which must not exist. Its image is kept beside that path.
+    pub(crate) fn mount(setup: &Setup, path: PathBuf) -> Result<Self, Failure> {
+        Self::mount_with(setup, path, &[])
+    }
+
+    /// Like [`Self::mount`], for a volume whose reads and writes take 1 ms. Its image is in memory. It allows as many
+    /// dirty pages as a large machine does, so that a broker that does not sync never waits for it.
+    pub(crate) fn mount_with_latency(setup: &Setup, path: PathBuf) -> Result<Self, Failure> {
+        Self::mount_with(
+            setup,
             path,
-            device: String::new(),
-            lower: attach(&image)?,
+            &[("LATENCY_US", "1000"), ("DIRTY_MIB", "3000")],
+        )
+    }
+
+    fn mount_with(
+        setup: &Setup,
+        path: PathBuf,
+        variables: &[(&str, &str)],
+    ) -> Result<Self, Failure> {
+        std::fs::create_dir(&path).map_err(Failure::io(path.display()))?;
+        let script = setup.repository.join("tests/measure/capped-volume");
+        let device = tools::run(
+            Command::new(&script)
+                .arg("up")
+                .arg(&path)
+                .envs(variables.iter().copied()),
+        )?;
+        let mut volume = Self {
+            script,
+            path,
+            device: device.trim().to_owned(),
+            lower: String::new(),
         };
-        volume.device = attach(Path::new(&volume.lower))?;
-        // Without these options the kernel would zero the inode tables and the journal during the measurements.
-        let options = "lazy_itable_init=0,lazy_journal_init=0,nodiscard";
-        tools::run(Command::new("mkfs.ext4").args(["-q", "-E", options, &volume.device]))?;
-        tools::run(Command::new("mount").arg(&volume.device).arg(&volume.path))?;
-        volume.set_capped(true)?;
-        write(&attribute(&volume.device, "bdi/strict_limit"), 1)?;
-        volume.limit_dirty_bytes(DIRTY_BYTES_MAX)?;
+        volume.lower = read(&attribute(&volume.device, "loop/backing_file"))?
+            .trim()
+            .to_owned();
         Ok(volume)
     }
 
@@ -94,27 +116,9 @@ impl CappedVolume {
 }
 
 impl Drop for CappedVolume {
-    /// Resets the caps, which the next user of the loop device would otherwise inherit. Errors are ignored, because
-    /// `mount` may have failed before it set everything up.
     fn drop(&mut self) {
-        let _ = self.set_capped(false);
-        let _ = write(&attribute(&self.device, "bdi/strict_limit"), 0);
-        let _ = write(&attribute(&self.device, "bdi/max_ratio"), 100);
-        let _ = tools::run(Command::new("umount").arg("--lazy").arg(&self.path));
-        for device in [&self.device, &self.lower] {
-            let _ = tools::run(Command::new("losetup").args(["--detach", device]));
-        }
+        let _ = tools::run(Command::new(&self.script).arg("down").arg(&self.path));
     }
-}
-
-/// Attaches a loop device to `backing`, and returns the device's path.
-fn attach(backing: &Path) -> Result<String, Failure> {
-    let flags = ["--direct-io=on", "--find", "--show"];
-    Ok(
-        tools::run(Command::new("losetup").args(flags).arg(backing))?
-            .trim()
-            .to_owned(),
-    )
 }
 
 fn attribute(device: &str, name: &str) -> String {

@@ -14,6 +14,7 @@ use chronik_client::NewTopic;
 use chronik_testkit::{Addresses, Launcher, Network, Signal};
 use tempfile::TempDir;
 
+use crate::capped_volume::CappedVolume;
 use crate::load::connect;
 use crate::setup::NODE_TIMEOUT;
 use crate::{Failure, Setup, kafka};
@@ -40,6 +41,13 @@ pub(crate) enum System {
     Kafka,
 }
 
+/// Where the nodes keep their data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Disk {
+    Shared,
+    Volumes,
+}
+
 /// Three nodes, each of which may be running or stopped.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -48,13 +56,20 @@ pub(crate) struct Cluster {
     /// The node processes.
     pub(crate) nodes: chronik_testkit::Cluster,
     logs: PathBuf,
+    /// Declared here, so that they are unmounted after the nodes have exited and before the folder is removed.
+    _volumes: Vec<CappedVolume>,
     folder: TempDir,
 }
 
 impl Cluster {
     /// Creates a cluster on empty data directories, which are formatted if the system requires it. No node is started.
     pub(crate) fn of(setup: &Setup, system: System, name: &str) -> Result<Self, Failure> {
-        Self::at(setup, system, name, Addresses::loopback(1)?)
+        Self::at(setup, system, name, Addresses::loopback(1)?, Disk::Shared)
+    }
+
+    /// Like [`Self::of`], but gives each node its own volume with latency.
+    pub(crate) fn on_volumes(setup: &Setup, system: System, name: &str) -> Result<Self, Failure> {
+        Self::at(setup, system, name, Addresses::loopback(1)?, Disk::Volumes)
     }
 
     /// Like [`Self::of`], but gives each node its own network namespace, so that links can be cut. This process must
@@ -65,7 +80,7 @@ impl Cluster {
         name: &str,
     ) -> Result<Self, Failure> {
         let addresses = Addresses::in_network(Network::new(system as u8)?);
-        let mut cluster = Self::at(setup, system, name, addresses)?;
+        let mut cluster = Self::at(setup, system, name, addresses, Disk::Shared)?;
         for id in NODES {
             let launcher = cluster.nodes.launcher_mut(index(id));
             launcher.setting("chronik.cluster.secret", SECRET);
@@ -78,10 +93,19 @@ impl Cluster {
         system: System,
         name: &str,
         addresses: Addresses,
+        disk: Disk,
     ) -> Result<Self, Failure> {
         let is_kafka = system == System::Kafka || setup.against_kafka;
         let name = format!("{name}{}", if is_kafka { "-kafka" } else { "" });
         let folder = setup.folder(&name)?;
+        let mut volumes = Vec::new();
+        for id in NODES.into_iter().filter(|_| disk == Disk::Volumes) {
+            let dir = format!("{}{id}", if is_kafka { "n" } else { "node-" });
+            volumes.push(CappedVolume::mount_with_latency(
+                setup,
+                folder.path().join(dir),
+            )?);
+        }
         let mut nodes = if is_kafka {
             kafka_nodes(setup, addresses, folder.path())?
         } else {
@@ -97,6 +121,7 @@ impl Cluster {
             is_kafka,
             nodes,
             logs,
+            _volumes: volumes,
             folder,
         })
     }

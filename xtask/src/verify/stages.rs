@@ -262,7 +262,7 @@ pub(super) const STAGES: &[Stage] = &[
             "console",
         ],
         is_long: true,
-        // The deadline is long, because five of the nine parts of `compare` already take nine minutes on two slow
+        // The deadline is long, because five of the ten parts of `compare` already take nine minutes on two slow
         // cores.
         minutes_max: 40,
         run: |run| accept::run_short(&run.log, run.deadline),

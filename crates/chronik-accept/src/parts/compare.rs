@@ -47,6 +47,7 @@ threads. Figures are the median [lowest, highest] of the pairs, and ratios are C
 
 const STEADY: &str = "steady";
 const REPLICATED: &str = "replicated";
+const VOLUMES: &str = "replicated-volumes";
 const SECURED: &str = "replicated-tls";
 const SPREAD: &str = "spread";
 const THROUGHPUT: &str = "throughput";
@@ -65,6 +66,11 @@ pub(super) const PARTS: &[Part] = &[
         name: REPLICATED,
         about: "lighter steady loads on three nodes",
         run: |setup, size| run(setup, size, REPLICATED),
+    },
+    Part {
+        name: VOLUMES,
+        about: "the same with a volume for each node, whose writes take 1 ms",
+        run: |setup, size| run(setup, size, VOLUMES),
     },
     Part {
         name: SECURED,
@@ -234,7 +240,15 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
     };
     let mut plan = Plan::of(setup, size, part)?;
     let folder = setup.folder(part)?;
-    if [REPLICATED, SECURED].contains(&part) {
+    if part == VOLUMES && !CappedVolume::is_latency_possible() {
+        outcome.skip(
+            setup,
+            part,
+            "it needs root, losetup, the blkio controller of cgroup v1 and libfuse3-dev",
+        )?;
+        return Ok(outcome);
+    }
+    if [REPLICATED, VOLUMES, SECURED].contains(&part) {
         return Ok(block_on(replicated::run(setup, &plan, part))?.without_verdicts_if_short(size));
     }
     let is_capped = [CAPPED, FOLLOWER, SPREAD].contains(&part);
@@ -247,7 +261,7 @@ fn run(setup: &Setup, size: Size, part: &'static str) -> Result<Outcome, Failure
         return Ok(outcome);
     }
     // The volume is declared before the brokers, so that it is unmounted after they have exited.
-    let volume = is_capped.then(|| CappedVolume::mount(folder.path()));
+    let volume = is_capped.then(|| CappedVolume::mount(setup, folder.path().join("volume")));
     let volume = volume.transpose()?;
     let dir = volume
         .as_ref()

@@ -5,7 +5,7 @@ use super::secured::Secured;
 use super::steady::{Row, THREE_NODES, evaluate, is_compiled, is_unsaturated};
 use super::turns::{Disturbed, Turns};
 use super::workload::Runs;
-use super::{Plan, SECURED, plot};
+use super::{Plan, SECURED, VOLUMES, plot};
 use crate::cluster::{Cluster, NODES, System};
 use crate::load::connect;
 use crate::{Failure, Outcome, Setup};
@@ -27,7 +27,12 @@ impl Side {
         system: System,
         part: &str,
     ) -> Result<Self, Failure> {
-        let mut cluster = Cluster::of(setup, system, part)?;
+        let create = if part == VOLUMES {
+            Cluster::on_volumes
+        } else {
+            Cluster::of
+        };
+        let mut cluster = create(setup, system, part)?;
         for id in NODES {
             cluster.set(id, "group.initial.rebalance.delay.ms", "500");
         }
