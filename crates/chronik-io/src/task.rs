@@ -3,6 +3,8 @@
 //! Aborting a handle aborts the spawned future itself; no inner task keeps running. Out of scope: cancellation tokens,
 //! and tracking of running tasks.
 
+#[cfg(target_os = "linux")]
+mod blocking_watch;
 mod low_priority;
 mod parallel;
 mod time_share;
@@ -16,6 +18,8 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::task::{JoinHandle, JoinSet};
 
+#[cfg(target_os = "linux")]
+pub(crate) use blocking_watch::BlockingWatch;
 pub use low_priority::at_low_priority;
 pub use parallel::map_in_parallel;
 pub use time_share::TimeShare;

@@ -53,7 +53,7 @@ macro_rules! suite {
         mod real {
             use super::*;
             $(
-                #[tokio::test]
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $name() {
                     // Uses the disk of the build directory, because /tmp is often in memory.
                     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

@@ -5,6 +5,9 @@
 //! io_uring is not used, because the default seccomp profile of Docker refuses it.
 //!
 //! Each write in flight has its own context, so no caller can take another's event.
+//!
+//! `io_submit` blocks its runtime worker while the filesystem is frozen or the device's queue is full. The other workers
+//! must keep the node running then, so a runtime with one worker submits nothing.
 
 #![allow(
     unsafe_code,
@@ -19,10 +22,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::runtime::Handle;
 
 use super::direct::{BLOCK_BYTES, aligned};
 use crate::fs::IoFuture;
 use crate::sync::Mutex;
+use crate::task::BlockingWatch;
 
 /// `io_submit` can block the caller, for example while the device's queue is full. After a call that took at least
 /// this long, no write is submitted for [`PAUSE_FACTOR`] times as long.
@@ -67,7 +72,10 @@ struct Event {
 
 /// The asynchronous writes of one disk.
 #[derive(Debug, Default)]
-pub(super) struct Aio(Mutex<State>);
+pub(super) struct Aio {
+    state: Mutex<State>,
+    watch: BlockingWatch,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -84,30 +92,34 @@ impl Aio {
         bufs: &[Bytes],
         offset: u64,
     ) -> Option<IoFuture<()>> {
+        let runtime = Handle::current();
+        if runtime.metrics().num_workers() < 2 {
+            return None;
+        }
         let began = Instant::now();
         let idle = {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             if state.paused_until.is_some_and(|until| began < until) {
                 return None;
             }
             state.idle.pop()
         };
         let Ok(mut context) = idle.map_or_else(Context::new, Ok) else {
-            self.0.lock().paused_until = Some(began + REFUSED_PAUSE);
+            self.state.lock().paused_until = Some(began + REFUSED_PAUSE);
             return None;
         };
-        let Ok(bytes) = context.submit(fd, bufs, offset) else {
-            self.0.lock().idle.push(context);
+        let Ok(bytes) = self.watch.run(runtime, || context.submit(fd, bufs, offset)) else {
+            self.state.lock().idle.push(context);
             return None;
         };
         let took = began.elapsed();
         if took >= BLOCKED {
-            self.0.lock().paused_until = Some(began + took * PAUSE_FACTOR);
+            self.state.lock().paused_until = Some(began + took * PAUSE_FACTOR);
         }
         let aio = Arc::clone(self);
         Some(Box::pin(async move {
             let result = context.result().await?;
-            aio.0.lock().idle.push(context);
+            aio.state.lock().idle.push(context);
             match usize::try_from(result) {
                 Ok(written) if written == bytes => Ok(()),
                 Ok(_) => Err(io::ErrorKind::WriteZero.into()),
