@@ -35,6 +35,7 @@ pub(crate) const HEADING: &str = "Connection options";
 pub(crate) const REGISTRY_HEADING: &str = "Schema registry options";
 
 /// A cluster, and the security settings of its listener.
+#[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) addresses: Vec<String>,
     pub(crate) security: Security,
@@ -60,6 +61,28 @@ impl Target {
         let mut settings = properties.map(read).transpose()?.unwrap_or_default();
         settings.set(BOOTSTRAP, addresses);
         Self::with_settings(settings, || Err(usage("--from names no broker")))
+    }
+
+    /// Builds the target for the cluster that the `--target-` options of `topic copy` name. Returns `None` if they name
+    /// none. Like [`Self::of_source`], it inherits nothing from the connection options.
+    pub(crate) fn of_copy(args: &ArgMatches) -> Result<Option<Self>, Failure> {
+        let given = |name: &str| args.get_one::<String>(&format!("target-{name}"));
+        if ["profile", BOOTSTRAP, COMMAND_CONFIG].map(given) == [None; 3] {
+            return Ok(None);
+        }
+        let profile = given("profile").map(|name| Profiles::load()?.get(name));
+        let mut settings = profile.transpose()?.unwrap_or_default();
+        for name in [BOOTSTRAP, COMMAND_CONFIG, settings::REGISTRY_URL] {
+            if let Some(value) = given(name) {
+                settings.set(name, value);
+            }
+        }
+        let no_broker = || {
+            Err(usage(
+                "the target has no broker: pass --target-bootstrap HOST:PORT",
+            ))
+        };
+        Self::with_settings(with_properties(settings, false)?, no_broker).map(Some)
     }
 
     /// Builds the target from a profile alone, ignoring flags and environment variables.

@@ -6,11 +6,11 @@
 //! `--last`.
 
 mod key;
-mod last;
+pub(crate) mod last;
 mod member;
 mod printer;
 mod search_progress;
-mod selection;
+pub(crate) mod selection;
 mod share;
 
 use std::collections::BTreeSet;
@@ -205,14 +205,14 @@ pub(crate) fn command() -> Command {
 
 /// A value of `--offset`.
 #[derive(Clone, Copy)]
-enum Position {
+pub(crate) enum Position {
     At(Start),
     BeforeEnd(i64),
 }
 
 /// Parses the value of `--offset`. Besides `earliest` and `latest`, it accepts kcat's `beginning` and `end`, and rpk's
 /// `start`.
-fn parse_offset(text: &str) -> Result<Position, String> {
+pub(crate) fn parse_offset(text: &str) -> Result<Position, String> {
     match (text, text.parse::<i64>()) {
         ("earliest" | "beginning" | "start", _) => Ok(Position::At(Start::Earliest)),
         ("latest" | "end", _) => Ok(Position::At(Start::Latest)),

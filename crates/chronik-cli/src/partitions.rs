@@ -71,7 +71,7 @@ pub(crate) async fn bounds(
 }
 
 /// Lists the offsets that `spec` describes. Partitions without a matching record are left out.
-async fn offsets(
+pub(crate) async fn offsets(
     client: &Client,
     topic: &str,
     partitions: &[PartitionId],

@@ -6,6 +6,7 @@
 mod encoding;
 mod input;
 mod json_objects;
+mod pitfalls;
 mod reader;
 
 use std::io::IsTerminal;
@@ -33,6 +34,7 @@ use crate::args::value;
 use crate::usage;
 use encoding::Encoding;
 use input::{Input, InputLocation, LineFormat};
+use pitfalls::Pitfalls;
 
 /// The minimum time allowed for one attempt to connect or to deliver a record. A shorter `--timeout` does not cut the
 /// attempt short; it only prevents retries.
@@ -51,7 +53,8 @@ pub(crate) fn command() -> Command {
              echo hello | chronik produce greetings\n  \
              echo 'user-1:login' | chronik produce events --key-separator :\n  \
              echo '{\"id\": 1}' | chronik produce orders --encode\n  \
-             chronik consume a --from-beginning --json | chronik produce b --json\n\
+             chronik produce orders --json < exported.jsonl\n\
+             To copy records between topics, use `chronik topic copy`.\n\
              JSON input: {\"key\":\"k\",\"value\":\"v\",\"headers\":{\"h\":\"x\"},\
              \"timestamp\":\"-1h\",\"partition\":0}; \
              all fields are optional. A number as timestamp is milliseconds since 1970. Use key_base64 and \
@@ -317,7 +320,7 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
         _ = has_failed.changed() => Ok(()),
-        sent = send_all(input(args), &common, &topic, &producer, limit, &collected, &is_failed) => sent,
+        sent = send_all(input(args), &common, (&client, &topic), &producer, limit, &collected, &is_failed) => sent,
     };
     drop(collected);
     let mut summary = collector.await.map_err(|error| {
@@ -360,7 +363,7 @@ type Sent = (InputLocation, Instant, Delivery);
 async fn send_all(
     input: Input,
     common: &Common,
-    topic: &str,
+    (client, topic): (&Client, &str),
     producer: &Producer,
     limit: Duration,
     collected: &mpsc::UnboundedSender<Sent>,
@@ -371,6 +374,7 @@ async fn send_all(
     let mut is_first = true;
     let mut has_warned = false;
     let mut has_uncommitted = false;
+    let mut pitfalls = Pitfalls::new(client, topic, common.encoding.encoders().value.is_none());
     while let Some(batch) = pieces.recv().await {
         for (location, piece) in batch {
             // Stop at the first failure, because producing later records would put them ahead of the failed one, out of
@@ -399,7 +403,16 @@ async fn send_all(
                      receive its copy"
                 ));
             }
-            let sending = send(producer, topic, common, given, now);
+            let is_consumed = given.is_consumed;
+            let consumed_from = given.partition.filter(|id| is_consumed && *id >= 0);
+            let (partition, record) = common.apply(given, now);
+            if is_consumed {
+                let kept = consumed_from.map(PartitionId::new);
+                pitfalls
+                    .check(&location, (kept, &record), Timestamp::from_millis(now))
+                    .await;
+            }
+            let sending = send(producer, topic, common, (partition, record), consumed_from);
             // Only the first send needs a timeout here, because it waits for the topic's metadata. Later sends wait
             // only for earlier records, whose delivery has its own timeout.
             let sent = if std::mem::take(&mut is_first) {
@@ -425,11 +438,9 @@ async fn send(
     producer: &Producer,
     topic: &str,
     common: &Common,
-    given: InputRecord,
-    now: i64,
+    (partition, record): (Option<PartitionId>, ProducerRecord),
+    consumed_from: Option<i32>,
 ) -> Result<Delivery, ClientError> {
-    let consumed_from = given.partition.filter(|id| given.is_consumed && *id >= 0);
-    let (partition, record) = common.apply(given, now);
     let Some(consumed_from) = consumed_from else {
         return producer.send(topic, partition, record).await;
     };

@@ -1,10 +1,11 @@
-//! `chronik topic create|list|describe|alter|trim|salvage|delete`.
+//! `chronik topic create|list|describe|alter|copy|trim|salvage|delete`.
 //!
 //! Out of scope: assigning replicas explicitly (see `chronik cluster reassign`), and settings of resources other than
 //! topics.
 
 mod aftermath;
 pub(crate) mod backup;
+mod copy;
 mod describe;
 mod salvage;
 mod trim;
@@ -28,7 +29,7 @@ use cluster::operate::{self, Mode};
 
 pub(crate) fn command() -> Command {
     Command::new("topic")
-        .about("Create, list, describe, alter, trim and delete topics")
+        .about("Create, list, describe, alter, copy, trim and delete topics")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(create_command())
@@ -54,6 +55,7 @@ pub(crate) fn command() -> Command {
                 .arg(cluster::bootstrap()),
         )
         .subcommand(alter_command())
+        .subcommand(copy::command())
         .subcommand(trim::command()).subcommand(salvage::command())
         .subcommand(
             Command::new("delete")
@@ -185,6 +187,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         Some(("describe", args)) => cluster::run(describe::run(args)),
         Some(("alter", args)) => cluster::run(alter(args)),
         Some(("salvage", args)) => cluster::run(salvage::run(args)),
+        Some(("copy", args)) => cluster::run(copy::run(args)),
         Some(("trim", args)) => trim::run(args),
         Some(("delete", args)) => cluster::run(delete(args)),
         _ => unreachable!("clap requires one of the subcommands"),

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_io::task::BoxFuture;
-use chronik_protocol::{BatchError, BatchHeader, RecordHeader, RecordIter};
+use chronik_protocol::{BatchError, BatchHeader, Codec, RecordHeader, RecordIter};
 use chronik_types::{CollectBTree, IsolationLevel, Offset, PartitionId, Timestamp};
 
 use crate::ClientError;
@@ -306,6 +306,11 @@ impl Fetcher {
             is_marker: header.is_control(),
             is_aborted: self.is_open_aborted,
         })
+    }
+
+    /// The codec of the batch of the record that [`Self::next`] has just returned.
+    pub fn codec(&self) -> Option<Codec> {
+        self.open.as_ref()?.1.header().codec().ok()
     }
 
     /// The next offset to read in a partition, or `None` if this fetcher does not read the partition.

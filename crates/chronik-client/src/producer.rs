@@ -72,6 +72,8 @@ pub struct ProducerOptions {
     /// the largest batch that each partition has accepted. After sending a larger batch, the producer waits for the
     /// acknowledgement before it sends the next batch. This keeps the records in order.
     pub splits_batches: bool,
+    /// Whether a failed record also fails all later records of its partition, so that none overtakes it.
+    pub stops_at_failure: bool,
     /// How long a batch waits for more records.
     pub linger: Duration,
     /// The maximum number of in-flight batches per partition, from 1 to 5.
@@ -94,6 +96,7 @@ impl Default for ProducerOptions {
             codec: Codec::None,
             batch_bytes: 64 << 10,
             splits_batches: false,
+            stops_at_failure: false,
             linger: Duration::ZERO,
             in_flight: 5,
             buffer_bytes: 32 << 20,

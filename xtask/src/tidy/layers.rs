@@ -143,6 +143,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "chronik-copy",
+        &[
+            "chronik-types",
+            "chronik-protocol",
+            "chronik-client",
+            "chronik-schema",
+            "chronik-registry-client",
+        ],
+    ),
+    (
         "chronik-deletions",
         &[
             "chronik-findings",
@@ -160,6 +170,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "chronik-findings",
             "chronik-deletions",
+            "chronik-copy",
             "chronik-remote",
             "chronik-types",
             "chronik-protocol",
@@ -231,6 +242,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-bench",
             "chronik-import",
             "chronik-deletions",
+            "chronik-copy",
             "chronik-apply",
             "chronik-remote",
             "chronik-buckets",

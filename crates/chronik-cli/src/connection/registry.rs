@@ -28,6 +28,7 @@ use crate::{failure, usage};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The settings that describe a registry. `prefix` is the prefix of their flag names.
+#[derive(Clone)]
 pub(crate) struct RegistrySettings {
     settings: Settings,
     prefix: &'static str,

@@ -19,10 +19,10 @@ use super::selection::Selection;
 const PARTITIONS_AT_ONCE: usize = 16;
 
 /// A partition and the offsets that it holds.
-pub(super) type Bounds = (String, PartitionId, Range<Offset>);
+pub(crate) type Bounds = (String, PartitionId, Range<Offset>);
 
 /// Returns the newest `count` matching records, oldest first.
-pub(super) async fn newest(
+pub(crate) async fn newest(
     client: &Client,
     partitions: &[Bounds],
     count: usize,

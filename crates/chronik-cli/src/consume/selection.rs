@@ -1,4 +1,5 @@
-//! The options of `chronik consume` that read a record's content: `--filter`, `--search`, decoding, and CSV.
+//! The options of `chronik consume` that read a record's content: `--filter`, `--search`, decoding, and CSV. `chronik
+//! topic copy` selects records in the same way.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, stdout};
@@ -24,39 +25,43 @@ use crate::{Failure, Outcome};
 const REASONS_MAX: usize = 100;
 
 pub(super) fn options() -> [Arg; 9] {
-    let encoding = |name, help| {
-        let names = PossibleValuesParser::new(Encoding::NAMED.map(|(name, _)| name));
-        option(name, "FORMAT", help).value_parser(names.map(|given| {
-            let named = Encoding::NAMED.into_iter().find(|(name, _)| *name == given);
-            named.map(|(_, encoding)| encoding).unwrap_or_default()
-        }))
-    };
     [
-        option(
-            "filter",
-            "FILTER",
+        filter_option(
             "Print only records whose fields match, such as 'status = \"PAID\" and total > 100'; --count and --last \
              count the matches, and a group also commits the other records",
-        )
-        .value_parser(|text: &str| Filter::parse(text, Clock::real().wall().as_millis())),
+        ),
         option(
             "search",
             "TEXT",
             "Print only records with this text in their key, value or headers, in any case",
         )
         .allow_hyphen_values(true),
-        option("key", "TEXT", "Print only records with this key, and read only the partitions that it hashes to")
-            .conflicts_with_all(["group", "share-group"]),
-        flag("decode", "Print keys and values that have a schema id as JSON; this is the default on a terminal, with \
-                        --csv, and if --registry-url, its variable or a profile names a registry"),
-        flag("no-decode", "Print, filter and search the bytes, even on a terminal or if a registry is \
-                           named").conflicts_with("decode"),
-        encoding(
+        option(
+            "key",
+            "TEXT",
+            "Print only records with this key, and read only the partitions that it hashes to",
+        )
+        .conflicts_with_all(["group", "share-group"]),
+        flag(
+            "decode",
+            "Print keys and values that have a schema id as JSON; this is the default on a terminal, with \
+                        --csv, and if --registry-url, its variable or a profile names a registry",
+        ),
+        flag(
+            "no-decode",
+            "Print, filter and search the bytes, even on a terminal or if a registry is \
+                           named",
+        )
+        .conflicts_with("decode"),
+        encoding_option(
             "key-format",
             "Decode keys for filters and output, except for --json; auto detects integers and UUIDs [default: auto \
              for filters and --csv, otherwise the bytes]",
         ),
-        encoding("value-format", "Decode values in the same way; auto is text or hex"),
+        encoding_option(
+            "value-format",
+            "Decode values in the same way; auto is text or hex",
+        ),
         Arg::new("csv")
             .long("csv")
             .action(ArgAction::SetTrue)
@@ -72,8 +77,21 @@ pub(super) fn options() -> [Arg; 9] {
     ]
 }
 
+pub(crate) fn filter_option(help: &'static str) -> Arg {
+    option("filter", "FILTER", help)
+        .value_parser(|text: &str| Filter::parse(text, Clock::real().wall().as_millis()))
+}
+
+pub(crate) fn encoding_option(name: &'static str, help: &'static str) -> Arg {
+    let names = PossibleValuesParser::new(Encoding::NAMED.map(|(name, _)| name));
+    option(name, "FORMAT", help).value_parser(names.map(|given| {
+        let named = Encoding::NAMED.into_iter().find(|(name, _)| *name == given);
+        named.map(|(_, encoding)| encoding).unwrap_or_default()
+    }))
+}
+
 /// Which records are printed, and how they are decoded.
-pub(super) struct Selection {
+pub(crate) struct Selection {
     filter: Filter,
     search: Search,
     /// The value of `--key`.
@@ -92,7 +110,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn new(args: &ArgMatches) -> Self {
+    pub(crate) fn new(args: &ArgMatches) -> Self {
         let search = args.get_one::<String>("search").map_or("", String::as_str);
         Self {
             filter: args.get_one("filter").cloned().unwrap_or_default(),
@@ -124,15 +142,25 @@ impl Selection {
         let may_decode = !args.get_flag("no-decode");
         self.prints_decoded =
             connected.is_some() || (may_decode && (stdout().is_terminal() || args.get_flag("csv")));
-        let selects = args.contains_id("filter") || args.contains_id("search");
-        if self.prints_decoded || (may_decode && selects) {
-            self.decoder = Some(Arc::new(LazyDecoder {
-                target,
-                connected: OnceCell::new_with(connected),
-                failure_note: Once::new(),
-            }));
+        if self.prints_decoded {
+            self.decoder = Some(LazyDecoder::new(target, connected));
+        } else {
+            self.decode_for_matching(args, target);
         }
         Ok(())
+    }
+
+    /// Lets filters and searches read the records decoded with their schemas, unless `--no-decode` is given.
+    pub(crate) fn decode_for_matching(&mut self, args: &ArgMatches, target: Target) {
+        if !args.get_flag("no-decode") && (args.contains_id("filter") || args.contains_id("search"))
+        {
+            self.decoder = Some(LazyDecoder::new(target, None));
+        }
+    }
+
+    /// Whether every record matches.
+    pub(crate) fn selects_all(&self) -> bool {
+        self.progress.is_none()
     }
 
     pub(super) fn has_decoder(&self) -> bool {
@@ -140,7 +168,7 @@ impl Selection {
     }
 
     /// Returns the record together with its decoded key and value. It waits only if a schema is not cached.
-    pub(super) fn decode(
+    pub(crate) fn decode(
         &self,
         record: FetchedRecord,
     ) -> impl Future<Output = (FetchedRecord, Decodings)> + Send + use<> {
@@ -155,23 +183,31 @@ impl Selection {
         }
     }
 
-    pub(super) fn matches(&mut self, record: &FetchedRecord, decodings: &Decodings) -> bool {
-        let record = Record {
-            decodings: Some(decodings),
-            ..view(record, self.encodings())
-        };
+    pub(crate) fn matches(&mut self, record: &FetchedRecord, decodings: &Decodings) -> bool {
         self.has_read = true;
-        self.report_undecoded(&record);
-        let is_match = self
-            .wanted_key
-            .as_ref()
-            .is_none_or(|key| record.key == Some(key.as_bytes()))
-            && self.filter.matches(&record)
-            && self.search.matches(&record);
+        self.report_undecoded(&self.decoded(record, decodings));
+        let is_match = self.is_match(record, decodings);
         if let Some(progress) = &mut self.progress {
             progress.count(is_match);
         }
         is_match
+    }
+
+    /// Like [`Self::matches`], but the record is not counted.
+    pub(crate) fn is_match(&mut self, record: &FetchedRecord, decodings: &Decodings) -> bool {
+        let record = self.decoded(record, decodings);
+        self.wanted_key
+            .as_ref()
+            .is_none_or(|key| record.key == Some(key.as_bytes()))
+            && self.filter.matches(&record)
+            && self.search.matches(&record)
+    }
+
+    fn decoded<'a>(&self, record: &'a FetchedRecord, decodings: &'a Decodings) -> Record<'a> {
+        Record {
+            decodings: Some(decodings),
+            ..view(record, self.encodings())
+        }
     }
 
     /// Warns of a key or value that could not be decoded, because a filter would otherwise skip the record silently.
@@ -243,7 +279,7 @@ impl Selection {
 
     /// Prints a note if nothing has matched, and one that lists the filter's fields that no record had. A misspelt
     /// field matches nothing, and the empty output would otherwise look like a correct result.
-    pub(super) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         if let Some(progress) = &self.progress {
             progress.finish();
         }
@@ -266,6 +302,14 @@ struct LazyDecoder {
 }
 
 impl LazyDecoder {
+    fn new(target: Target, connected: Option<Result<Decoder, Failure>>) -> Arc<Self> {
+        Arc::new(Self {
+            target,
+            connected: OnceCell::new_with(connected),
+            failure_note: Once::new(),
+        })
+    }
+
     async fn decode(&self, record: &Record<'_>) -> Decodings {
         if Decoder::may_have_schema_id(record) {
             self.connected

@@ -232,7 +232,7 @@ impl Lane {
         if self.core.options.idempotent {
             let identity = match self.identity {
                 Some(identity) => identity,
-                None if self.core.transactional.is_some() => {
+                None if self.core.transactional.is_some() || self.core.options.stops_at_failure => {
                     return Err(ClientError::EarlierFailed);
                 }
                 None => self.core.client.init_producer_id().await?,

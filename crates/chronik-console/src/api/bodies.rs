@@ -114,7 +114,23 @@ pub(super) struct Copied<'a> {
     pub(super) coverage: Coverage<'a>,
     pub(super) sent: usize,
     pub(super) skipped: usize,
+    pub(super) skipped_letters: Vec<SkippedLetters>,
+    pub(super) origins: Vec<Origin<'a>>,
     pub(super) failed: Vec<Failed<'a>>,
+}
+
+#[derive(Serialize)]
+pub(super) struct SkippedLetters {
+    pub(super) reason: &'static str,
+    pub(super) count: usize,
+}
+
+/// A topic to which dead letters return.
+#[derive(Serialize)]
+pub(super) struct Origin<'a> {
+    pub(super) topic: &'a str,
+    pub(super) other_groups: &'a [String],
+    pub(super) has_unchecked_groups: bool,
 }
 
 #[derive(Serialize)]

@@ -407,8 +407,11 @@ const exportPage = object({
 });
 
 const copyRequest = object(
-  { scan: about("Always forward. It needs `ranges`, each with an `end`.", scanRequest), target: string },
+  { scan: about("Always forward. It needs `ranges`, each with an `end`.", scanRequest) },
   {
+    target: about("Required unless `redrive` is set.", string),
+    redrive: about("Send each dead letter back to the topic that its headers name.", boolean),
+    dry_run: about("Count the records, and send none.", boolean),
     keep_partitions: about("By default the key chooses the partition.", boolean),
     keep_timestamps: about("By default the records get the current time.", boolean),
     uncommitted: about("Also send aborted, open and pending records.", boolean),
@@ -422,6 +425,11 @@ const copyRequest = object(
 const copyPage = object({
   sent: integer,
   skipped: about("Matches that are not committed.", integer),
+  skipped_letters: about("Dead letters that do not return.", array(object({ reason: string, count: integer }))),
+  origins: about(
+    "The topics to which dead letters return, with the groups that read them although they did not fail.",
+    array(object({ topic: string, other_groups: array(string), has_unchecked_groups: boolean })),
+  ),
   failed: array(
     object({
       partition: integer,

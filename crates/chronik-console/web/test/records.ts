@@ -159,6 +159,32 @@ export function recordTests(cluster: Cluster, shop: Shop, browser: Browser, tab:
     await tab.sees("3 records from");
   });
 
+  test("dead letters go back to their topic, after a preview", async () => {
+    await cluster.command("topic", "create", "mail", "dlq.mail");
+    const headers = { "__dlq.errors.topic": "mail", "__dlq.errors.partition": "0", trace: "7" };
+    const producer = await shop.producer("mailer");
+    await producer.send({
+      topic: "dlq.mail",
+      messages: [
+        { key: "ada", value: "welcome", headers },
+        { value: null, headers },
+      ],
+    });
+    await tab.go("topics/dlq.mail/records");
+    await tab.click("Redrive dead letters");
+    await tab.click("Review");
+    await tab.sees("Send 1 dead letter back to mail?");
+    await tab.sees("Skips 1 record without a payload.");
+    await tab.shoot("redrive-confirm");
+    assert.equal(await cluster.command("consume", "mail", "--from-beginning"), "");
+    await tab.click("Redrive");
+    await tab.sees("Sent 1 record to mail.");
+    await tab.click("Close");
+    const sent = await cluster.command("consume", "mail", "--from-beginning", "--format", "%k %v %h");
+    assert.equal(sent.trim(), "ada welcome trace=7,chronik.redrive.count=1");
+    await cluster.command("topic", "delete", "mail", "dlq.mail", "--yes");
+  });
+
   test("a copy of records goes back to its failures until each is sent or refused", () => {
     const response = (start: number, failed: number[], rejected: number[] = []) =>
       ({

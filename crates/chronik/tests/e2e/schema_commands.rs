@@ -1,5 +1,6 @@
 //! `chronik schema`, and `consume` and `produce` with a schema registry.
 
+mod copy;
 mod import;
 mod records;
 

@@ -1,5 +1,5 @@
-//! Copies one page of a scan's matching records to a target topic. Their bytes are unchanged, and each partition's
-//! order is preserved.
+//! Copies one page of a scan's matching records to a target topic, or sends dead letters back to their topics.
+//! `chronik-copy` prepares the copies, as it does for `chronik topic copy`.
 //!
 //! Invariants: every source range has an end offset, so a copy back into the source topic never reads the records that
 //! it produced. Each matching record in the scanned offsets is counted as sent, counted as skipped, or listed as
@@ -8,16 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_client::{
-    ClientError, FetchedRecord, IfMissing, Producer, ProducerOptions, ProducerRecord,
+use chronik_client::{ClientError, FetchedRecord, IfMissing, Producer, ProducerOptions};
+use chronik_copy::{
+    Copier, CopyError, CopyOptions, Outgoing, PartitionChoice, Prepared, REDRIVES_MAX_DEFAULT,
+    Route, Skip,
 };
 use chronik_protocol::Codec;
-use chronik_types::{ErrorCode, Instant, PartitionId};
+use chronik_types::{ErrorCode, Instant};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout_at};
 
+use super::Scan;
 use super::scanner::Scanner;
-use super::{Scan, content};
 use crate::api::{Call, Outcome, bodies, respond};
 use crate::error::ApiError;
 
@@ -25,14 +27,18 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(6);
 /// The time limit for a copy request. It is shorter than the API's general timeout, because after that timeout the
 /// caller would not learn which records were produced.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Kafka's default of `max.message.bytes`, assumed if the user may not read the target topic's configuration.
-const DEFAULT_BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Request {
     scan: Scan,
-    target: String,
+    target: Option<String>,
+    /// Whether each record goes back to the topic that its headers name, instead of to `target`.
+    #[serde(default)]
+    redrive: bool,
+    /// Whether the records are only counted.
+    #[serde(default)]
+    dry_run: bool,
     #[serde(default)]
     keep_partitions: bool,
     #[serde(default)]
@@ -67,7 +73,7 @@ struct Failed<'a> {
 pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     let mut request: Request = call.body()?;
     let deadline = call.clock.now() + RESPONSE_TIMEOUT;
-    let partition_count = check(call, &request).await?;
+    let mut copier = open(call, &request).await?;
     let mut scan = std::mem::take(&mut request.scan);
     let mut scanner = Scanner::for_whole_records(call, &mut scan).await?;
     let mut found = scanner.run(!request.uncommitted).await?;
@@ -83,9 +89,36 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
         .iter()
         .filter(|found| request.uncommitted || found.is_committed());
     let records: Vec<_> = wanted.filter_map(|found| found.record()).collect();
-    let mut failed = send(call, &request, partition_count, &records, deadline).await?;
+    let uncommitted = found.len() - records.len();
+    let mut letters = BTreeMap::<Skip, usize>::new();
+    let mut copies = Vec::new();
+    let mut failed = Vec::new();
+    for record in records {
+        match copier
+            .prepare(record, call.clock.wall())
+            .await
+            .map_err(api_error)
+        {
+            Ok(Prepared::Send(outgoing)) => copies.push((record, outgoing)),
+            Ok(Prepared::Skip(reason)) => *letters.entry(reason).or_default() += 1,
+            // The topic that this letter names is missing or not allowed. Other letters may name others.
+            Err(error) if error.status.is_client_error() => {
+                failed.push(Failed {
+                    record,
+                    error,
+                    maybe_written: false,
+                    is_rejected: true,
+                });
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let attempted = copies.len() + failed.len();
+    if !request.dry_run {
+        failed.extend(send(call, &copier, copies, deadline).await?);
+    }
     // Nothing was written and no record was rejected, so the whole request fails and the caller can safely repeat it.
-    if failed.len() == records.len()
+    if failed.len() == attempted
         && failed
             .iter()
             .all(|failure| !failure.maybe_written && !failure.is_rejected)
@@ -93,7 +126,7 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     {
         return Err(last.error);
     }
-    let sent = records.len() - failed.len();
+    let sent = attempted - failed.len();
     let failed = failed.iter().map(|failure| bodies::Failed {
         partition: failure.record.partition.get(),
         offset: failure.record.offset.get(),
@@ -104,13 +137,28 @@ pub(in crate::api) async fn copy(call: &Call) -> Outcome {
     respond(bodies::Copied {
         coverage: scanner.coverage(),
         sent,
-        skipped: found.len() - records.len(),
+        skipped: uncommitted,
+        skipped_letters: letters
+            .iter()
+            .map(|(reason, count)| bodies::SkippedLetters {
+                reason: reason.phrase(),
+                count: *count,
+            })
+            .collect(),
+        origins: copier
+            .other_readers()
+            .map(|readers| bodies::Origin {
+                topic: &readers.topic,
+                other_groups: &readers.groups,
+                has_unchecked_groups: !readers.is_complete,
+            })
+            .collect(),
         failed: failed.collect(),
     })
 }
 
-/// Validates the request and returns the target topic's partition count.
-async fn check(call: &Call, request: &Request) -> Result<i32, ApiError> {
+/// Validates the request, and examines the topics.
+async fn open(call: &Call, request: &Request) -> Result<Copier, ApiError> {
     let ranges = request.scan.ranges.as_deref();
     let Some(ranges) = ranges.filter(|ranges| ranges.iter().all(|range| range.end.is_some()))
     else {
@@ -118,66 +166,90 @@ async fn check(call: &Call, request: &Request) -> Result<i32, ApiError> {
             "`scan.ranges` must be given, each with an `end`",
         ));
     };
-    let target = &request.target;
-    let topic = call.cluster.client.topic(target, IfMissing::Fail).await?;
-    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    match ranges
-        .iter()
-        .find(|range| request.keep_partitions && range.partition >= count)
-    {
-        Some(range) => Err(ApiError::invalid(format!(
-            "topic {target} has no partition {}, so the partitions cannot be kept",
-            range.partition
-        ))),
-        None => Ok(count),
+    let client = &call.cluster.client;
+    let route = match (&request.target, request.redrive) {
+        (Some(target), false) => {
+            let count = client
+                .topic(target, IfMissing::Fail)
+                .await?
+                .partitions
+                .len();
+            let is_missing =
+                |partition| usize::try_from(partition).is_ok_and(|index| index >= count);
+            if let Some(range) = ranges
+                .iter()
+                .find(|range| request.keep_partitions && is_missing(range.partition))
+            {
+                return Err(ApiError::invalid(format!(
+                    "topic {target} has no partition {}, so the partitions cannot be kept",
+                    range.partition
+                )));
+            }
+            Route::Topic(target.clone())
+        }
+        (None, true) => Route::Redrive {
+            returns_max: REDRIVES_MAX_DEFAULT,
+        },
+        _ => {
+            return Err(ApiError::invalid(
+                "either `target` or `redrive` must be given",
+            ));
+        }
+    };
+    let options = CopyOptions {
+        route,
+        partitions: match (request.keep_partitions, request.redrive) {
+            (true, _) => PartitionChoice::Keep,
+            (false, true) => PartitionChoice::Detect,
+            (false, false) => PartitionChoice::ByKey,
+        },
+        keeps_timestamps: request.keep_timestamps,
+        // The dialog warns of retention, and lists the records that the target refuses.
+        is_forced: true,
+    };
+    let copier = Copier::open((client, &call.topic), client.clone(), options, None);
+    Box::pin(copier).await.map_err(api_error)
+}
+
+fn api_error(error: CopyError) -> ApiError {
+    match error {
+        CopyError::Cluster(error) => error.into(),
+        CopyError::SourceRegistry(error) | CopyError::TargetRegistry(_, error) => {
+            ApiError::unavailable(error.to_string())
+        }
+        CopyError::Unsafe(text) => ApiError::invalid(text),
     }
 }
 
-/// Produces the records and returns the unacknowledged ones. If it returns an error, no record was sent.
+/// Produces the copies and returns the unacknowledged records. If it returns an error, no record was sent.
 async fn send<'a>(
     call: &Call,
-    request: &Request,
-    partition_count: i32,
-    records: &[&'a FetchedRecord],
+    copier: &Copier,
+    copies: Vec<(&'a FetchedRecord, Outgoing)>,
     deadline: Instant,
 ) -> Result<Vec<Failed<'a>>, ApiError> {
-    if records.is_empty() {
+    if copies.is_empty() {
         return Ok(Vec::new());
     }
-    let options = producer_options(call, &request.target, records).await;
+    let options = producer_options(copier, &copies);
     let producer = Producer::new(call.cluster.client.clone(), options).await?;
     if deadline.since(call.clock.now()) < DELIVERY_TIMEOUT {
         return Err(ApiError::unavailable(
             "reading the records took too long, so none of this step was sent",
         ));
     }
-    let now = call.clock.wall();
     let mut deliveries = Vec::new();
-    for record in records {
-        // Keyless records from one source partition all go to one target partition, so that they keep their order.
-        let partition = record.partition.get().checked_rem(partition_count);
-        let partition = partition.filter(|_| request.keep_partitions || record.key.is_none());
-        let new = ProducerRecord {
-            timestamp: if request.keep_timestamps {
-                record.timestamp
-            } else {
-                now
-            },
-            key: record.key.clone(),
-            value: record.value.clone(),
-            headers: record.headers.clone(),
-        };
-        deliveries.push(
-            producer
-                .send(&request.target, partition.map(PartitionId::new), new)
-                .await,
-        );
+    for (record, outgoing) in copies {
+        let delivery = producer
+            .send(&outgoing.topic, Some(outgoing.partition), outgoing.record)
+            .await;
+        deliveries.push((record, delivery));
     }
     // Wait for all deliveries with one absolute deadline. With a relative timeout per record, each late record would
     // wait for one more timer tick, even if its timeout were zero.
     let until = sleep(deadline.since(call.clock.now())).deadline();
     let mut failed = Vec::new();
-    for (record, delivery) in records.iter().zip(deliveries) {
+    for (record, delivery) in deliveries {
         let (cause, maybe_written) = match delivery {
             Ok(delivery) => match timeout_at(until, delivery).await {
                 Ok(Ok(_)) => continue,
@@ -197,22 +269,14 @@ async fn send<'a>(
     Ok(failed)
 }
 
-/// Returns the producer options for copying `records`. Batches are sized to fit the target's `max.message.bytes`, so
+/// Returns the producer options for the copies. Batches are sized to fit the target's `max.message.bytes`, so
 /// that an oversized record does not fail other records. If any record is large, compression is enabled, because that
 /// record may have fit into the source topic only when compressed.
-async fn producer_options(
-    call: &Call,
-    target: &str,
-    records: &[&FetchedRecord],
-) -> ProducerOptions {
-    let configs = call.cluster.client.describe_topic_configs(target).await;
-    let mut configs = configs.into_iter().flatten();
-    let limit = configs.find(|entry| entry.name == "max.message.bytes");
-    let limit = limit.and_then(|entry| entry.value?.parse::<usize>().ok());
-    let limit = limit.unwrap_or(DEFAULT_BATCH_BYTES_MAX);
-    let has_large = records
+fn producer_options(copier: &Copier, copies: &[(&FetchedRecord, Outgoing)]) -> ProducerOptions {
+    let limit = copier.batch_bytes_max();
+    let has_large = copies
         .iter()
-        .any(|record| content::size(record) > limit / 2);
+        .any(|(_, outgoing)| outgoing.bytes > limit / 2);
     let defaults = ProducerOptions::default();
     ProducerOptions {
         codec: if has_large { Codec::Lz4 } else { Codec::None },

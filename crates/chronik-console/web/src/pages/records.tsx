@@ -19,7 +19,7 @@ import {
   TAIL_RECORDS_MAX,
   useScan,
 } from "./records/scan";
-import { Send, SendButton } from "./records/send";
+import { isDeadLetter, Redrive, Send, SendButton } from "./records/send";
 import type { Topic } from "./topic";
 
 /** What a full page holds, by where it starts. */
@@ -56,7 +56,7 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
   const refresh = (): void => setRefreshes(refreshes + 1);
   const hasMore = !isTail && scan.coverage.some((partition) => length(partition.remaining) > 0);
   const only = request.ranges?.length === 1 ? request.ranges[0] : undefined;
-  const [dialog, setDialog] = useState<"export" | "send" | KafkaRecord>();
+  const [dialog, setDialog] = useState<"export" | "send" | "redrive" | KafkaRecord>();
   const close = (): void => setDialog(undefined);
   const open = (what: typeof dialog): void => {
     // The dialog's numbers must not change under it.
@@ -70,7 +70,9 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
     <>
       <Controls topic={topic} from={from} query={query} scan={scan} refresh={refresh} />
       {dialog === "export" && <Export {...source} />}
-      {dialog && dialog !== "export" && <Send {...source} record={dialog === "send" ? undefined : dialog} />}
+      {dialog === "redrive" && <Redrive {...source} />}
+      {dialog === "send" && <Send {...source} />}
+      {typeof dialog === "object" && <Send {...source} record={dialog} />}
       {scan.error && /^INVALID_(FILTER|COLUMNS)$/.test(scan.error.code) ? (
         <Mistake error={scan.error} request={request} />
       ) : scan.error && scan.coverage.length === 0 ? (
@@ -96,6 +98,9 @@ export function Records({ topic, produced }: { topic: Topic; produced: number })
                     Export
                   </button>
                   <SendButton label="Send to topic" isEmpty={isEmpty} onClick={() => open("send")} />
+                  {scan.records.some(isDeadLetter) && (
+                    <SendButton label="Redrive dead letters" onClick={() => open("redrive")} />
+                  )}
                 </>
               )}
             </div>

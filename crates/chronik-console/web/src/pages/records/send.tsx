@@ -1,10 +1,10 @@
-// Sending records to a topic: the choice, its confirmation, and the progress. The bytes stay on the nodes.
+// Sending records to a topic, or dead letters back to theirs: the choice, its confirmation, and the progress. The bytes stay on the nodes.
 
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { asError, call } from "../../api";
 import { count, counted, sum } from "../../format";
-import type { Response } from "../../openapi";
+import type { Body, Response } from "../../openapi";
 import { topicHref } from "../../route";
 import { Message, Notice } from "../../ui/basics";
 import { Field } from "../../ui/dialog";
@@ -29,11 +29,20 @@ const ROUTE = "POST /topics/{topic}/copy";
 const FAILURES_SHOWN = 100;
 const SUGGESTIONS_MAX = 50;
 
-type Failed = Response<typeof ROUTE>["failed"][number];
+type Page = Response<typeof ROUTE>;
+type Failed = Page["failed"][number];
+
+const DEAD_LETTER_HEADER = /^(__dlq\.errors\.topic|__connect\.errors\.topic|kafka_(dlt-)?original-topic)$/;
+
+export const isDeadLetter = (record: KafkaRecord): boolean =>
+  record.headers.some(({ key }) => DEAD_LETTER_HEADER.test(key.text ?? ""));
 
 interface Totals {
   sent: number;
   skipped: number;
+  /** The dead letters that do not return, by the reason. */
+  letters: Record<string, number>;
+  origins: Page["origins"];
   deleted: number;
   rejectedCount: number;
   /** The first records that the target refuses. */
@@ -59,17 +68,20 @@ export function SendButton({
   );
 }
 
-/** Sends `record`, or without one the matches of the list. */
-export function Send({ record, ...source }: Source & { record?: KafkaRecord }): JSX.Element {
-  const { topic, request, scan, onClose } = source;
-  const [scope, setScope] = useState<Scope>("listed");
-  const [name, setName] = useState("");
-  const [target, setTarget] = useState<Topic>();
-  const [refusal, setRefusal] = useState<string>();
-  const [keeps, setKeeps] = useState({ keep_partitions: false, keep_timestamps: false });
+interface Copy {
+  job: ReturnType<typeof useJob>;
+  totals: Totals;
+  /** Makes the job's step for a destination. */
+  stepWith: (options: Omit<Body<typeof ROUTE>, "scan">) => Step;
+}
+
+/** A job that copies page by page. */
+function useCopy({ topic, request }: Source, record?: KafkaRecord): Copy {
   const [totals, setTotals] = useState<Totals>({
     sent: 0,
     skipped: 0,
+    letters: {},
+    origins: [],
     deleted: 0,
     rejectedCount: 0,
     rejected: [],
@@ -78,6 +90,115 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
   const window = useRef<number | undefined>(undefined);
   const retries = useRef<Retries>([]);
   const job = useJob();
+  const stepWith =
+    (options: Omit<Body<typeof ROUTE>, "scan">): Step =>
+    async (ranges) => {
+      const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges, window: window.current };
+      const page = await call(ROUTE, {
+        topic,
+        body: { scan, ...options, uncommitted: !!record, retry: retries.current },
+      });
+      window.current = nextWindow(page);
+      setTotals((last) => add(last, page));
+      if (page.failed.length > 0 && !options.dry_run) job.stop();
+      const [coverage, retry] = rewind(page, retries.current);
+      retries.current = retry;
+      return coverage;
+    };
+  return { job, totals, stepWith };
+}
+
+function add(last: Totals, page: Page): Totals {
+  const rejected = page.failed.filter((one) => one.rejected);
+  const letters = { ...last.letters };
+  for (const { reason, count } of page.skipped_letters) letters[reason] = (letters[reason] ?? 0) + count;
+  return {
+    sent: last.sent + page.sent,
+    skipped: last.skipped + page.skipped,
+    letters,
+    origins: [...new Map([...last.origins, ...page.origins].map((origin) => [origin.topic, origin])).values()],
+    deleted: last.deleted + sum(page.partitions, (of) => of.deleted),
+    rejectedCount: last.rejectedCount + rejected.length,
+    rejected: [...last.rejected, ...rejected].slice(0, FAILURES_SHOWN),
+    unsent: page.failed.filter((one) => !one.rejected),
+  };
+}
+
+/** Sends the dead letters among the list's matches back, after a dry run has shown what that does. */
+export function Redrive(source: Source): JSX.Element {
+  const { topic, scan, onClose } = source;
+  const [scope, setScope] = useState<Scope>("listed");
+  const preview = useCopy(source);
+  const { job, totals, stepWith } = useCopy(source);
+  const common = { title: "Redrive dead letters", onClose };
+  const ranges = rangesOf(scan, scope);
+  const step = stepWith({ redrive: true });
+  if (job.state !== "idle") {
+    const verb = job.state === "stopped" ? "Continue" : undefined;
+    return (
+      <JobDialog {...common} job={job} verb={verb} onSubmit={() => job.run(step)}>
+        <Outcome topic={topic} job={job} totals={totals} onLeave={onClose} />
+      </JobDialog>
+    );
+  }
+  if (preview.job.state !== "done") {
+    const isNew = preview.job.state === "idle";
+    const review = () =>
+      preview.job.run(preview.stepWith({ redrive: true, dry_run: true }), isNew ? ranges : undefined);
+    return (
+      <JobDialog {...common} job={preview.job} verb="Review" onSubmit={review}>
+        {isNew ? <ScopeChoice source={source} scope={scope} onChange={setScope} /> : <Progress job={preview.job} />}
+        {preview.job.error && (
+          <Notice tone="bad">
+            <Message text={preview.job.error.message} />
+          </Notice>
+        )}
+      </JobDialog>
+    );
+  }
+  const { sent, origins, letters, rejected, rejectedCount } = preview.totals;
+  return (
+    <JobDialog {...common} job={job} verb={sent > 0 ? "Redrive" : undefined} onSubmit={() => job.run(step, ranges)}>
+      <div class="summary">
+        {sent > 0 ? `Send ${counted(sent, "dead letter")} back to ${topicsOf(origins)}?` : "No dead letter can return."}
+      </div>
+      <p>
+        The records lose the headers about their failure and get the current time. The letters stay in {topic}, so a
+        second redrive would send them again.{skippedLetters(letters, "Skips")}
+      </p>
+      {origins.map(({ topic, other_groups, has_unchecked_groups }) => (
+        <Notice key={topic} tone={other_groups.length > 0 ? "warn" : "plain"}>
+          {other_groups.length > 0
+            ? `Other groups will read the records in ${topic} again: ${other_groups.join(", ")}.`
+            : `No other group has offsets in ${topic}.`}
+          {has_unchecked_groups && " Some groups could not be checked."}
+        </Notice>
+      ))}
+      {rejected[0] && (
+        <Notice tone="bad">
+          {counted(rejectedCount, "letter")} cannot return. <Message text={rejected[0].error} />
+        </Notice>
+      )}
+    </JobDialog>
+  );
+}
+
+const topicsOf = (origins: Page["origins"]): string => origins.map((origin) => origin.topic).join(", ");
+
+const skippedLetters = (letters: Totals["letters"], verb: string): string =>
+  Object.entries(letters)
+    .map(([reason, number]) => ` ${verb} ${counted(number, "record")} ${reason}.`)
+    .join("");
+
+/** Sends `record`, or without one the matches of the list. */
+export function Send({ record, ...source }: Source & { record?: KafkaRecord }): JSX.Element {
+  const { topic, request, scan, onClose } = source;
+  const [scope, setScope] = useState<Scope>("listed");
+  const [name, setName] = useState("");
+  const [target, setTarget] = useState<Topic>();
+  const [refusal, setRefusal] = useState<string>();
+  const [keeps, setKeeps] = useState({ keep_partitions: false, keep_timestamps: false });
+  const { job, totals, stepWith } = useCopy(source, record);
   const ranges = record ? rangeOf(record) : rangesOf(scan, scope);
   const title = record ? "Send this record to a topic" : "Send records to a topic";
   const common = { title, job, onClose };
@@ -108,27 +229,7 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
     );
   }
 
-  const step: Step = async (ranges) => {
-    const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges, window: window.current };
-    const page = await call(ROUTE, {
-      topic,
-      body: { scan, target: target.name, ...keeps, uncommitted: !!record, retry: retries.current },
-    });
-    window.current = nextWindow(page);
-    const rejected = page.failed.filter((one) => one.rejected);
-    setTotals((last) => ({
-      sent: last.sent + page.sent,
-      skipped: last.skipped + page.skipped,
-      deleted: last.deleted + sum(page.partitions, (of) => of.deleted),
-      rejectedCount: last.rejectedCount + rejected.length,
-      rejected: [...last.rejected, ...rejected].slice(0, FAILURES_SHOWN),
-      unsent: page.failed.filter((one) => !one.rejected),
-    }));
-    if (page.failed.length > 0) job.stop();
-    const [coverage, retry] = rewind(page, retries.current);
-    retries.current = retry;
-    return coverage;
-  };
+  const step = stepWith({ target: target.name, ...keeps });
 
   if (job.state !== "idle") {
     return (
@@ -215,12 +316,13 @@ function Outcome({
   onLeave,
 }: {
   topic: string;
-  target: string;
+  /** Absent for dead letters. */
+  target?: string;
   job: Job;
   totals: Totals;
   onLeave: () => void;
 }): JSX.Element {
-  const { sent, skipped, deleted, rejected, rejectedCount, unsent } = totals;
+  const { sent, skipped, letters, origins, deleted, rejected, rejectedCount, unsent } = totals;
   const isGood = job.state === "done" && rejectedCount === 0 && deleted === 0;
   const isUnknown = job.error && (job.error.code === "UNREACHABLE" || job.error.status >= 500);
   return (
@@ -228,14 +330,15 @@ function Outcome({
       <Progress job={job} />
       <Notice tone={isGood ? "good" : "plain"}>
         {job.state === "stopped" && "Stopped. "}Sent {counted(sent, "record")} to{" "}
-        {job.state === "done" ? (
+        {job.state === "done" && target ? (
           <a href={topicHref(target)} onClick={onLeave}>
             {target}
           </a>
         ) : (
-          target
+          (target ?? topicsOf(origins))
         )}
         .{skipped > 0 && ` Skipped ${counted(skipped, "uncommitted record")}.`}
+        {skippedLetters(letters, "Skipped")}
       </Notice>
       {deleted > 0 && (
         <Notice tone="warn">{count(deleted)} of the offsets were deleted before they could be read.</Notice>

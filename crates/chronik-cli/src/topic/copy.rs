@@ -1,0 +1,121 @@
+//! `chronik topic copy SOURCE TARGET`, and `chronik topic copy DEAD_LETTERS --redrive`.
+//!
+//! ```text
+//! ranges ─► check their first records ─► read ─► select ─► `chronik-copy` ─► send ─► commit what is acknowledged
+//! ```
+//! Invariants: the exit code is 0 only if every selected record was acknowledged, or is counted as skipped. A group's
+//! offset never passes a record that is neither. Out of scope: exactly-once copies. After a failure, a resumed copy may
+//! repeat records.
+
+mod options;
+mod ranges;
+mod report;
+mod sender;
+mod transfer;
+
+use chronik_client::{Client, ClientOptions};
+use chronik_copy::{Copier, CopyError, Route, Schemas};
+use clap::ArgMatches;
+
+pub(super) use self::options::command;
+use self::ranges::Ranges;
+use self::transfer::Transfer;
+use crate::connection::{Target, registry};
+use crate::consume::selection::Selection;
+use crate::output::printable;
+use crate::{Failure, Outcome, cluster, failure, partitions, usage};
+
+pub(super) async fn run(args: &ArgMatches) -> Outcome {
+    let topic: &String = args.get_one("SOURCE").expect("clap requires the source");
+    let options = options::copy_options(args);
+    let source = cluster::target(args)?;
+    let target = Target::of_copy(args)?;
+    let reader = cluster::connect_to(&source, ClientOptions::default()).await?;
+    let writer = match &target {
+        Some(target) => target
+            .connect(ClientOptions::default())
+            .await
+            .map_err(|error| {
+                failure(format!(
+                    "the target: {}",
+                    cluster::words(&error).replace("--bootstrap", "--target-bootstrap")
+                ))
+            })?,
+        None => reader.clone(),
+    };
+    let is_same_cluster = target.is_none() || is_same_cluster(&reader, &writer);
+    let ids = partitions::select(&reader, topic, &partitions::chosen(args)).await?;
+    if is_same_cluster
+        && !options.is_forced
+        && matches!(&options.route, Route::Topic(name) if name == topic)
+    {
+        return Err(usage(format!(
+            "this would add every record to {topic} a second time. Name another cluster with --target-bootstrap, or \
+             pass --force"
+        )));
+    }
+    let schemas = match &target {
+        Some(target) if !is_same_cluster && !args.get_flag("keep-schema-ids") => {
+            Some(Box::pin(registries(args, &source, target)).await?)
+        }
+        _ => None,
+    };
+    let ranges = Box::pin(Ranges::plan(&reader, topic, &ids, args)).await?;
+    let copier = Box::pin(Copier::open(
+        (&reader, topic),
+        writer.clone(),
+        options,
+        schemas,
+    ))
+    .await;
+    let mut selection = Selection::new(args);
+    selection.decode_for_matching(args, source);
+    let transfer = Transfer::new(args, reader, ranges, selection, copier.map_err(explain)?);
+    Box::pin(transfer.run(args, writer)).await
+}
+
+fn is_same_cluster(one: &Client, other: &Client) -> bool {
+    one.cluster().id.is_some() && one.cluster().id == other.cluster().id
+}
+
+/// Finds the registries of both clusters, if they have any.
+async fn registries(
+    args: &ArgMatches,
+    source: &Target,
+    target: &Target,
+) -> Result<Schemas, Failure> {
+    let mut found = Vec::new();
+    for (name, cluster) in [("source", source), ("target", target)] {
+        found.push(cluster.registry.connect_if_present(cluster).await.map_err(|cause| {
+            failure(format!(
+                "cannot find the {name}'s schema registry: {}. If the records have no schema ids, pass \
+                 --keep-schema-ids",
+                cause.message
+            ))
+        })?);
+    }
+    let of_target = found.pop().flatten();
+    Ok(Schemas::new(
+        found.pop().flatten(),
+        of_target,
+        args.get_flag("dry-run"),
+    ))
+}
+
+fn explain(error: CopyError) -> Failure {
+    let text = match error {
+        CopyError::Cluster(error) => cluster::words(&error),
+        CopyError::SourceRegistry(error) => format!(
+            "the source's registry: {}",
+            registry::words(&error, "registry")
+        ),
+        CopyError::TargetRegistry(subject, error) => {
+            format!(
+                "the target's registry does not take the schema under the subject {subject}: {error}"
+            )
+        }
+        CopyError::Unsafe(text) => text,
+    };
+    // A dead letter's headers can put any text into the message.
+    failure(printable(&text))
+}

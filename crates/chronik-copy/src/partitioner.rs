@@ -1,0 +1,47 @@
+//! The default partitioners of the common clients.
+
+use chronik_client::partition_for_key;
+use chronik_types::PartitionId;
+
+/// A function from a key to a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Partitioner {
+    /// Murmur2, which the Java client, franz-go, kafka-python and KafkaJS use.
+    Java,
+    /// CRC-32, which librdkafka and the clients that wrap it use.
+    Librdkafka,
+    /// FNV-1a, which Sarama and kafka-go use.
+    Sarama,
+}
+
+impl Partitioner {
+    /// All partitioners, the most common first.
+    pub const ALL: [Self; 3] = [Self::Java, Self::Librdkafka, Self::Sarama];
+
+    /// The name in options and output.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Java => "java",
+            Self::Librdkafka => "librdkafka",
+            Self::Sarama => "sarama",
+        }
+    }
+
+    /// The partition of a key in a topic with `count` partitions.
+    pub fn partition(self, key: &[u8], count: usize) -> PartitionId {
+        let count = i32::try_from(count).unwrap_or(i32::MAX).max(1);
+        match self {
+            Self::Java => partition_for_key(key, count),
+            Self::Librdkafka => {
+                PartitionId::new((crc32fast::hash(key) % count.unsigned_abs()).cast_signed())
+            }
+            Self::Sarama => {
+                let hash = key.iter().fold(0x811c_9dc5_u32, |hash, byte| {
+                    (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
+                });
+                // Sarama takes the remainder of the signed hash, and then drops its sign.
+                PartitionId::new((hash.cast_signed() % count).abs())
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Chooses the partition of each copy, so that a key goes where the application's own producer would send it.
+
+use chronik_types::PartitionId;
+
+use crate::Partitioner;
+use crate::sample::Sample;
+
+/// How the user wants the partitions to be chosen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PartitionChoice {
+    /// As the records of both topics suggest.
+    Detect,
+    /// Like `Detect`, but the key always chooses, with the Java client's partitioner if no other is found.
+    ByKey,
+    /// A record keeps its partition's number, modulo the target's partition count.
+    Keep,
+    /// By this partitioner.
+    With(Partitioner),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Placement {
+    pub(crate) partition_count: usize,
+    keeps_partitions: bool,
+    /// Places all keys, or with `keeps_partitions` only those whose bytes the copy has changed.
+    partitioner: Option<Partitioner>,
+}
+
+impl Placement {
+    /// `source` is `None` for dead letters, which name their original partition. Returns `None` if the samples do not
+    /// show how to place the keys.
+    pub(crate) fn choose(
+        choice: PartitionChoice,
+        source: Option<&Sample>,
+        target: &Sample,
+    ) -> Option<Self> {
+        let partition_count = target.partition_count;
+        let placement = |keeps_partitions, partitioner| {
+            Some(Self {
+                partition_count,
+                keeps_partitions,
+                partitioner,
+            })
+        };
+        let of_source = source.map_or(&[][..], |source| &source.matching);
+        let common = of_source
+            .iter()
+            .find(|partitioner| target.matching.contains(partitioner))
+            .copied();
+        let of_target = target.identified();
+        match choice {
+            PartitionChoice::Keep => placement(true, None),
+            PartitionChoice::With(partitioner) => placement(false, Some(partitioner)),
+            PartitionChoice::ByKey => {
+                placement(false, of_target.or(common).or(Some(Partitioner::Java)))
+            }
+            PartitionChoice::Detect if of_target.is_some() => placement(false, of_target),
+            PartitionChoice::Detect => {
+                let is_alike =
+                    source.is_none_or(|source| source.partition_count == partition_count);
+                if is_alike || partition_count == 1 {
+                    placement(true, of_source.first().copied())
+                } else {
+                    placement(false, Some(common?))
+                }
+            }
+        }
+    }
+
+    /// The partitioner that places all keys, if there is one.
+    pub(crate) fn partitioner(self) -> Option<Partitioner> {
+        self.partitioner.filter(|_| !self.keeps_partitions)
+    }
+
+    /// Records without a key from one partition all go to one partition, so that they keep their order.
+    pub(crate) fn partition(
+        self,
+        key: Option<&[u8]>,
+        is_key_changed: bool,
+        original: PartitionId,
+    ) -> PartitionId {
+        match (key, self.partitioner) {
+            (Some(key), Some(partitioner)) if is_key_changed || !self.keeps_partitions => {
+                partitioner.partition(key, self.partition_count)
+            }
+            _ => {
+                let count = i32::try_from(self.partition_count)
+                    .unwrap_or(i32::MAX)
+                    .max(1);
+                PartitionId::new(original.get().rem_euclid(count))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A topic whose keys are placed by a partitioner, or else all in its last partition.
+    fn topic(partitions: usize, keys: u32, partitioner: Option<Partitioner>) -> Sample {
+        let mut sample = Sample::empty(partitions);
+        for key in (0..keys).map(|number| format!("key-{number}")) {
+            let last = PartitionId::new(i32::try_from(partitions).unwrap() - 1);
+            let partition = partitioner.map_or(last, |partitioner| {
+                partitioner.partition(key.as_bytes(), partitions)
+            });
+            sample.add(key.as_bytes(), partition);
+        }
+        sample
+    }
+
+    fn detect(source: &Sample, target: &Sample) -> Option<&'static str> {
+        let placement = Placement::choose(PartitionChoice::Detect, Some(source), target)?;
+        Some(placement.partitioner().map_or("keep", Partitioner::name))
+    }
+
+    #[test]
+    fn the_targets_producers_decide_and_then_the_sources() {
+        let [java, librdkafka, sarama] = Partitioner::ALL.map(Some);
+        assert_eq!(
+            detect(&topic(3, 60, librdkafka), &topic(6, 0, None)),
+            Some("librdkafka")
+        );
+        assert_eq!(
+            detect(&topic(3, 60, java), &topic(3, 60, sarama)),
+            Some("sarama")
+        );
+        assert_eq!(
+            detect(&topic(1, 60, None), &topic(6, 0, None)),
+            Some("java")
+        );
+        assert_eq!(
+            detect(&topic(3, 60, java), &topic(3, 0, None)),
+            Some("keep")
+        );
+    }
+
+    #[test]
+    fn an_unknown_partitioner_is_kept_or_stops_the_copy() {
+        let custom = topic(3, 60, None);
+        assert_eq!(
+            detect(&custom, &topic(3, 1, Some(Partitioner::Java))),
+            Some("keep")
+        );
+        assert_eq!(detect(&custom, &topic(1, 0, None)), Some("keep"));
+        assert_eq!(detect(&custom, &topic(6, 0, None)), None);
+        assert_eq!(
+            detect(&topic(3, 60, Some(Partitioner::Java)), &topic(6, 60, None)),
+            None
+        );
+    }
+}

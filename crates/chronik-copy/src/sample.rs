@@ -1,0 +1,152 @@
+//! Reads a few records of a topic, to find out how its producers place keys and compress batches.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use chronik_client::{
+    Client, ClientError, Fetcher, FetcherOptions, OffsetSpec, PartitionRange, Start, Stop, Topic,
+};
+use chronik_protocol::Codec;
+use chronik_types::{Offset, PartitionId};
+use tokio::time::timeout;
+
+use crate::Partitioner;
+
+/// The partitions that are read, which are those with the most offsets.
+const PARTITIONS_MAX: usize = 16;
+/// The offsets that are read at one end of a partition.
+const OFFSETS: i64 = 50;
+const FETCH_BYTES: i32 = 256 << 10;
+/// After this time, a sample has only the records that were read so far.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// A sample identifies a partitioner if its keys would match by chance at most once in this many topics.
+const ODDS_MIN: f64 = 10_000.0;
+
+/// Which ends of the partitions are read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Ends {
+    Newest,
+    Both,
+}
+
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub(crate) partition_count: usize,
+    /// The partition in which each key was first seen.
+    keys: BTreeMap<Bytes, PartitionId>,
+    /// The partitioners that put every key where it is.
+    pub(crate) matching: Vec<Partitioner>,
+    /// Whether a key was seen in two partitions.
+    pub(crate) has_split_key: bool,
+    /// A codec that one of the batches has.
+    pub(crate) codec: Codec,
+}
+
+impl Sample {
+    pub(crate) fn empty(partition_count: usize) -> Self {
+        Self {
+            partition_count,
+            keys: BTreeMap::new(),
+            matching: Partitioner::ALL.to_vec(),
+            has_split_key: false,
+            codec: Codec::None,
+        }
+    }
+
+    /// Reads what it can. The user may lack the Read permission on a target, so an error only leaves the sample
+    /// smaller.
+    pub(crate) async fn take(client: &Client, (name, topic): (&str, &Topic), ends: Ends) -> Self {
+        let mut sample = Self::empty(topic.partitions.len());
+        drop(timeout(TIMEOUT, Box::pin(sample.read(client, (name, topic), ends))).await);
+        sample
+    }
+
+    async fn read(
+        &mut self,
+        client: &Client,
+        (name, topic): (&str, &Topic),
+        ends: Ends,
+    ) -> Result<(), ClientError> {
+        let all = |spec| {
+            topic
+                .partitions
+                .keys()
+                .map(|id| (*id, spec))
+                .collect::<Vec<_>>()
+        };
+        let starts = client
+            .list_offsets(name, &all(OffsetSpec::Earliest))
+            .await?;
+        let latest = client.list_offsets(name, &all(OffsetSpec::Latest)).await?;
+        let logs = latest.iter().filter_map(|(id, end)| {
+            let start = starts.get(id)?.as_ref()?;
+            Some((*id, start.offset.get(), end.as_ref()?.offset.get()))
+        });
+        let mut logs: Vec<_> = logs.filter(|(_, start, end)| start < end).collect();
+        logs.sort_by_key(|(_, start, end)| start - end);
+        logs.truncate(PARTITIONS_MAX);
+        let range = |partition, start, end| PartitionRange {
+            topic: name.to_owned(),
+            partition,
+            start: Start::Offset(Offset::new(start)),
+            stop: Stop::Offset(Offset::new(end)),
+        };
+        let newest = logs
+            .iter()
+            .map(|&(id, start, end)| range(id, start.max(end - OFFSETS), end));
+        self.read_ranges(client, &newest.collect::<Vec<_>>())
+            .await?;
+        if ends == Ends::Both {
+            logs.retain(|(_, start, end)| end - start > OFFSETS);
+            let oldest = logs
+                .iter()
+                .map(|&(id, start, _)| range(id, start, start + OFFSETS));
+            self.read_ranges(client, &oldest.collect::<Vec<_>>())
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn read_ranges(
+        &mut self,
+        client: &Client,
+        ranges: &[PartitionRange],
+    ) -> Result<(), ClientError> {
+        let options = FetcherOptions {
+            partition_max_bytes: FETCH_BYTES,
+            ..FetcherOptions::default()
+        };
+        let mut fetcher = Fetcher::open(client.clone(), ranges, options).await?;
+        while let Some(record) = fetcher.next().await? {
+            if self.codec == Codec::None {
+                self.codec = fetcher.codec().unwrap_or_default();
+            }
+            if let Some(key) = &record.key {
+                self.add(key, record.partition);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add(&mut self, key: &[u8], partition: PartitionId) {
+        // Some clients treat an empty key like none, and spread its records.
+        if key.is_empty() {
+            return;
+        }
+        let count = self.partition_count;
+        self.matching
+            .retain(|partitioner| partitioner.partition(key, count) == partition);
+        self.has_split_key |= *self
+            .keys
+            .entry(Bytes::copy_from_slice(key))
+            .or_insert(partition)
+            != partition;
+    }
+
+    /// The partitioner that the topic's producers use, if the sample has enough keys to show it.
+    pub(crate) fn identified(&self) -> Option<Partitioner> {
+        let odds = (self.partition_count as f64).powf(self.keys.len() as f64);
+        self.matching.first().copied().filter(|_| odds >= ODDS_MIN)
+    }
+}
