@@ -53,6 +53,9 @@ pub(crate) fn command() -> Command {
             option("share-groups", "N", "Number of share groups (KIP-932)")
                 .default_value("0")
                 .value_parser(count(0..=100)),
+            option("share-order", "ORDER", "The share groups' chronik.share.order; key also gives the records keys")
+                .default_value("off")
+                .value_parser(["off", "key"]),
             option("consumers", "N", "Members of each group; all but one leave and rejoin regularly")
                 .default_value("2")
                 .value_parser(count(1..=100)),
@@ -86,6 +89,7 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
             _ => Protocol::Classic,
         },
         share_groups: value(args, "share-groups"),
+        has_key_order: value::<String>(args, "share-order") == "key",
         consumers: value(args, "consumers"),
         recovery_timeout: value(args, "recovery-timeout"),
         security: target.security.clone(),
@@ -102,6 +106,9 @@ pub(crate) fn run(args: &ArgMatches) -> Outcome {
         return Err(usage(
             "--transactions runs only classic groups: drop --group-protocol and --share-groups",
         ));
+    }
+    if options.has_key_order && options.share_groups == 0 {
+        return Err(usage("--share-order key needs --share-groups 1 or more"));
     }
     // Estimate the operations per record and group. Transactions add more, because the history also records the group's
     // output for the record, the send of that output and its read.

@@ -1,4 +1,4 @@
-//! Configurations of groups and of client metrics subscriptions, as Kafka 4.4 has them.
+//! Configurations of groups and of client metrics subscriptions, as Kafka 4.4 has them, and Chronik's own.
 //!
 //! They are validated, stored and described here; the nodes apply them.
 
@@ -67,6 +67,8 @@ pub const BACKOFF: &str = "share.release.backoff.ms";
 pub const BACKOFF_MAX: &str = "share.release.backoff.max.ms";
 /// The broker configuration that limits [`BACKOFF`] and [`BACKOFF_MAX`].
 pub const BACKOFF_LIMIT: &str = "group.share.max.release.backoff.ms";
+/// Whether a share group gets the records of one key one after the other.
+pub const SHARE_ORDER: &str = "chronik.share.order";
 const ASSIGNOR: &str = "streams.assignor.name";
 
 use Bounds::{Any, OneOf};
@@ -75,6 +77,9 @@ use ConfigType::{Boolean, Int, List, String as Text};
 /// The group configurations, sorted by name.
 #[rustfmt::skip]
 pub const GROUP_CONFIGS: &[GroupConfig] = &[
+    row(SHARE_ORDER, Text, "off", OneOf("off|key"),
+        "With key, a share group gets a record only after all earlier records with that key in its partition are \
+         finished."),
     row("consumer.assignment.interval.ms", Int, "1000", at_least(0.0),
         "Minimum time between assignments of a consumer group, in milliseconds."),
     row("consumer.heartbeat.interval.ms", Int, "5000", at_least(1.0),

@@ -62,7 +62,7 @@ pub use memory::CoordinatorMemory;
 pub use placement::partition_of;
 pub use shard::{FollowUp, GroupShard, Request, ShardCounts};
 pub use share::{
-    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
-    DeliverySettings, Finished, ReleaseBackoff,
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, BlockingKey, DeadLetter, DeadLetterCause,
+    Delivery, DeliverySettings, Demand, Finished, KeyReads, PlannedRead, RecordKey, ReleaseBackoff,
 };
 pub use streams::StreamsHeartbeat;

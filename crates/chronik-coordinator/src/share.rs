@@ -25,8 +25,8 @@ use chronik_types::{
 use chronik_variants::BrokenVariant;
 
 pub use self::delivery::{
-    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, DeadLetterCause, Delivery,
-    DeliverySettings, Finished, ReleaseBackoff,
+    Acknowledgement, AcquireLimit, Acquired, BatchSpan, BlockingKey, DeadLetter, DeadLetterCause,
+    Delivery, DeliverySettings, Demand, Finished, KeyReads, PlannedRead, RecordKey, ReleaseBackoff,
 };
 pub(crate) use self::member_record::read as read_member_record;
 pub(crate) use self::record::read as read_record;

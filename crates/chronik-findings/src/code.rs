@@ -292,6 +292,10 @@ codes! {
             "A share group without a dead-letter topic has given up on records after their last delivery, or rejects \
              every record. It lasts for an hour.",
             "read the workers' logs, and give the group a dead-letter topic";
+        KEY_BLOCKS_PARTITION = "key_blocks_partition", Warning, Some(4),
+            "In a share group with key order, the records of a slow or failing key fill a partition's window of record \
+             locks, so that other keys wait too.",
+            "make the workers accept or reject the records of that key";
         DEAD_LETTERS_DROPPED = "dead_letters_dropped", Problem, Some(0),
             "A share group drops its dead letters.",
             "create its dead-letter topic, or correct errors.deadletterqueue.topic.name";

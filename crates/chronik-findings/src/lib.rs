@@ -8,6 +8,7 @@
 //! Out of scope: sampling and sending (the server's `diagnostics`), and the rules that read the responses of any Kafka
 //! cluster (the client's `health`), which return the same [`Finding`].
 
+pub mod blocking_keys;
 pub mod clients;
 pub mod code;
 pub mod deleted_topics;

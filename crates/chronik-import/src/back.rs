@@ -18,7 +18,9 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_client::ConfigTarget;
 use chronik_client::lag::NamedPartition;
+use chronik_controller::group_config::SHARE_ORDER;
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, Offset};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -62,6 +64,7 @@ impl Migration<'_> {
         options: QuietOptions,
     ) -> Result<CopyBackReport, Error> {
         let pending = Pending::new(self.promoted_topics(selection).await?);
+        self.warn_of_key_order().await;
         let mut wait = Wait::new(&self.target, self.observer, options, UNDONE);
         let mut before = wait.observe(&pending).await?;
         let (bounds, mut groups) = loop {
@@ -113,6 +116,29 @@ impl Migration<'_> {
             earlier_records,
             groups: groups.commits.into_keys().collect(),
         })
+    }
+
+    /// Warns of the share groups with key order, which they lose at the source.
+    async fn warn_of_key_order(&self) {
+        let client = &self.target.client;
+        let mut ordered = Vec::new();
+        for group in client.configured_groups().await.unwrap_or_default() {
+            let configs = client
+                .describe_configs(&ConfigTarget::Group(group.clone()))
+                .await;
+            let mut configs = configs.into_iter().flatten();
+            if configs
+                .any(|entry| entry.name == SHARE_ORDER && entry.value.as_deref() == Some("key"))
+            {
+                ordered.push(group);
+            }
+        }
+        if !ordered.is_empty() {
+            self.observer.warning(&format!(
+                "Kafka has no {SHARE_ORDER}, so the order of each key will be lost for these share groups: {}",
+                some_of(ordered)
+            ));
+        }
     }
 
     /// Returns the selected topics that were promoted. The other topics need no copying back, because the source still

@@ -37,7 +37,7 @@ pub use header::{
 };
 pub use recompress::recompress;
 pub use record::{Record, RecordHeader, RecordIter, is_abort_marker};
-pub use retain::{StoredRecord, for_each_record, retain, without_records};
+pub use retain::{StoredRecord, for_each_record, retain, retain_uncompressed, without_records};
 pub use rewrite::rewrite_demand;
 pub use stream::read_demand;
 pub use validate::{RecordInfo, RecordSummary, find_record, inspect_records, validate};

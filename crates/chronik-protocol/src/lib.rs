@@ -30,8 +30,8 @@ pub use batch::{
     RecordContents, RecordHeader, RecordInfo, RecordIter, RecordProblem, RecordSummary,
     StoredRecord, TimestampType, empty_batch, filler_batch, find_record, for_each_record,
     inspect_contents, inspect_records, is_abort_marker, marker_batch, read_demand, recompress,
-    retain, rewrite_base_offset_and_epoch, rewrite_demand, set_log_append_time, set_max_timestamp,
-    set_producer, validate, without_records,
+    retain, retain_uncompressed, rewrite_base_offset_and_epoch, rewrite_demand,
+    set_log_append_time, set_max_timestamp, set_producer, validate, without_records,
 };
 pub use compression::{Codec, CodecDemand, CodecLimits, Compression};
 pub use decoder::{DecodeError, Decoder, Limits, Trailing};

@@ -77,6 +77,8 @@ pub(crate) struct Clients {
     pub(crate) pause_max: u64,
     /// Whether some of the short-lived topics use `quorum-memory`.
     pub(crate) has_memory_topics: bool,
+    /// Whether most records of [`TOPIC`] have a key.
+    pub(crate) has_keys: bool,
     pub(crate) stopping: Arc<AtomicBool>,
     pub(crate) groups: Groups,
     pub(crate) short_lived_topics: ShortLivedTopics,
@@ -91,6 +93,12 @@ fn at(partition: PartitionId) -> TopicPartition {
         topic: TOPIC.to_owned(),
         partition: partition.get().unsigned_abs(),
     }
+}
+
+/// One of a few keys, or none for every tenth record.
+fn key_of(Value(number): Value) -> Option<Bytes> {
+    const KEYS: u64 = 11;
+    (!number.is_multiple_of(10)).then(|| (number % KEYS).to_string().into())
 }
 
 fn partitions() -> impl Iterator<Item = PartitionId> {
@@ -280,6 +288,7 @@ impl Clients {
         let invoked = recorder.stamp();
         let record = ProducerRecord {
             timestamp: Timestamp::from_millis(1_700_000_000_000),
+            key: key_of(value).filter(|_| self.has_keys),
             value: Some(content(value, size)),
             ..ProducerRecord::default()
         };

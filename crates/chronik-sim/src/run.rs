@@ -131,6 +131,7 @@ pub(crate) fn run(
         replicas: load.replicas,
         pause_max: load.pause_max,
         has_memory_topics: plan.has_memory_topics(),
+        has_keys: false,
         stopping: Arc::new(AtomicBool::new(false)),
         groups: Groups::default(),
         short_lived_topics: ShortLivedTopics::default(),

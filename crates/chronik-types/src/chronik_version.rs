@@ -81,11 +81,13 @@ pub enum ChronikVersion {
     /// Nodes that support this level report their disk fault and their clients' load in link probes. The controller
     /// then writes such a node's fault to the metadata, whereas older nodes write their own.
     HealthReports = 26,
+    /// The group configuration `chronik.share.order`.
+    KeyOrder = 27,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::HealthReports;
+    pub const NEWEST: Self = Self::KeyOrder;
 }

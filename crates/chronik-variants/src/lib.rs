@@ -92,6 +92,8 @@ pub enum BrokenVariant {
     AcquiredStoredAsAccepted,
     /// Acquisition locks never time out.
     ShareLocksNeverExpire,
+    /// In a share group with key order, a record that waits for its next delivery does not hold up its key.
+    ReleaseFreesKey,
     /// The schema registry returns an id before its record is committed.
     SchemaIdBeforeCommit,
     /// The backup uploads records beyond the last stable offset.

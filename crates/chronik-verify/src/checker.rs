@@ -17,6 +17,7 @@
 //! | live groups | I10 | an undisturbed group that does not become stable |
 //! | assignments | I10 | two members of the consumer protocol that commit one partition in the same period |
 //! | deliveries | | a record that a share group acquires again after accepting it |
+//! | key order | I24 | a record that a share group acquires before it has accepted the previous one with that key |
 //! | transactions | I8, I9 | see `transactions` |
 //!
 //! The checker makes three assumptions:
@@ -32,6 +33,7 @@ mod anomaly;
 mod assignments;
 mod deliveries;
 mod groups;
+mod key_order;
 #[cfg(test)]
 mod property_tests;
 #[cfg(test)]
@@ -61,6 +63,7 @@ pub fn check(history: &History) -> Vec<Anomaly> {
     groups::check(&history.entries, &mut found);
     assignments::check(&history.entries, &mut found);
     deliveries::check(&history.entries, &mut found);
+    key_order::check(&history.entries, &mut found);
     transactions::check(&facts, &mut found);
     found
 }

@@ -194,6 +194,9 @@ pub enum Operation {
         group: String,
         at: TopicPartition,
         offsets: Vec<u64>,
+        /// The key of each record, if the group has key order.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        keys: Vec<u64>,
     },
     /// A member of a share group accepted records.
     Accept {

@@ -35,6 +35,8 @@ use crate::{History, Operation, Outcome, Reader, TemporaryTopic, Workload, Write
 const FIRST_MEMBER: u32 = 1001;
 const FINAL_READER: u32 = Process::FINAL_READER.0;
 
+/// The number of keys with key order. It is prime, so that every partition gets all of them.
+const KEYS: u64 = 257;
 const VALUE_BYTES_MAX: u64 = 500;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(1000 / Options::COMMITS_PER_SECOND as u64);
 /// How often one member of each group leaves and joins again.
@@ -58,6 +60,8 @@ pub struct Options {
     pub protocol: Protocol,
     /// The number of share groups. A run with transactions has none.
     pub share_groups: u32,
+    /// Whether the records have keys, and the share groups get them in key order.
+    pub has_key_order: bool,
     /// The number of members in each group, at least 1.
     pub consumers: u32,
     /// How long each step may take after the producers have stopped writing.
@@ -97,15 +101,14 @@ impl Run {
             Group::with_options(&name, &topic.name, partitions, options)
         };
         let share_group = |number| {
-            Arc::new(ShareGroup::new(format!(
-                "{}-group-share-{number}",
-                topic.name
-            )))
+            let name = format!("{}-group-share-{number}", topic.name);
+            Arc::new(ShareGroup::new(name, options.has_key_order))
         };
         Self {
             share_groups: (1..=options.share_groups).map(share_group).collect(),
             groups: (1..=options.groups).map(group).collect(),
-            workload: Workload::new(&topic.name, topic.partitions),
+            workload: Workload::new(&topic.name, topic.partitions)
+                .with_keys(options.has_key_order.then_some(KEYS)),
             addresses,
             options,
         }
@@ -161,6 +164,9 @@ impl Run {
 
     /// Deletes the groups; their members must have left.
     pub async fn delete_groups(&self, client: &Client) -> Result<(), ClientError> {
+        for group in &self.share_groups {
+            group.unconfigure(client).await?;
+        }
         let share_groups = self.share_groups.iter().map(|group| group.name());
         for name in self
             .groups

@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_client::{Acquire, Client, ClientError, FetchedRecord, ShareConsumer};
+use chronik_client::{
+    Acquire, Client, ClientError, ConfigChange, ConfigTarget, FetchedRecord, ShareConsumer,
+};
 use chronik_types::{CollectBTree, Offset, PartitionId};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -19,12 +21,14 @@ use crate::{Operation, Outcome, Workload};
 const RECORDS_PER_POLL: u32 = 100;
 /// The last record of a poll is released if its offset is a multiple of this.
 const RELEASE_EVERY: i64 = 10;
+const ORDER_CONFIG: &str = "chronik.share.order";
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A share group on the topic of a workload.
 #[derive(Debug)]
 pub(crate) struct ShareGroup {
     name: String,
+    has_key_order: bool,
     progress: watch::Sender<BTreeMap<PartitionId, Progress>>,
 }
 
@@ -59,9 +63,13 @@ impl Progress {
 }
 
 impl ShareGroup {
-    pub(crate) fn new(name: String) -> Self {
+    pub(crate) fn new(name: String, has_key_order: bool) -> Self {
         let progress = watch::Sender::default();
-        Self { name, progress }
+        Self {
+            name,
+            has_key_order,
+            progress,
+        }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -76,7 +84,27 @@ impl ShareGroup {
     ) -> Result<(), ClientError> {
         let start = |id| ((workload.topic.clone(), id), Offset::ZERO);
         let offsets = workload.partitions().map(start).collect_btree();
+        self.change_order(
+            client,
+            ConfigChange::Set(ORDER_CONFIG.to_owned(), "key".to_owned()),
+        )
+        .await?;
         client.set_share_group_offsets(&self.name, &offsets).await
+    }
+
+    /// Removes the group's configuration, which deleting the group would leave behind.
+    pub(crate) async fn unconfigure(&self, client: &Client) -> Result<(), ClientError> {
+        self.change_order(client, ConfigChange::Delete(ORDER_CONFIG.to_owned()))
+            .await
+    }
+
+    async fn change_order(&self, client: &Client, change: ConfigChange) -> Result<(), ClientError> {
+        if !self.has_key_order {
+            return Ok(());
+        }
+        client
+            .alter_configs(&ConfigTarget::Group(self.name.clone()), &[change])
+            .await
     }
 
     /// Waits until every record below these offsets was accepted.
@@ -139,9 +167,20 @@ impl ShareGroup {
         for record in records {
             workload.record_read(process, invoked, record, Some(record.offset));
         }
-        for (at, offsets) in by_partition(workload, records) {
+        let runs = records.chunk_by(|a, b| a.partition == b.partition);
+        for ((at, offsets), run) in by_partition(workload, records).into_iter().zip(runs) {
             let group = self.name.clone();
-            let acquire = Operation::Acquire { group, at, offsets };
+            let keys = run
+                .iter()
+                .filter(|_| self.has_key_order)
+                .map_while(key_number)
+                .collect();
+            let acquire = Operation::Acquire {
+                group,
+                at,
+                offsets,
+                keys,
+            };
             recorder.ended(process, invoked, Outcome::Ok, acquire);
         }
         let mut accepted = records;
@@ -182,4 +221,8 @@ fn by_partition(workload: &Workload, records: &[FetchedRecord]) -> Vec<(TopicPar
             (workload.at(run[0].partition), offsets.collect())
         });
     runs.collect()
+}
+
+fn key_number(record: &FetchedRecord) -> Option<u64> {
+    str::from_utf8(record.key.as_ref()?).ok()?.parse().ok()
 }

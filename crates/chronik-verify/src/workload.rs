@@ -31,6 +31,8 @@ pub struct Workload {
     pub wall_clock: fn() -> Timestamp,
     partitions: i32,
     cleanup: Option<Cleanup>,
+    /// The number of distinct keys, if the records have keys.
+    keys: Option<u64>,
 }
 
 /// How one producer writes.
@@ -54,6 +56,7 @@ impl Workload {
             wall_clock: now,
             partitions,
             cleanup: None,
+            keys: None,
         }
     }
 
@@ -63,6 +66,7 @@ impl Workload {
             topic: topic.to_owned(),
             partitions,
             cleanup: None,
+            keys: None,
             ..self.clone()
         }
     }
@@ -79,12 +83,17 @@ impl Workload {
         self
     }
 
+    /// Gives the records one of this many keys, or none.
+    pub(crate) fn with_keys(self, keys: Option<u64>) -> Self {
+        Self { keys, ..self }
+    }
+
     /// A process's record with this sequence number.
     pub fn record(&self, process: u32, number: u64, value_bytes_max: u64) -> ProducerRecord {
         let bytes = (number * 337) % (value_bytes_max + 1);
         let key = match self.cleanup {
             Some(Cleanup::Compact { keys }) => Some(value(process, number).0 % keys),
-            Some(Cleanup::Delete) | None => None,
+            Some(Cleanup::Delete) | None => self.keys.map(|keys| number % keys),
         };
         ProducerRecord {
             timestamp: (self.wall_clock)(),

@@ -12,7 +12,7 @@ use crate::broker_config::{broker_config, validate_broker};
 use crate::config_def::MIN_ISR;
 use crate::error::{ApiError, ItemResult};
 use crate::group_config::{
-    BACKOFF, BACKOFF_MAX, BACKOFF_MODE, client_metrics_config, group_config,
+    BACKOFF, BACKOFF_MAX, BACKOFF_MODE, SHARE_ORDER, client_metrics_config, group_config,
     validate_client_metrics, validate_group,
 };
 use crate::image::{Capability, MetadataImage};
@@ -121,6 +121,9 @@ fn alter_one(
             .any(|name| after.contains_key(*name))
     {
         image.check_level(Capability::ReleaseBackoff)?;
+    }
+    if matches!(resource, ConfigResource::Group(_)) && after.contains_key(SHARE_ORDER) {
+        image.check_level(Capability::KeyOrder)?;
     }
     check_sizes(&after)?;
     check_min_isr_is_kept(resource, &before, &after)?;

@@ -39,6 +39,8 @@ pub enum Capability {
     Tables,
     /// The release back-off of share groups. An older leader would ignore it and redeliver a released record at once.
     ReleaseBackoff,
+    /// The key order of share groups. An older leader would ignore it and deliver a key's records concurrently.
+    KeyOrder,
 }
 
 impl MetadataImage {
@@ -60,6 +62,7 @@ impl MetadataImage {
                 ChronikVersion::CutOver,
             ),
             Capability::SmallSegments => ("internal.segment.bytes needs", ChronikVersion::CutOver),
+            Capability::KeyOrder => ("chronik.share.order needs", ChronikVersion::KeyOrder),
             Capability::ReleaseBackoff => (
                 "The back-off of share groups needs",
                 ChronikVersion::Safeguards,

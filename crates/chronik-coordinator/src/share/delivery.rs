@@ -14,11 +14,13 @@
 //!
 //! The window is the range from the first unfinished offset to the last offset that was read. It is divided into runs:
 //! consecutive offsets with the same state. The window grows only while it is shorter than
-//! `share.partition.max.record.locks`.
+//! `share.partition.max.record.locks`. With key order, only its unfinished records count; see `key_order`.
 
 mod acknowledge;
 mod acquire;
 mod backoff;
+mod key_index;
+mod key_order;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,8 +31,10 @@ use chronik_types::{Instant, Offset};
 use chronik_variants::BrokenVariant;
 
 pub use self::acknowledge::Acknowledgement;
-pub use self::acquire::{AcquireLimit, Acquired, BatchSpan};
+pub use self::acquire::{AcquireLimit, Acquired, BatchSpan, Demand, KeyReads, PlannedRead};
 pub use self::backoff::ReleaseBackoff;
+use self::key_index::KeyIndex;
+pub use self::key_index::{BlockingKey, RecordKey};
 use crate::group::share_state::{ShareSnapshot, StoredRange, StoredState};
 
 /// The group's configuration that delivery depends on.
@@ -48,6 +52,8 @@ pub struct DeliverySettings {
     pub has_dead_letters: bool,
     /// The back-off after a release, or `None` if a released record is available at once.
     pub backoff: Option<ReleaseBackoff>,
+    /// Whether `chronik.share.order` is `key`.
+    pub has_key_order: bool,
 }
 
 /// Why a record goes to the dead-letter topic.
@@ -73,11 +79,18 @@ pub struct DeadLetter {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum State {
     Available,
-    Waiting { until: Instant },
-    Acquired { member: Str, until: Instant },
+    Waiting {
+        until: Instant,
+    },
+    Acquired {
+        member: Str,
+        until: Instant,
+    },
     Acknowledged,
     Archiving(DeadLetterCause),
     Archived,
+    /// With key order: acknowledged or archived, and removed from the key index.
+    Finished,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,7 +104,10 @@ struct Run {
 
 impl Run {
     const fn is_finished(&self) -> bool {
-        matches!(self.state, State::Acknowledged | State::Archived)
+        matches!(
+            self.state,
+            State::Acknowledged | State::Archived | State::Finished
+        )
     }
 
     fn is_acquired_by(&self, id: &Str) -> bool {
@@ -139,6 +155,8 @@ pub struct Delivery {
     start: i64,
     /// The runs of the window by first offset. They are contiguous from `start`, and the first run is not finished.
     runs: BTreeMap<i64, Run>,
+    /// `Some` while the group has key order.
+    keys: Option<KeyIndex>,
     changes: u64,
     finished: Finished,
 }
@@ -149,6 +167,7 @@ impl Delivery {
         let mut delivery = Self {
             start: snapshot.start.get(),
             runs: BTreeMap::new(),
+            keys: None,
             changes: 0,
             finished: Finished::default(),
         };
@@ -167,6 +186,7 @@ impl Delivery {
             delivery.extend(range.last.saturating_add(1), range.count, state);
         }
         delivery.normalize();
+        delivery.configure(settings);
         delivery
     }
 
@@ -188,7 +208,7 @@ impl Delivery {
                 State::Acquired { .. } => (StoredState::Available, run.count - 1),
                 State::Acknowledged => (StoredState::Acknowledged, run.count),
                 State::Archiving(_) => (StoredState::Archiving, run.count),
-                State::Archived => (StoredState::Archived, run.count),
+                State::Archived | State::Finished => (StoredState::Archived, run.count),
             };
             let last = run.end - 1;
             match ranges.last_mut() {
@@ -219,7 +239,7 @@ impl Delivery {
 
     /// An estimate of the memory that the window uses, in bytes.
     pub fn weight(&self) -> usize {
-        self.runs.len() * 2 * size_of::<(i64, Run)>()
+        self.runs.len() * 2 * size_of::<(i64, Run)>() + self.indexed_records() * RecordKey::BYTES
     }
 
     /// The number of records that members have currently acquired.
@@ -297,7 +317,7 @@ impl Delivery {
     /// Archives the available offsets below the log's start.
     pub fn skip_to(&mut self, log_start: Offset) {
         if log_start.get() > self.start {
-            self.skip(self.start..log_start.get());
+            self.skip_missing(self.start..log_start.get());
             self.normalize();
         }
     }
@@ -354,6 +374,7 @@ impl Delivery {
             end = run.end;
             previous = Some(run);
         }
+        self.check_key_index();
     }
 
     /// The offset after the window.
@@ -412,13 +433,18 @@ impl Delivery {
             .first_entry()
             .filter(|entry| entry.get().is_finished())
         {
-            self.start = first.remove().end;
+            let end = first.remove().end;
+            if let Some(keys) = &mut self.keys {
+                keys.remove(self.start..end);
+            }
+            self.start = end;
         }
     }
 
     /// Advances the start, and merges adjacent runs with the same state and delivery count.
     fn normalize(&mut self) {
         self.advance_start();
+        self.unindex_finished();
         let mut joined = Vec::new();
         let mut previous = None::<&mut Run>;
         let mut end = self.start;

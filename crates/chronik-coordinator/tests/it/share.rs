@@ -2,6 +2,7 @@
 //! coordinator.
 
 mod delivery;
+mod key_order;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! A model of three nodes. Every restart moves all groups to a new coordinator, and the ledger to a new watcher.
 
+use chronik_findings::blocking_keys::BlockingKeys;
 use chronik_findings::code::{self, Code};
 use chronik_findings::discards::Discards;
 use chronik_findings::events::{Event, Events};
@@ -18,6 +19,7 @@ pub(crate) struct Cluster {
     pub(crate) applications: Vec<Application>,
     pub(crate) faults: [Faults; 3],
     pub(crate) discards: Discards,
+    pub(crate) blocking_keys: BlockingKeys,
     /// A node that is down, and the round in which it returns.
     pub(crate) down: Option<(i32, i64)>,
     evaluator: GroupEvaluator,
@@ -107,6 +109,7 @@ impl Cluster {
         }
         findings.extend(confirm(suspicions));
         findings.extend(self.discards.findings(now));
+        findings.extend(self.blocking_keys.findings(now));
         findings.extend(nodes::crashes(now, NodeId::new(3), &self.events));
         for finding in &mut findings {
             finding.node = Some(1);

@@ -5,6 +5,7 @@
 mod application;
 mod cluster;
 
+use chronik_findings::blocking_keys::BlockedPartition;
 use chronik_findings::clients::Identity;
 use chronik_findings::discards::Outcomes;
 use chronik_findings::faults::Fault;
@@ -147,7 +148,7 @@ fn client_fault(cluster: &mut Cluster, node: i64, fault: Fault, subject: Subject
     cluster.faults[node as usize % 3].record(now, fault, subject, Identity::default(), "");
 }
 
-const INCIDENTS: [(&code::Code, Incident); 10] = [
+const INCIDENTS: [(&code::Code, Incident); 11] = [
     (code::GROUP_STUCK, |cluster, _| {
         cluster.victim().behaviour = |app, _| app.write(0, 100)
     }),
@@ -201,6 +202,17 @@ const INCIDENTS: [(&code::Code, Incident); 10] = [
     }),
     (code::RECORDS_TOO_LARGE, |cluster, _| {
         client_fault(cluster, 0, Fault::TooLarge, Subject::Topic("x".into()))
+    }),
+    (code::KEY_BLOCKS_PARTITION, |cluster, _| {
+        let now = cluster.now();
+        let blocked = BlockedPartition {
+            topic: "jobs".to_owned(),
+            partition: 0,
+            offset: 7,
+            records: 2000,
+            locks_max: 2000,
+        };
+        cluster.blocking_keys.record(now, "workers", blocked);
     }),
     (code::JOBS_DISCARDED, |cluster, _| {
         let now = cluster.now();

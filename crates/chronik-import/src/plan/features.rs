@@ -66,7 +66,7 @@ impl Planner {
                 .collect()
         };
         let text = "only the start offsets of share groups move, without their settings and delivery counts, so a \
-                    group with a lag gets some records again";
+                    group with a lag gets some records again, and one with chronik.share.order needs it set again";
         self.note("features", text, named(ListedGroup::is_share_group));
         let text = "Kafka Connect keeps its state in its configuration, offset and status topics; move them together \
                     with its data";

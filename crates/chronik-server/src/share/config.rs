@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use chronik_controller::MetadataImage;
 use chronik_controller::group_config::{
-    BACKOFF, BACKOFF_LIMIT, BACKOFF_MAX, BACKOFF_MODE, DEAD_LETTER_TOPIC, parse_duration,
+    BACKOFF, BACKOFF_LIMIT, BACKOFF_MAX, BACKOFF_MODE, DEAD_LETTER_TOPIC, SHARE_ORDER,
+    parse_duration,
 };
 use chronik_coordinator::{DeliverySettings, ReleaseBackoff};
 use chronik_settings::{GroupSettingsLookup, NodeConfig};
@@ -51,6 +52,7 @@ impl ShareConfig {
                 locks_max: i64::try_from(locks_max).expect("the node's settings limit it"),
                 may_renew: group.is_true("share.renew.acknowledge.enable"),
                 has_dead_letters: topic.is_some(),
+                has_key_order: group.text(SHARE_ORDER) == "key",
                 backoff: (group.text(BACKOFF_MODE) != "off").then(|| ReleaseBackoff {
                     initial: group.millis(BACKOFF),
                     max: group.millis(BACKOFF_MAX).min(Duration::from_millis(

@@ -26,8 +26,14 @@ use crate::replica::error_code::{Failure, of_partition};
 use crate::replica::partition::{Partition, ReadRequest};
 use crate::replica::validator::{Allowance, AppendRequest};
 
-/// The name prefixes of the headers that carry a schema id. Confluent uses the first two, and Apicurio uses the third.
-const SCHEMA_HEADERS: [&str; 3] = ["__key_schema_id", "__value_schema_id", "apicurio."];
+/// The name prefixes of the headers that a dead letter keeps. The first three carry a schema id, for Confluent's and
+/// Apicurio's serializers. The last counts how often the record has returned from a dead-letter topic.
+const KEPT_HEADERS: [&str; 4] = [
+    "__key_schema_id",
+    "__value_schema_id",
+    "apicurio.",
+    "chronik.redrive.",
+];
 /// The maximum number of dead letters in one batch.
 const LETTERS_MAX: usize = 1000;
 /// The size limit of a batch of dead letters. `READ_BYTES` limits each read of the original records.
@@ -349,12 +355,12 @@ fn find_records(batches: &Bytes, offsets: &[i64]) -> (i64, BTreeMap<i64, Record>
             // decompressed batch in memory.
             kept += 16 + content_bytes(&record);
             if offsets.binary_search(&record.offset).is_ok() {
-                let has_id = |key: &[u8]| {
-                    SCHEMA_HEADERS
+                let is_kept = |key: &[u8]| {
+                    KEPT_HEADERS
                         .iter()
                         .any(|prefix| key.starts_with(prefix.as_bytes()))
                 };
-                record.headers.retain(|header| has_id(&header.key));
+                record.headers.retain(|header| is_kept(&header.key));
                 record.headers.shrink_to_fit();
                 found.insert(record.offset, record);
             }

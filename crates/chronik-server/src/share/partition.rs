@@ -1,34 +1,40 @@
 //! Delivers records from one partition to one share group, on the partition's leader. This file has the lock around the
-//! delivery state machine, the waiting fetches, and the reads from the log.
+//! delivery state machine, and the waiting fetches.
+//!
+//! - `acquire`: reads the log and acquires records for a member.
+//! - `batches`: what the batches of such a read hold, and the part of them that the member receives.
+
+mod acquire;
+mod batches;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use chronik_coordinator::{
-    Acknowledgement, AcquireLimit, Acquired, BatchSpan, DeadLetter, Delivery, DeliverySettings,
-    Finished, Refusal, ShareOwner, ShareSnapshot,
+    Acknowledgement, DeadLetter, Delivery, DeliverySettings, Finished, RecordKey, Refusal,
+    ShareOwner, ShareSnapshot,
 };
+use chronik_findings::blocking_keys::BlockedPartition;
 use chronik_findings::discards::Outcomes;
-use chronik_io::WaitCause;
 use chronik_io::sync::Mutex;
-use chronik_log::AbortedTransaction;
-use chronik_protocol::{BatchHeader, BatchIter, Str};
-use chronik_types::{ErrorCode, Instant, LeaderEpoch, Offset};
+use chronik_protocol::Str;
+use chronik_types::{Instant, LeaderEpoch};
 
+use self::acquire::ReadSizes;
+pub(crate) use self::acquire::{Acquisition, Wanted};
 use super::{PartitionKey, ShareConfig, Shares, count};
-use crate::replica::error_code::of_partition;
-use crate::replica::partition::{FetchWaiter, Partition, ReadRequest};
+use crate::replica::partition::{FetchWaiter, Partition};
 use crate::resources::memory_budget::{Budget, Reservation};
 
 /// The memory that a loaded partition takes besides its delivery window, in bytes.
 pub(super) const OWN_BYTES: usize = 1024;
 /// A partition is unloaded after it has had no requests and no acquired records for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The bytes per record that the first read assumes.
-const FIRST_RECORD_BYTES: usize = 256;
+/// A key that fills the window is reported once the same record of it has been unfinished for this long.
+const BLOCKING_AFTER: Duration = Duration::from_secs(1);
+/// With key order, a partition may always index this many records, so that it progresses without spare memory.
+const INDEXED_RECORDS_MIN: usize = 8;
 
 pub(crate) struct SharePartition {
     pub(crate) log: Arc<Partition>,
@@ -38,12 +44,6 @@ pub(crate) struct SharePartition {
     /// The mutex makes members read and acquire one at a time, so that no two read the same records.
     reading: tokio::sync::Mutex<ReadSizes>,
     state: Mutex<State>,
-}
-
-/// The record size and batch size in the last read. They are used to estimate the size of the next read.
-struct ReadSizes {
-    record_bytes: usize,
-    batch_bytes: usize,
 }
 
 struct State {
@@ -64,31 +64,8 @@ struct State {
     next_waiter: u64,
     waiters: BTreeMap<u64, Arc<FetchWaiter>>,
     memory: Reservation,
-}
-
-/// The records and bytes that a fetch may still acquire.
-pub(crate) struct Wanted {
-    pub(crate) limit: AcquireLimit,
-    pub(crate) bytes: usize,
-    /// The memory reserved for the records that the fetch has already acquired.
-    pub(crate) held: Option<Reservation>,
-}
-
-/// Acquired records, with the whole batches that contain them.
-pub(crate) struct Acquisition {
-    pub(crate) batches: Bytes,
-    pub(crate) acquired: Vec<Acquired>,
-}
-
-impl Acquisition {
-    /// The number of records that have been delivered at least `times` times.
-    pub(super) fn records(&self, times: i16) -> i64 {
-        self.acquired
-            .iter()
-            .filter(|acquired| acquired.count >= times)
-            .map(|acquired| acquired.offsets.end - acquired.offsets.start)
-            .sum()
-    }
+    /// The first record of the key that fills the window, and since when it has done so.
+    blocking: Option<(i64, Instant)>,
 }
 
 impl SharePartition {
@@ -106,10 +83,7 @@ impl SharePartition {
             group,
             led_since,
             owner: snapshot.owner,
-            reading: tokio::sync::Mutex::new(ReadSizes {
-                record_bytes: FIRST_RECORD_BYTES,
-                batch_bytes: 0,
-            }),
+            reading: tokio::sync::Mutex::default(),
             state: Mutex::new(State {
                 checks: 0,
                 saved_changes: delivery.changes(),
@@ -123,6 +97,7 @@ impl SharePartition {
                 next_waiter: 0,
                 waiters: BTreeMap::new(),
                 memory,
+                blocking: None,
             }),
         }
     }
@@ -155,6 +130,7 @@ impl SharePartition {
         let state = &mut *self.state.lock();
         let before = state.delivery.next_offset(&state.settings);
         let changes = state.delivery.changes();
+        state.delivery.configure(&state.settings);
         let result = change(&mut state.delivery, &state.settings);
         if chronik_types::IS_DEBUG_BUILD {
             state.delivery.check_invariants();
@@ -276,6 +252,9 @@ impl SharePartition {
             count(&shares.counters.timed_out, delivery.expire(now, settings));
             delivery.skip_to(start.unwrap_or_default());
         });
+        if config.delivery.has_key_order {
+            self.report_blocking_key(shares, config, now);
+        }
         let mut state = self.state.lock();
         state.charge(&shares.node.budgets.connections);
         let is_saved = state.saved_changes == state.changes();
@@ -289,6 +268,33 @@ impl SharePartition {
             state.close();
         }
         !is_saved && now.since(state.snapshot_at) >= pause
+    }
+
+    fn report_blocking_key(&self, shares: &Shares, config: &ShareConfig, now: Instant) {
+        let Ok(positions) = self.log.positions(None) else {
+            return;
+        };
+        let mut state = self.state.lock();
+        let known = state.blocking.take();
+        let Some(key) = state
+            .delivery
+            .blocking_key(positions.end(config.isolation), &config.delivery)
+        else {
+            return;
+        };
+        let known = known.filter(|(offset, _)| *offset == key.offset);
+        let (_, since) = *state.blocking.insert(known.unwrap_or((key.offset, now)));
+        drop(state);
+        if now.since(since) >= BLOCKING_AFTER {
+            let blocked = BlockedPartition {
+                topic: self.log.topic.to_string(),
+                partition: self.log.partition.get(),
+                offset: key.offset,
+                records: key.records,
+                locks_max: config.delivery.locks_max,
+            };
+            shares.node.clients.note_blocking_key(&self.group, blocked);
+        }
     }
 
     /// Registers a fetch with this partition and with the log, until the returned guard is dropped.
@@ -306,114 +312,6 @@ impl SharePartition {
         let ticket = state.next_waiter;
         state.waiters.insert(ticket, Arc::clone(waiter));
         Parked(Arc::clone(self), ticket, in_log)
-    }
-
-    /// Acquires records for a member. The method skips records that are never delivered, such as markers and aborted
-    /// records, but stops skipping at `deadline`.
-    pub(crate) async fn acquire(
-        &self,
-        shares: &Shares,
-        (member, config): (&Str, &ShareConfig),
-        wanted: &mut Wanted,
-        deadline: Instant,
-    ) -> Result<Option<Acquisition>, ErrorCode> {
-        let node = &shares.node;
-        let clock = &shares.node.env.clock;
-        let mut sizes = self.reading.lock().await;
-        let mut previous = None;
-        let mut awaited = None;
-        let mut turn = None;
-        loop {
-            let positions = self
-                .log
-                .positions(None)
-                .map_err(|error| of_partition(&error))?;
-            let from = self.change(shares, |delivery, settings| {
-                count(
-                    &shares.counters.timed_out,
-                    delivery.expire(clock.now(), settings),
-                );
-                delivery.skip_to(positions.start.unwrap_or_default());
-                delivery.next_offset(settings)
-            });
-            let from = from.filter(|from| *from < positions.end(config.isolation));
-            let is_over = previous.is_some() && (previous == from || clock.now() >= deadline);
-            let Some(from) = from.filter(|_| !is_over) else {
-                return Ok(None);
-            };
-            let records = wanted.limit.records.min(config.delivery.locks_max);
-            // Read a quarter more than the estimate. A read stops before the batch that would exceed its size limit, so
-            // a read of exactly the estimate could return too few records.
-            let bytes = usize::try_from(records)
-                .unwrap_or(0)
-                .saturating_mul(sizes.record_bytes);
-            let bytes = bytes.saturating_add(bytes / 4).min(wanted.bytes);
-            let source = self.log.read_source(from, bytes);
-            if turn.is_none() && awaited.is_none() && node.cold_reads.restricts(source) {
-                if wanted.held.is_some() {
-                    return Ok(None);
-                }
-                drop(sizes);
-                turn = Some(node.cold_reads.turn(source).await);
-                sizes = self.reading.lock().await;
-                continue;
-            }
-            let turn = turn.take().unwrap_or_default();
-            let budget = &node.budgets.replies;
-            let needed = bytes.max(sizes.batch_bytes).clamp(1, budget.total());
-            let Some(mut memory) = awaited.take().or_else(|| budget.try_reserve(needed)) else {
-                // A fetch must not wait for memory while it holds anything that other fetches need. If this fetch
-                // already holds memory, it returns without waiting. If not, it releases its turn to read and then
-                // waits.
-                if wanted.held.is_some() {
-                    return Ok(None);
-                }
-                drop((sizes, turn));
-                let memory = budget.reserve_reported(needed, &node.env, WaitCause::ResponseMemory);
-                awaited = memory.await.ok();
-                sizes = self.reading.lock().await;
-                continue;
-            };
-            let bytes = bytes.min(memory.bytes());
-            let request = ReadRequest::copy(from, bytes, config.isolation);
-            let (read, aborted) = match turn
-                .run(shares.remote.read(&self.log, request, positions))
-                .await
-            {
-                Ok(read) => (read.records.into_copy(), read.aborted),
-                // Retention has deleted the records meanwhile.
-                Err(ErrorCode::OffsetOutOfRange) => (Bytes::new(), Vec::new()),
-                Err(code) => return Err(code),
-            };
-            let (spans, byte_ranges) = spans(&read, &aborted);
-            sizes.note(&spans, &byte_ranges);
-            memory.shrink_to(read.len());
-            let acquired = self.change(shares, |delivery, settings| {
-                let read = (from, &spans[..]);
-                let acquired = delivery.acquire(member, read, wanted.limit, clock.now(), settings);
-                if acquired.iter().any(|range| range.is_suspect(settings)) {
-                    if wanted.held.is_some() {
-                        // Undo the acquisition: records whose delivery has failed repeatedly must be sent alone, and
-                        // this fetch already has other records. `last_turn` stays unchanged, so that a later fetch
-                        // begins with this partition.
-                        delivery.cancel(member, &acquired);
-                        return None;
-                    }
-                    wanted.limit.records = 0;
-                }
-                Some(acquired)
-            });
-            let Some(acquired) = acquired else {
-                return Ok(None);
-            };
-            if !acquired.is_empty() {
-                self.state.lock().last_turn = shares.next_turn();
-                let batches = containing(&read, &spans, &byte_ranges, &acquired);
-                return Ok(Some(wanted.take(Acquisition { batches, acquired }, memory)));
-            }
-            previous = Some(from);
-            tokio::task::yield_now().await;
-        }
     }
 }
 
@@ -433,6 +331,25 @@ impl State {
         self.wake();
     }
 
+    /// Reserves memory for the keys of up to `records` more records, and returns how many may be indexed. Keys are
+    /// given only the first quarter of the budget, so that other partitions and sessions can still be loaded.
+    fn reserve_keys(&mut self, budget: &Budget, records: i64) -> i64 {
+        let records = usize::try_from(records).unwrap_or(0);
+        let unused = self
+            .memory
+            .bytes()
+            .saturating_sub(OWN_BYTES + self.delivery.weight());
+        let missing = (records * RecordKey::BYTES).saturating_sub(unused);
+        let spare = (budget.total() / 4).saturating_sub(budget.used());
+        let mut bytes = unused;
+        if let Some(more) = budget.try_reserve_spare(missing.min(spare)) {
+            bytes += more.bytes();
+            self.memory.merge(more);
+        }
+        let least = INDEXED_RECORDS_MIN.saturating_sub(self.delivery.indexed_records());
+        i64::try_from((bytes / RecordKey::BYTES).max(least).min(records)).unwrap_or(0)
+    }
+
     /// Adjusts the memory reservation to the size of the delivery window. If the budget has too little spare memory for
     /// the window, all remaining spare memory is reserved, so that no further partitions are loaded.
     fn charge(&mut self, budget: &Budget) {
@@ -444,94 +361,5 @@ impl State {
             Some(None) => {}
             None => self.memory.shrink_to(bytes),
         }
-    }
-}
-
-impl ReadSizes {
-    fn note(&mut self, spans: &[BatchSpan], byte_ranges: &[Range<usize>]) {
-        let (Some(first), Some(last)) = (byte_ranges.first(), byte_ranges.last()) else {
-            return;
-        };
-        let offsets: i64 = spans
-            .iter()
-            .map(|span| span.offsets.end - span.offsets.start)
-            .sum();
-        self.record_bytes = last
-            .end
-            .div_ceil(usize::try_from(offsets).unwrap_or(1).max(1));
-        self.batch_bytes = first.len();
-    }
-}
-
-impl Wanted {
-    fn take(&mut self, acquisition: Acquisition, memory: Reservation) -> Acquisition {
-        self.limit.records -= acquisition.records(1);
-        self.bytes = self.bytes.saturating_sub(acquisition.batches.len());
-        match &mut self.held {
-            Some(held) => held.merge(memory),
-            None => self.held = Some(memory),
-        }
-        acquisition
-    }
-
-    pub(crate) const fn is_satisfied(&self) -> bool {
-        self.held.is_some() && (self.limit.records <= 0 || self.bytes == 0)
-    }
-}
-
-/// Returns the offsets of each batch, and its byte range in `batches`.
-fn spans(batches: &[u8], aborted: &[AbortedTransaction]) -> (Vec<BatchSpan>, Vec<Range<usize>>) {
-    let is_aborted = |header: &BatchHeader| {
-        let mut own = aborted
-            .iter()
-            .filter(|transaction| transaction.producer_id.get() == header.producer_id);
-        let base = Offset::new(header.base_offset);
-        header.is_transactional()
-            && own.any(|transaction| {
-                (transaction.first_offset..transaction.last_offset).contains(&base)
-            })
-    };
-    let mut end = 0;
-    let all = BatchIter::new(batches)
-        .map_while(Result::ok)
-        .map(|(_, header)| {
-            let span = BatchSpan {
-                offsets: header.base_offset..header.next_offset(),
-                is_delivered: header.count > 0 && !header.is_control() && !is_aborted(&header),
-            };
-            end += header.size();
-            (span, end - header.size()..end)
-        });
-    all.unzip()
-}
-
-/// The batches that contain acquired records.
-fn containing(
-    batches: &Bytes,
-    spans: &[BatchSpan],
-    byte_ranges: &[Range<usize>],
-    acquired: &[Acquired],
-) -> Bytes {
-    let mut parts: Vec<Range<usize>> = Vec::new();
-    for (span, byte_range) in spans.iter().zip(byte_ranges) {
-        let next = acquired.partition_point(|range| range.offsets.end <= span.offsets.start);
-        if acquired
-            .get(next)
-            .is_some_and(|range| range.offsets.start < span.offsets.end)
-        {
-            match parts.last_mut() {
-                Some(last) if last.end == byte_range.start => last.end = byte_range.end,
-                _ => parts.push(byte_range.clone()),
-            }
-        }
-    }
-    match &parts[..] {
-        [only] => batches.slice(only.clone()),
-        _ => parts
-            .into_iter()
-            .map(|part| &batches[part])
-            .collect::<Vec<_>>()
-            .concat()
-            .into(),
     }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage};
+use chronik_findings::blocking_keys::{BlockedPartition, BlockingKeys};
 use chronik_findings::clients::Identity;
 use chronik_findings::deleted_topics::{DeletedTopic, DeletedTopics};
 use chronik_findings::discards::{Discards, Outcomes};
@@ -48,6 +49,7 @@ struct Shared {
     table: Mutex<Table>,
     faults: Mutex<Faults>,
     discards: Mutex<Discards>,
+    blocking_keys: Mutex<BlockingKeys>,
     deleted_topics: Mutex<DeletedTopics>,
 }
 
@@ -109,6 +111,7 @@ impl Clients {
             table: Mutex::new(table),
             faults: Mutex::default(),
             discards: Mutex::default(),
+            blocking_keys: Mutex::default(),
             deleted_topics: Mutex::default(),
         }))
     }
@@ -226,9 +229,18 @@ impl Clients {
             .record(self.now(), group, topic, outcomes);
     }
 
+    /// Records that one key stops a partition of a share group.
+    pub(crate) fn note_blocking_key(&self, group: &str, blocked: BlockedPartition) {
+        self.0
+            .blocking_keys
+            .lock()
+            .record(self.now(), group, blocked);
+    }
+
     pub(crate) fn findings(&self) -> (Vec<Finding>, Vec<Suspicion>) {
         let (mut findings, suspicions) = self.0.faults.lock().evaluate(self.now());
         findings.extend(self.0.discards.lock().findings(self.now()));
+        findings.extend(self.0.blocking_keys.lock().findings(self.now()));
         (findings, suspicions)
     }
 

@@ -88,9 +88,17 @@ impl GroupClients {
 
     pub(crate) fn new(clients: &Clients) -> Self {
         Self {
-            clients: clients.clone(),
+            clients: Clients {
+                has_keys: true,
+                ..clients.clone()
+            },
             observed: Arc::default(),
         }
+    }
+
+    /// The share group has key order in every second seed.
+    const fn has_key_order(&self) -> bool {
+        self.clients.seed.is_multiple_of(2)
     }
 
     pub(crate) fn observed(&self) -> MutexGuard<'_, Observed> {
@@ -130,6 +138,10 @@ impl GroupClients {
             ("share.auto.offset.reset", "earliest"),
             ("share.release.backoff.mode", backoff),
             ("share.release.backoff.ms", "100"),
+            (
+                "chronik.share.order",
+                if self.has_key_order() { "key" } else { "off" },
+            ),
         ];
         let compaction = [("segment.ms", "700"), ("min.cleanable.dirty.ratio", "0.01")];
         let request = m::IncrementalAlterConfigsRequest {
@@ -172,6 +184,11 @@ impl GroupClients {
         let deliveries = &self.observed().deliveries;
         self.clients.recorder.note(deliveries);
         if let Err(violation) = deliveries.check_finished() {
+            self.clients.recorder.violation(violation);
+        }
+        if self.has_key_order()
+            && let Err(violation) = deliveries.check_key_order()
+        {
             self.clients.recorder.violation(violation);
         }
         Ok(())

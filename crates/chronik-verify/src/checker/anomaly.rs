@@ -133,6 +133,15 @@ pub enum Anomaly {
         accepted: usize,
         acquired: usize,
     },
+    /// A share group with key order acquired `offset` before it had finished `earlier`, which has the same key.
+    KeyOvertaken {
+        group: String,
+        at: TopicPartition,
+        offset: u64,
+        earlier: u64,
+        acquired: usize,
+        unfinished: usize,
+    },
     /// A guarantee of transactions was broken.
     Transaction(TransactionAnomaly),
 }
@@ -160,6 +169,9 @@ impl Anomaly {
             | Self::Redelivered {
                 acquired: entry, ..
             }
+            | Self::KeyOvertaken {
+                acquired: entry, ..
+            }
             | Self::StalledGroup { entry, .. } => *entry,
             Self::Transaction(anomaly) => anomaly.entry,
         }
@@ -183,6 +195,9 @@ impl Anomaly {
             | Self::DoubleOwner { first: entry, .. }
             | Self::Redelivered {
                 accepted: entry, ..
+            }
+            | Self::KeyOvertaken {
+                unfinished: entry, ..
             }
             | Self::GenerationWentBack { earlier: entry, .. } => *entry,
             Self::Unseen { .. }
@@ -218,6 +233,7 @@ impl Anomaly {
             Self::GenerationWentBack { .. } => "generation went back",
             Self::StalledGroup { .. } => "stalled group",
             Self::Redelivered { .. } => "accepted record delivered again",
+            Self::KeyOvertaken { .. } => "key out of order",
             Self::Transaction(anomaly) => anomaly.name,
         }
     }
@@ -372,6 +388,18 @@ impl fmt::Display for Anomaly {
             } => write!(
                 f,
                 "{group} accepted offset {offset} of {at} (entry {accepted}) and acquired it again (entry {acquired})"
+            ),
+            Self::KeyOvertaken {
+                group,
+                at,
+                offset,
+                earlier,
+                acquired,
+                unfinished,
+            } => write!(
+                f,
+                "{group} acquired offset {offset} of {at} (entry {acquired}) before it had finished offset {earlier}, \
+                 which has the same key (entry {unfinished})"
             ),
             Self::Transaction(anomaly) => f.write_str(&anomaly.details),
         }

@@ -17,7 +17,9 @@ pub(super) fn check(entries: &[Entry], found: &mut Vec<Anomaly>) {
                     accepted_in.entry((group, at, *offset)).or_insert(index);
                 }
             }
-            Operation::Acquire { group, at, offsets } => {
+            Operation::Acquire {
+                group, at, offsets, ..
+            } => {
                 for &offset in offsets {
                     if let Some(&accepted) = accepted_in.get(&(group.as_str(), at, offset))
                         && entries[accepted].returned_ns < entry.invoked_ns
@@ -68,7 +70,12 @@ mod tests {
             invoked_ns: fetched_ns,
             returned_ns: 40,
             outcome: Outcome::Ok,
-            operation: Operation::Acquire { group, at, offsets },
+            operation: Operation::Acquire {
+                group,
+                at,
+                offsets,
+                keys: Vec::new(),
+            },
         };
         let mut found = Vec::new();
         check(&[accept, acquire], &mut found);

@@ -114,7 +114,8 @@ async fn verify_passes_with_the_consumer_protocol_and_a_share_group_when_a_broke
     let address = Reserved::new().unwrap();
     let node = start(&address, data.path());
     let client = connect(&node).await;
-    let command = format!("{VERIFY} --group-protocol consumer --groups 1 --share-groups 1");
+    let command =
+        format!("{VERIFY} --group-protocol consumer --groups 1 --share-groups 1 --share-order key");
     let running = Running::start(dir.path(), &command, &["--bootstrap", &node.kafka]);
     wait_for_offset(&client, 100).await;
     node.kill();

@@ -1,11 +1,11 @@
-//! The back-off settings of a share group.
+//! The back-off and order settings of a share group.
 
 use chronik_types::ChronikVersion;
 
 use super::imports::alter_resource;
 use super::registry::at_level;
 use super::*;
-use crate::group_config::{BACKOFF, BACKOFF_MAX, BACKOFF_MODE};
+use crate::group_config::{BACKOFF, BACKOFF_MAX, BACKOFF_MODE, SHARE_ORDER};
 
 #[test]
 fn a_backoff_needs_level_17_and_stays_within_the_brokers_limit() {
@@ -32,4 +32,26 @@ fn a_backoff_needs_level_17_and_stays_within_the_brokers_limit() {
             Err(ErrorCode::InvalidConfig)
         );
     }
+}
+
+#[test]
+fn key_order_needs_level_27() {
+    let set = |level, value| {
+        let group = ConfigResource::Group("g".to_owned());
+        alter_resource(
+            &mut at_level(level),
+            group,
+            false,
+            &[(SHARE_ORDER, Some(value))],
+        )
+    };
+    assert_eq!(
+        set(ChronikVersion::HealthReports, "key"),
+        Err(ErrorCode::UnsupportedVersion)
+    );
+    assert_eq!(set(ChronikVersion::KeyOrder, "key"), Ok(()));
+    assert_eq!(
+        set(ChronikVersion::KeyOrder, "true"),
+        Err(ErrorCode::InvalidConfig)
+    );
 }

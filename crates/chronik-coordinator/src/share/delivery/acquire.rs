@@ -30,6 +30,41 @@ pub struct AcquireLimit {
     pub is_exact: bool,
 }
 
+/// What a fetch wants from a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    /// The member's limit.
+    pub limit: AcquireLimit,
+    /// The number of fetches that wait for this partition, including this one.
+    pub fetches: usize,
+    /// With key order, the most offsets that one read may span in order to collect scattered records.
+    pub offsets_max: i64,
+    /// With key order, when the fetch may read keys.
+    pub key_reads: KeyReads,
+}
+
+/// When a fetch reads the keys of further records instead of acquiring records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyReads {
+    /// Also while records are ready, so that the members can share more keys.
+    Ahead,
+    /// Only while no record is ready.
+    IfNothingIsReady,
+    /// Never.
+    None,
+}
+
+/// The next read from the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PlannedRead {
+    /// The first offset.
+    pub from: Offset,
+    /// The number of offsets that the read should cover.
+    pub offsets: i64,
+    /// The limit for [`Delivery::acquire`], or `None` if the read is for [`Delivery::index_keys`].
+    pub limit: Option<AcquireLimit>,
+}
+
 /// Consecutive offsets that a member has acquired.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acquired {
@@ -58,10 +93,30 @@ struct Acquisition<'a> {
 impl Delivery {
     /// Returns the offset to read from for an acquisition, or `None` if the window is full and has no available record.
     pub fn next_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
+        if self.has_key_order() {
+            return self.next_offset_in_key_order(settings).map(Offset::new);
+        }
         let mut runs = self.runs.iter();
         let available = runs.find(|(_, run)| run.state == State::Available);
         let end = (self.end().saturating_sub(self.start) < settings.locks_max).then(|| self.end());
         available.map(|(first, _)| *first).or(end).map(Offset::new)
+    }
+
+    /// Returns what a fetch should read next from a log that ends at `log_end`.
+    pub fn plan_read(
+        &self,
+        log_end: Offset,
+        demand: Demand,
+        settings: &DeliverySettings,
+    ) -> Option<PlannedRead> {
+        if self.has_key_order() {
+            return self.plan_read_in_key_order(log_end.get(), demand, settings);
+        }
+        Some(PlannedRead {
+            from: self.next_offset(settings).filter(|from| *from < log_end)?,
+            offsets: demand.limit.records.min(settings.locks_max),
+            limit: Some(demand.limit),
+        })
     }
 
     /// Acquires the available records of `batches`, which were read starting at `from`, an earlier result of
@@ -102,13 +157,12 @@ impl Delivery {
                 continue;
             }
             self.advance_start();
-            let full = self.start.saturating_add(settings.locks_max);
-            if self.end() < full {
-                let overshoot = if limit.is_exact { 0 } else { OVERSHOOT_MAX };
-                let end = offsets.end.min(full.saturating_add(overshoot));
-                self.extend(end, 0, State::Available);
+            if self.has_key_order() {
+                self.take_unblocked(at..offsets.end, &mut acquisition, settings);
+            } else {
+                self.extend_within_limit(offsets.end, limit, settings);
+                self.take(at..offsets.end, &mut acquisition, settings);
             }
-            self.take(at..offsets.end, &mut acquisition, settings);
             at = offsets.end;
             if acquisition.left.records <= 0 || at > self.end() {
                 break;
@@ -116,6 +170,38 @@ impl Delivery {
         }
         self.normalize();
         acquisition.acquired
+    }
+
+    /// Lengthens the window to the end of a batch, as far as the record lock limit allows.
+    fn extend_within_limit(
+        &mut self,
+        batch_end: i64,
+        limit: AcquireLimit,
+        settings: &DeliverySettings,
+    ) {
+        let full = self.start.saturating_add(settings.locks_max);
+        if self.end() < full {
+            let overshoot = if limit.is_exact { 0 } else { OVERSHOOT_MAX };
+            let end = batch_end.min(full.saturating_add(overshoot));
+            self.extend(end, 0, State::Available);
+        }
+    }
+
+    /// Acquires the available records of one batch that wait for no earlier record with their key.
+    fn take_unblocked(
+        &mut self,
+        offsets: Range<i64>,
+        acquisition: &mut Acquisition<'_>,
+        settings: &DeliverySettings,
+    ) {
+        let mut at = offsets.start;
+        while acquisition.left.records > 0 {
+            let Some(offset) = self.unblocked(at..offsets.end).next() else {
+                return;
+            };
+            at = offset + 1;
+            self.take(offset..at, acquisition, settings);
+        }
     }
 
     /// Acquires the available records of one batch.

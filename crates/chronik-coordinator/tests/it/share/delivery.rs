@@ -12,21 +12,26 @@ use proptest::prelude::*;
 use super::*;
 use crate::bench::cases;
 
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 const MEMBERS: [&str; 3] = ["a", "b", "c"];
-const SETTINGS: DeliverySettings = DeliverySettings {
+pub(super) const SETTINGS: DeliverySettings = DeliverySettings {
     lock_duration: Duration::from_secs(30),
     count_limit: 5,
     locks_max: 100,
     may_renew: true,
     has_dead_letters: false,
     backoff: None,
+    has_key_order: false,
 };
 
-fn restore(start: i64, ranges: Vec<StoredRange>, settings: &DeliverySettings) -> Delivery {
+pub(super) fn restore(
+    start: i64,
+    ranges: Vec<StoredRange>,
+    settings: &DeliverySettings,
+) -> Delivery {
     let owner = ShareOwner {
         leader_epoch: 0,
         state_epoch: 0,
@@ -44,7 +49,7 @@ fn restore(start: i64, ranges: Vec<StoredRange>, settings: &DeliverySettings) ->
     )
 }
 
-fn ack(first: i64, last: i64, types: &[i8]) -> Acknowledgement {
+pub(super) fn ack(first: i64, last: i64, types: &[i8]) -> Acknowledgement {
     Acknowledgement {
         first,
         last,

@@ -6,8 +6,8 @@
 //!
 //! Each write in flight has its own context, so no caller can take another's event.
 //!
-//! `io_submit` blocks its runtime worker while the filesystem is frozen or the device's queue is full. The other workers
-//! must keep the node running then, so a runtime with one worker submits nothing.
+//! `io_submit` blocks its runtime worker while the filesystem is frozen or the device's queue is full. The other
+//! workers must keep the node running then, so a runtime with one worker submits nothing.
 
 #![allow(
     unsafe_code,

@@ -1,8 +1,9 @@
-//! Checks I16 against the requests and responses of the share group's members.
+//! Checks I16 and I24 against the requests and responses of the share group's members.
 //!
 //! - Once the acceptance or rejection of a record is confirmed, no fetch that begins later may return the record.
 //! - The start offset may advance past a record only if a member accepted or rejected the record, or if the record used
 //!   up its delivery attempts. The record is then *finished*.
+//! - With key order, a record is finished before the next record with its key is first delivered.
 //!
 //! If a fetch gets no usable response, it may have used a delivery attempt of any record in the fetched partitions.
 
@@ -10,6 +11,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::DELIVERY_COUNT_LIMIT;
 use crate::clients::TOPIC;
@@ -20,6 +23,8 @@ pub(super) type Position = (i32, i64);
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries {
     records: BTreeMap<Position, History>,
+    /// The delivered offsets of each partition and key, with the time at which each first reached a member.
+    by_key: BTreeMap<(i32, Bytes), BTreeMap<i64, Duration>>,
     /// For each partition, a list indexed by offset: the time at which the start offset was first seen to have passed
     /// that offset.
     finished_at: BTreeMap<i32, Vec<Duration>>,
@@ -33,8 +38,10 @@ struct History {
     /// The highest delivery count, and when the first fetch with that count began.
     count: i16,
     counted_at: Duration,
-    /// Whether a member has sent an acceptance or a rejection.
-    may_be_finished: bool,
+    /// When the last fetch began that returned the record.
+    fetched_at: Duration,
+    /// When a member first sent an acceptance or a rejection.
+    finish_sent_at: Option<Duration>,
     /// When the first acceptance or rejection was confirmed.
     confirmed_at: Option<Duration>,
 }
@@ -54,6 +61,7 @@ impl Deliveries {
         began: Duration,
     ) -> Result<(), String> {
         let history = self.records.entry(at).or_default();
+        history.fetched_at = history.fetched_at.max(began);
         if count > history.count {
             history.count = count;
             history.counted_at = began;
@@ -68,8 +76,20 @@ impl Deliveries {
         }
     }
 
-    pub(super) fn request_finish(&mut self, at: Position) {
-        self.records.entry(at).or_default().may_be_finished = true;
+    pub(super) fn note_key(&mut self, (partition, offset): Position, key: Bytes, now: Duration) {
+        self.by_key
+            .entry((partition, key))
+            .or_default()
+            .entry(offset)
+            .or_insert(now);
+    }
+
+    pub(super) fn request_finish(&mut self, at: Position, now: Duration) {
+        self.records
+            .entry(at)
+            .or_default()
+            .finish_sent_at
+            .get_or_insert(now);
     }
 
     pub(super) fn confirm_finish(&mut self, at: Position, now: Duration) {
@@ -102,23 +122,47 @@ impl Deliveries {
             for (offset, finished_at) in (0..).zip(times) {
                 let history = self.records.get(&(partition, offset));
                 let history = history.copied().unwrap_or_default();
-                let unknown = self.unknown_fetches.iter().filter(|(of, time)| {
-                    *of == partition
-                        && time.start() <= finished_at
-                        && *time.end() >= history.counted_at
-                });
-                let count = history.count;
-                let unknown = unknown.count();
-                let attempts_left = usize::try_from(DELIVERY_COUNT_LIMIT - count).unwrap_or(0);
-                if !history.may_be_finished && unknown < attempts_left {
+                if history.finish_sent_at.is_none()
+                    && !self.may_be_exhausted(partition, history, *finished_at)
+                {
                     return Err(format!(
                         "I16: offset {offset} of {TOPIC}-{partition} was finished by {finished_at:?} without an \
-                         acknowledgement, after {count} deliveries and {unknown} fetches with an unknown outcome"
+                         acknowledgement, after {} deliveries",
+                        history.count
                     ));
                 }
             }
         }
         Ok(())
+    }
+
+    /// Checks that no record was delivered before the previous record with its key was finished. An error describes a
+    /// violation.
+    pub(super) fn check_key_order(&self) -> Result<(), String> {
+        for ((partition, _), offsets) in &self.by_key {
+            for (earlier, (offset, received_at)) in offsets.keys().zip(offsets.iter().skip(1)) {
+                let history = self.records[&(*partition, *earlier)];
+                let may_be_finished = history
+                    .finish_sent_at
+                    .is_some_and(|sent_at| sent_at <= *received_at)
+                    || self.may_be_exhausted(*partition, history, *received_at);
+                if !may_be_finished || history.fetched_at > *received_at {
+                    return Err(format!(
+                        "I24: offset {offset} of {TOPIC}-{partition} was delivered at {received_at:?}, before offset \
+                         {earlier} with the same key was finished"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a record may have used up its delivery attempts by this time.
+    fn may_be_exhausted(&self, partition: i32, history: History, by: Duration) -> bool {
+        let unknown = self.unknown_fetches.iter().filter(|(of, time)| {
+            *of == partition && *time.start() <= by && *time.end() >= history.counted_at
+        });
+        unknown.count() >= usize::try_from(DELIVERY_COUNT_LIMIT - history.count).unwrap_or(0)
     }
 }
 

@@ -3,7 +3,7 @@
 //! The member takes the partition leaders from that node's own metadata, so a deposed leader keeps its clients. Until
 //! the scenario stops the clients, the member also abandons records and closes its connection at random.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -237,7 +237,7 @@ impl ShareSession {
     fn process(&mut self, data: &PartitionData, began: Duration) {
         let partition = data.partition_index;
         let recorder = &self.groups.clients.recorder;
-        let intact = intact_offsets(&data.records);
+        let intact = intact_records(&data.records);
         let is_dropped = self.misbehaves(20);
         for acquired in &data.acquired_records {
             let offsets = acquired.first_offset..=acquired.last_offset;
@@ -251,7 +251,10 @@ impl ShareSession {
                 if let Err(violation) = deliveries.deliver((partition, offset), count, began) {
                     recorder.violation(violation);
                 }
-                if !intact.contains(&offset) {
+                if let Some(Some(key)) = intact.get(&offset) {
+                    deliveries.note_key((partition, offset), key.clone(), now());
+                }
+                if !intact.contains_key(&offset) {
                     recorder.violation(format_args!(
                         "offset {offset} of {TOPIC}-{partition} is acquired without its record"
                     ));
@@ -275,7 +278,8 @@ impl ShareSession {
     fn take_pending(&mut self) -> Acknowledgements {
         let deliveries = &mut self.groups.observed().deliveries;
         for (partition, types) in &self.pending {
-            finishing(types).for_each(|offset| deliveries.request_finish((*partition, offset)));
+            finishing(types)
+                .for_each(|offset| deliveries.request_finish((*partition, offset), now()));
         }
         std::mem::take(&mut self.pending)
     }
@@ -332,15 +336,15 @@ fn batches(types: &BTreeMap<i64, i8>) -> Vec<fetch::AcknowledgementBatch> {
     batches
 }
 
-/// The offsets of the records whose values are undamaged.
-fn intact_offsets(bytes: &Bytes) -> BTreeSet<i64> {
-    let mut offsets = BTreeSet::new();
+/// The keys of the records whose values are undamaged, by offset.
+fn intact_records(bytes: &Bytes) -> BTreeMap<i64, Option<Bytes>> {
+    let mut offsets = BTreeMap::new();
     for (at, header) in BatchIter::new(bytes).map_while(Result::ok) {
         let batch = bytes.slice(at..at + header.size());
         let records = RecordIter::new(&batch, usize::MAX).into_iter().flatten();
         let records = records.map_while(Result::ok);
         let intact = records.filter(|record| record.value.as_ref().and_then(value_of).is_some());
-        offsets.extend(intact.map(|record| record.offset));
+        offsets.extend(intact.map(|record| (record.offset, record.key)));
     }
     offsets
 }

@@ -1,5 +1,7 @@
 //! Share groups on real nodes: delivery through a kill, sessions, offsets, dead letters and a failover.
 
+mod key_order;
+
 use std::time::Duration;
 
 use chronik_protocol::generated::share_fetch_request::{

@@ -1,0 +1,244 @@
+//! Runs `Delivery` with key order on a small log, as a partition's leader does.
+
+use std::collections::BTreeMap;
+
+use chronik_coordinator::{
+    AcquireLimit, BatchSpan, BlockingKey, Delivery, DeliverySettings, Demand, KeyReads, RecordKey,
+    ReleaseBackoff,
+};
+use chronik_types::Instant;
+use proptest::prelude::*;
+
+use super::delivery::{ACCEPT, REJECT, RELEASE, SETTINGS, ack, restore};
+use super::*;
+use crate::bench::cases;
+
+const ORDERED: DeliverySettings = DeliverySettings {
+    has_key_order: true,
+    ..SETTINGS
+};
+
+struct Leader {
+    delivery: Delivery,
+    settings: DeliverySettings,
+    /// Each record's key by offset. Every record is a batch.
+    log: BTreeMap<i64, Option<u8>>,
+    log_end: i64,
+    now: Instant,
+}
+
+impl Leader {
+    fn new(keys: impl IntoIterator<Item = Option<u8>>, settings: DeliverySettings) -> Self {
+        let mut log: BTreeMap<_, _> = (0..).zip(keys).collect();
+        // Compaction never removes the last record.
+        let log_end = i64::try_from(log.len()).unwrap() + 1;
+        log.insert(log_end - 1, None);
+        Self {
+            delivery: restore(0, Vec::new(), &settings),
+            settings,
+            log,
+            log_end,
+            now: Instant::default(),
+        }
+    }
+
+    fn fetch(&mut self, member: &str, records: i64, fetches: usize) -> Vec<i64> {
+        let Self {
+            delivery,
+            settings,
+            log,
+            now,
+            ..
+        } = self;
+        let limit = AcquireLimit {
+            records,
+            is_exact: true,
+        };
+        let demand = Demand {
+            limit,
+            fetches,
+            offsets_max: 1000,
+            key_reads: KeyReads::Ahead,
+        };
+        delivery.configure(settings);
+        delivery.expire(*now, settings);
+        while let Some(plan) = delivery.plan_read(Offset::new(self.log_end), demand, settings) {
+            let from = plan.from.get();
+            let read = log
+                .range(from..)
+                .take(usize::try_from(plan.offsets).unwrap());
+            let Some(limit) = plan.limit else {
+                let keys = read.map(|(offset, key)| {
+                    RecordKey::new(*offset, key.as_ref().map(std::slice::from_ref))
+                });
+                let keys: Vec<_> = keys.collect();
+                delivery.index_keys(from..keys.last().unwrap().offset + 1, &keys, plan.offsets);
+                delivery.check_invariants();
+                continue;
+            };
+            let batches = read.map(|(offset, _)| BatchSpan {
+                offsets: *offset..offset + 1,
+                is_delivered: true,
+            });
+            let acquired = delivery.acquire(
+                &member.into(),
+                (plan.from, &batches.collect::<Vec<_>>()),
+                limit,
+                *now,
+                settings,
+            );
+            delivery.check_invariants();
+            if !acquired.is_empty() {
+                return acquired
+                    .into_iter()
+                    .flat_map(|range| range.offsets)
+                    .collect();
+            }
+        }
+        Vec::new()
+    }
+
+    fn acknowledge(&mut self, member: &str, offset: i64, kind: i8) -> bool {
+        let acknowledged = self.delivery.acknowledge(
+            &member.into(),
+            &[ack(offset, offset, &[kind])],
+            self.now,
+            &self.settings,
+        );
+        self.delivery.check_invariants();
+        acknowledged.is_ok()
+    }
+
+    fn fail_over(&mut self) {
+        self.delivery = restore(
+            self.delivery.start().get(),
+            self.delivery.ranges(),
+            &self.settings,
+        );
+    }
+
+    /// Whether a snapshot has the record as accepted or archived.
+    fn is_finished(&self, offset: i64) -> bool {
+        use chronik_coordinator::StoredState::{Acknowledged, Archived};
+        let mut ranges = self.delivery.ranges().into_iter();
+        offset < self.delivery.start().get()
+            || ranges.any(|range| {
+                (range.first..=range.last).contains(&offset)
+                    && matches!(range.state, Acknowledged | Archived)
+            })
+    }
+}
+
+#[test]
+fn a_stuck_key_holds_up_only_itself_until_its_own_records_fill_the_window() {
+    let keys = (0..3000_u32).map(|offset| Some(u8::try_from(offset % 20).unwrap()));
+    let mut leader = Leader::new(keys, ORDERED);
+    assert_eq!(leader.fetch("slow", 1, 1), [0]);
+    let mut accepted = 0;
+    while let fetched @ [_, ..] = &leader.fetch("a", 500, 1)[..] {
+        assert_eq!(leader.delivery.blocking_key(Offset::new(0), &ORDERED), None);
+        for offset in fetched {
+            assert!(offset % 20 != 0 && leader.acknowledge("a", *offset, ACCEPT));
+            accepted += 1;
+        }
+    }
+    // The window has the first 100 records of the stuck key, and the snapshot one range between each two.
+    assert_eq!(accepted, 99 * 19);
+    assert_eq!(leader.delivery.ranges().len(), 99);
+    let blocking = leader
+        .delivery
+        .blocking_key(Offset::new(leader.log_end), &ORDERED);
+    assert_eq!(
+        blocking,
+        Some(BlockingKey {
+            offset: 0,
+            records: 100
+        })
+    );
+    assert!(leader.acknowledge("slow", 0, REJECT));
+    assert_eq!(leader.fetch("a", 500, 1), [20]);
+    assert_eq!(leader.fetch("a", 500, 1), [1981]);
+}
+
+#[test]
+fn the_keys_are_divided_among_the_members() {
+    let mut leader = Leader::new((0..200).map(|offset| Some(offset % 40)), ORDERED);
+    for (member, waiting) in [("a", 4), ("b", 3), ("c", 2), ("d", 1)] {
+        assert_eq!(leader.fetch(member, 500, waiting).len(), 10);
+    }
+    assert_eq!(leader.fetch("e", 500, 1), [0; 0]);
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Fetch(i64),
+    /// Acknowledges one of the held records.
+    Acknowledge(usize, i8),
+    Wait(u64),
+    WriteDeadLetters,
+    Compact(i64),
+    DeleteBelow(i64),
+    FailOver,
+    ToggleOrder,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let kind = prop::sample::select(vec![ACCEPT, ACCEPT, RELEASE, REJECT]);
+    prop_oneof![
+        8 => (1..6_i64).prop_map(Step::Fetch),
+        16 => (any::<usize>(), kind).prop_map(|(index, kind)| Step::Acknowledge(index, kind)),
+        2 => (1..40_u64).prop_map(Step::Wait),
+        2 => Just(Step::WriteDeadLetters),
+        2 => (0..40_i64).prop_map(Step::Compact),
+        1 => (0..10_i64).prop_map(Step::DeleteBelow),
+        1 => Just(Step::FailOver),
+        1 => Just(Step::ToggleOrder),
+    ]
+}
+
+proptest! {
+    #![proptest_config(cases(256))]
+
+    #[test]
+    fn no_record_overtakes_its_key_and_all_are_finished_in_the_end(
+        keys in prop::collection::vec(prop::option::weighted(0.9, 0..4_u8), 40),
+        steps in prop::collection::vec(step(), 0..150),
+        locks_max in 3..30_i64,
+    ) {
+        let backoff = Some(ReleaseBackoff { initial: seconds(2), max: seconds(9), is_exponential: true });
+        let mut leader = Leader::new(keys, DeliverySettings { locks_max, backoff, has_dead_letters: true, ..ORDERED });
+        let mut held = Vec::new();
+        let ending = [Step::Wait(40), Step::WriteDeadLetters, Step::Fetch(1), Step::Acknowledge(usize::MAX, ACCEPT)];
+        for step in steps.into_iter().chain(ending.into_iter().cycle().take(4 * 50)) {
+            match step {
+                Step::Fetch(records) => for offset in leader.fetch("a", records, 1) {
+                    let key = leader.log[&offset].filter(|_| leader.settings.has_key_order);
+                    let before = leader.log.range(..offset);
+                    for (earlier, _) in before.filter(|(_, other)| key.is_some() && **other == key) {
+                        prop_assert!(leader.is_finished(*earlier), "{offset} overtakes {earlier}");
+                    }
+                    held.push(offset);
+                },
+                Step::Acknowledge(index, kind) if !held.is_empty() => {
+                    let index = if index == usize::MAX { held.len() - 1 } else { index % held.len() };
+                    leader.acknowledge("a", held.remove(index), kind);
+                }
+                Step::Acknowledge(..) => {}
+                Step::Wait(time) => leader.now = leader.now + seconds(time),
+                Step::WriteDeadLetters => {
+                    let letters: Vec<_> = leader.delivery.dead_letters().collect();
+                    leader.delivery.archive(&letters);
+                }
+                Step::Compact(offset) => drop(leader.log.remove(&offset)),
+                Step::DeleteBelow(offset) => {
+                    leader.log = leader.log.split_off(&offset);
+                    leader.delivery.skip_to(Offset::new(offset));
+                }
+                Step::FailOver => leader.fail_over(),
+                Step::ToggleOrder => leader.settings.has_key_order ^= true,
+            }
+            leader.delivery.check_invariants();
+        }
+        prop_assert_eq!(leader.delivery.start().get(), leader.log_end);
+    }
+}
