@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_client::{Client, FetchedRecord, IfMissing, ProducerOptions, ProducerRecord};
+use chronik_client::{
+    Client, ClientError, FetchedRecord, IfMissing, ProducerOptions, ProducerRecord,
+};
+use chronik_protocol::Codec;
 use chronik_types::words::{counted, span};
 use chronik_types::{PartitionId, Timestamp};
 
@@ -17,6 +20,8 @@ use crate::{CopyError, OtherReaders, PartitionChoice, Partitioner, Schemas, Skip
 const BATCH_BYTES: usize = 512 << 10;
 /// The schema registry's topic. Brokers do not mark it as internal.
 const SCHEMAS_TOPIC: &str = "_schemas";
+/// Kafka's code of the ACL operation Write.
+const WRITE_OPERATION: i8 = 4;
 
 /// Where the records go.
 #[derive(Clone, Debug)]
@@ -118,12 +123,6 @@ impl Copier {
                     "{name} is compacted, so it will keep only the last record of each key"
                 ));
             }
-            if copier.source.has_split_key && destination.placement.partitioner().is_some() {
-                copier.warnings.push(format!(
-                    "some keys are in several partitions of {topic}, and their records keep their order only within \
-                     each of these"
-                ));
-            }
             copier.destinations.insert(name.into(), destination);
         }
         Ok(copier)
@@ -135,14 +134,29 @@ impl Copier {
         letter: Option<&DeadLetter<'_>>,
     ) -> Result<Destination, CopyError> {
         let client = &self.target;
-        let topic = client
-            .topic(name, IfMissing::Fail)
+        let topic = match (client.topic(name, IfMissing::Fail).await, letter) {
+            (Err(ClientError::UnknownTopic(_)), Some(letter)) => {
+                let remedy = letter.filter_advice();
+                return Err(CopyError::Unsafe(format!(
+                    "its topic {name} does not exist. Create it, or {remedy}"
+                )));
+            }
+            (topic, _) => topic.map_err(CopyError::Cluster)?,
+        };
+        let rights = client
+            .topic_rights(&[name.to_owned()])
             .await
-            .map_err(CopyError::Cluster)?;
-        // Any producer of a dead-letter topic can name any topic, and the redrive has the rights of its operator.
-        if letter.is_some() && (topic.internal || name == SCHEMAS_TOPIC) {
+            .unwrap_or_default();
+        if !self.options.is_forced && rights.values().any(|rights| rights.lacks(WRITE_OPERATION)) {
             return Err(CopyError::Unsafe(format!(
-                "its headers name the internal topic {name}. Leave it out with a filter"
+                "this user lacks the Write permission on the topic {name}"
+            )));
+        }
+        // Any producer of a dead-letter topic can name any topic, and the redrive has the rights of its operator.
+        if let Some(letter) = letter.filter(|_| topic.internal || name == SCHEMAS_TOPIC) {
+            let remedy = letter.filter_advice();
+            return Err(CopyError::Unsafe(format!(
+                "its headers name the internal topic {name}; {remedy}"
             )));
         }
         let limits = TopicLimits::of(client, name).await.unwrap_or_else(|error| {
@@ -162,12 +176,21 @@ impl Copier {
         let source = letter.is_none().then_some(&self.source);
         let placement = Placement::choose(choice, source, &sample).ok_or_else(|| {
             CopyError::Unsafe(format!(
-                "the source has {} and {name} has {}, and their keys are not all where one of the clients' default \
-                 partitioners puts them. Name the partitioner of the target's producers with --partitioner",
+                "the source has {} and {name} has {}, and their keys are not all where the same default \
+                 partitioner puts them. Name the partitioner of the target's producers with --partitioner",
                 counted(self.source.partition_count, "partition"),
                 sample.partition_count
             ))
         })?;
+        if choice == PartitionChoice::Detect
+            && placement.is_guess(&self.source, &sample)
+            && self.source.has_keys()
+        {
+            self.warnings.push(format!(
+                "the topics do not show which partitioner the producers of {name} use; if it is not the one above, \
+                 pass --partitioner"
+            ));
+        }
         let readers = match letter {
             Some(_) => Some(OtherReaders::of(client, name).await),
             None => None,
@@ -181,9 +204,17 @@ impl Copier {
         })
     }
 
-    /// Fails if [`Self::prepare`] would fail because of the record's destination. It changes nothing in the clusters.
-    pub async fn check(&mut self, record: &FetchedRecord, now: Timestamp) -> Result<(), CopyError> {
-        self.route(record, now).await.map(drop)
+    /// Fails if [`Self::prepare`] would fail because of the record's destination, and returns why it would skip the
+    /// record. It changes nothing in the clusters.
+    pub async fn check(
+        &mut self,
+        record: &FetchedRecord,
+        now: Timestamp,
+    ) -> Result<Option<Skip>, CopyError> {
+        Ok(match self.route(record, now).await? {
+            Prepared::Send(_) => None,
+            Prepared::Skip(reason) => Some(reason),
+        })
     }
 
     /// Returns the copy of a record. This may register the record's schemas.
@@ -262,6 +293,13 @@ impl Copier {
         };
         if !self.options.is_forced {
             check_limits(&copy, (&topic, limits), now)?;
+            // The size of a compressed batch is known only when it is sent.
+            if self.source.codec == Codec::None && size(&copy) > limits.batch_bytes_max {
+                return Err(CopyError::Unsafe(format!(
+                    "it has {} bytes, more than {topic} allows. Raise the topic's max.message.bytes",
+                    size(&copy)
+                )));
+            }
         }
         Ok(Prepared::Send(Outgoing {
             topic,
@@ -297,6 +335,12 @@ impl Copier {
         }
     }
 
+    /// Whether keys may have records in several partitions of the source, usually because it has grown. Such a key
+    /// keeps its order only if the caller merges the partitions by time.
+    pub const fn has_split_keys(&self) -> bool {
+        self.source.has_split_keys
+    }
+
     /// The lowest `max.message.bytes` of the destinations so far.
     pub fn batch_bytes_max(&self) -> usize {
         let limits = self
@@ -322,9 +366,7 @@ impl Copier {
 
     /// The number of schemas that were registered at the target, or that a dry run would register.
     pub fn registered_schemas(&self) -> usize {
-        self.schemas
-            .as_ref()
-            .map_or(0, |schemas| schemas.registered.len())
+        self.schemas.as_ref().map_or(0, Schemas::registered)
     }
 
     /// The number of keys and values that appear to have a schema id that no known registry of the source has.
@@ -336,7 +378,9 @@ impl Copier {
 
     /// Returns the warnings since the last call.
     pub fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.warnings)
+        let mut warnings = std::mem::take(&mut self.warnings);
+        warnings.extend(self.schemas.iter_mut().flat_map(Schemas::take_warnings));
+        warnings
     }
 }
 
@@ -366,7 +410,7 @@ fn check_limits(
     if let Some(retention) = limits.exceeded_retention(copy.timestamp, now) {
         return Err(CopyError::Unsafe(format!(
             "it is older than the retention of {topic}, which is {}, so its copy would be deleted at the next check. \
-             Pass --timestamps now, raise the topic's retention.ms, or start later with --from",
+             Pass --timestamps now, or raise the topic's retention.ms",
             span(retention)
         )));
     }

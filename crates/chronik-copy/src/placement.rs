@@ -56,8 +56,12 @@ impl Placement {
             }
             PartitionChoice::Detect if of_target.is_some() => placement(false, of_target),
             PartitionChoice::Detect => {
-                let is_alike =
-                    source.is_none_or(|source| source.partition_count == partition_count);
+                let is_contradicted =
+                    common.is_none() && !of_source.is_empty() && !target.matching.is_empty();
+                let is_alike = source.is_none_or(|source| {
+                    let has_grown = source.has_split_keys && common.is_some();
+                    source.partition_count == partition_count && !has_grown && !is_contradicted
+                });
                 if is_alike || partition_count == 1 {
                     placement(true, of_source.first().copied())
                 } else {
@@ -65,6 +69,15 @@ impl Placement {
                 }
             }
         }
+    }
+
+    /// Whether the samples allow for another partitioner than the chosen one.
+    pub(crate) fn is_guess(self, source: &Sample, target: &Sample) -> bool {
+        let common = source
+            .matching
+            .iter()
+            .filter(|partitioner| target.matching.contains(partitioner));
+        !self.keeps_partitions && target.identified().is_none() && common.count() > 1
     }
 
     /// The partitioner that places all keys, if there is one.
@@ -134,6 +147,21 @@ mod tests {
             detect(&topic(3, 60, java), &topic(3, 0, None)),
             Some("keep")
         );
+    }
+
+    #[test]
+    fn a_source_that_has_grown_is_placed_again_and_a_contradiction_stops_the_copy() {
+        let mut grown = topic(6, 60, Some(Partitioner::Sarama));
+        for key in (0..60).map(|number| format!("key-{number}")) {
+            grown.add(
+                key.as_bytes(),
+                Partitioner::Sarama.partition(key.as_bytes(), 3),
+            );
+        }
+        grown.allow_for_growth();
+        assert_eq!(detect(&grown, &topic(6, 0, None)), Some("sarama"));
+        let [java, librdkafka, _] = Partitioner::ALL.map(Some);
+        assert_eq!(detect(&topic(3, 60, java), &topic(3, 6, librdkafka)), None);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::fmt;
 use chronik_client::{Client, FetchedRecord};
 use chronik_protocol::RecordHeader;
 use chronik_types::PartitionId;
-use chronik_types::words::some_of;
+use chronik_types::words::{shell_word, some_of};
 
 /// How often a record may return from a dead-letter topic, unless the user chooses another limit.
 pub const REDRIVES_MAX_DEFAULT: u32 = 3;
@@ -141,6 +141,19 @@ impl<'a> DeadLetter<'a> {
                 .and_then(|text| text.parse().ok())
         };
         number.map_or(record.partition, PartitionId::new)
+    }
+
+    /// Advice on how to leave out the letters for this topic.
+    pub(crate) fn filter_advice(&self) -> String {
+        let filter = format!(
+            "$headers.\"{}\" != \"{}\"",
+            self.format.topic,
+            self.topic.escape_default()
+        );
+        format!(
+            "leave out such letters with --filter {}",
+            shell_word(filter)
+        )
     }
 
     /// The group that failed to process the record.

@@ -1,6 +1,6 @@
 //! Reads a few records of a topic, to find out how its producers place keys and compress batches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,8 @@ const FETCH_BYTES: i32 = 256 << 10;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A sample identifies a partitioner if its keys would match by chance at most once in this many topics.
 const ODDS_MIN: f64 = 10_000.0;
+/// Fewer keys than this could match a topic that has grown by chance.
+const GROWN_KEYS_MIN: usize = 30;
 
 /// Which ends of the partitions are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,12 +35,12 @@ pub(crate) enum Ends {
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) partition_count: usize,
-    /// The partition in which each key was first seen.
-    keys: BTreeMap<Bytes, PartitionId>,
+    /// The partitions in which each key was seen.
+    keys: BTreeMap<Bytes, BTreeSet<PartitionId>>,
     /// The partitioners that put every key where it is.
     pub(crate) matching: Vec<Partitioner>,
-    /// Whether a key was seen in two partitions.
-    pub(crate) has_split_key: bool,
+    /// Whether a key was seen in two partitions, or the topic appears to have grown.
+    pub(crate) has_split_keys: bool,
     /// A codec that one of the batches has.
     pub(crate) codec: Codec,
 }
@@ -49,7 +51,7 @@ impl Sample {
             partition_count,
             keys: BTreeMap::new(),
             matching: Partitioner::ALL.to_vec(),
-            has_split_key: false,
+            has_split_keys: false,
             codec: Codec::None,
         }
     }
@@ -59,6 +61,7 @@ impl Sample {
     pub(crate) async fn take(client: &Client, (name, topic): (&str, &Topic), ends: Ends) -> Self {
         let mut sample = Self::empty(topic.partitions.len());
         drop(timeout(TIMEOUT, Box::pin(sample.read(client, (name, topic), ends))).await);
+        sample.allow_for_growth();
         sample
     }
 
@@ -137,16 +140,41 @@ impl Sample {
         let count = self.partition_count;
         self.matching
             .retain(|partitioner| partitioner.partition(key, count) == partition);
-        self.has_split_key |= *self
-            .keys
-            .entry(Bytes::copy_from_slice(key))
-            .or_insert(partition)
-            != partition;
+        let partitions = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
+        partitions.insert(partition);
+        self.has_split_keys |= partitions.len() > 1;
+    }
+
+    /// If no partitioner matches, finds those that do if the topic once had fewer partitions.
+    pub(crate) fn allow_for_growth(&mut self) {
+        if !self.matching.is_empty() || (!self.has_split_keys && self.keys.len() < GROWN_KEYS_MIN) {
+            return;
+        }
+        let explains = |partitioner: &Partitioner| {
+            (1..self.partition_count).any(|earlier_count| {
+                self.keys.iter().all(|(key, partitions)| {
+                    let expected = [earlier_count, self.partition_count]
+                        .map(|count| partitioner.partition(key, count));
+                    partitions
+                        .iter()
+                        .all(|partition| expected.contains(partition))
+                })
+            })
+        };
+        self.matching = Partitioner::ALL.into_iter().filter(explains).collect();
+        self.has_split_keys |= !self.matching.is_empty();
+    }
+
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
     }
 
     /// The partitioner that the topic's producers use, if the sample has enough keys to show it.
     pub(crate) fn identified(&self) -> Option<Partitioner> {
         let odds = (self.partition_count as f64).powf(self.keys.len() as f64);
-        self.matching.first().copied().filter(|_| odds >= ODDS_MIN)
+        match self.matching[..] {
+            [only] if odds >= ODDS_MIN => Some(only),
+            _ => None,
+        }
     }
 }

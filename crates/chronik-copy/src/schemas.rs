@@ -3,38 +3,30 @@
 //! The same id usually means another schema in another registry, so an unchanged copy could decode as other data.
 //! Out of scope: the ids that Apicurio's serializers put into headers.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod subjects;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chronik_client::ProducerRecord;
 use chronik_protocol::RecordHeader;
-use chronik_registry_client::{
-    Definition, Deleted, Registry, RegistryError, Version, escape, qualify,
-};
+use chronik_registry_client::Registry;
 use chronik_schema::Schema;
 use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, frame, may_be_plain_key};
-use serde::Deserialize;
 
-use crate::CopyError;
+use self::subjects::{Original, Subjects};
+use crate::{CopyError, CopyOptions};
 
 /// The most ids that are remembered. Binary data can look like any id.
 const IDS_MAX: usize = 10_000;
-const REFERENCE_DEPTH_MAX: usize = 64;
 
 /// The registries of the source and the target, and the ids that are translated so far.
 pub struct Schemas {
     source: Option<Registry>,
     target: Option<Registry>,
-    /// Whether schemas are only checked, and not registered.
-    is_dry_run: bool,
+    subjects: Subjects,
     /// By the target's subject and the source's id. `None` if the source's registry does not have the id.
     translated: BTreeMap<(String, SchemaId), Option<Translated>>,
-    /// The target's version for each subject and version that a schema refers to. `None` if a dry run would register
-    /// it.
-    references: BTreeMap<(String, i32), Option<i32>>,
-    /// The target's subjects that this copy has created, and fills in the order of the source's versions.
-    created: BTreeSet<String>,
-    pub(crate) registered: BTreeSet<(String, String)>,
     /// The number of keys and values that look like they have a schema id, and were copied unchanged.
     pub(crate) untranslated: u64,
 }
@@ -94,16 +86,18 @@ pub fn has_schema_id(record: &ProducerRecord) -> bool {
 }
 
 impl Schemas {
-    /// Either cluster may have no known registry.
-    pub fn new(source: Option<Registry>, target: Option<Registry>, is_dry_run: bool) -> Self {
+    /// Either cluster may have no known registry. A dry run registers nothing.
+    pub fn new(
+        source: Option<Registry>,
+        target: Option<Registry>,
+        is_dry_run: bool,
+        options: &CopyOptions,
+    ) -> Self {
         Self {
             source,
             target,
-            is_dry_run,
+            subjects: Subjects::new(is_dry_run, options.is_forced),
             translated: BTreeMap::new(),
-            references: BTreeMap::new(),
-            created: BTreeSet::new(),
-            registered: BTreeSet::new(),
             untranslated: 0,
         }
     }
@@ -185,10 +179,16 @@ impl Schemas {
         [from, to]: [&str; 2],
         doubtful: Option<Vec<u8>>,
     ) -> Result<Option<Option<Translated>>, CopyError> {
-        let source = self.source.clone().expect("the caller has checked it");
+        let source = self.source.as_ref().expect("the caller has checked it");
         let default_subject = format!("{from}-{}", part.name);
+        let target_subject = format!("{to}-{}", part.name);
         let definition = match source.schema(id, &default_subject).await {
-            Err(error) if error.is_not_found() => return Ok(Some(None)),
+            Err(error) if error.is_not_found() => {
+                return self
+                    .check_unknown_id(id, &target_subject, doubtful)
+                    .await
+                    .map(|()| Some(None));
+            }
             found => found.map_err(CopyError::SourceRegistry)?.0,
         };
         let schema = source.parse(&default_subject, &definition).await.ok();
@@ -197,26 +197,20 @@ impl Schemas {
         }
         let target = self
             .target
-            .clone()
+            .as_ref()
             .ok_or_else(|| unknown_registry(id, "target", "--target-registry-url"))?;
-        let registries = [&source, &target];
-        let holder = holder_of(&source, id, &default_subject, from).await;
-        let subject = match &holder {
-            Some(Holder { subject, .. }) => match subject
-                .strip_prefix(from)
-                .filter(|rest| rest.starts_with('-'))
-            {
-                Some(rest) => format!("{to}{rest}"),
-                None => subject.clone(),
-            },
-            None => format!("{to}-{}", part.name),
+        let original = Original::find(source, (id, definition), &default_subject, from).await;
+        let subject = match original
+            .subject
+            .strip_prefix(from)
+            .filter(|rest| rest.starts_with('-'))
+        {
+            Some(rest) => format!("{to}{rest}"),
+            None => original.subject.clone(),
         };
-        if let Some(holder) = holder.filter(|_| !self.is_dry_run) {
-            self.register_earlier_versions(registries, &holder, &subject)
-                .await?;
-        }
         let found = self
-            .register(registries, (&default_subject, definition), &subject, 0)
+            .subjects
+            .register([source, target], original, &subject, 0)
             .await?;
         let is_same_guid = |guid: &Option<String>| guid.as_ref() == Some(&id.to_string());
         let id = found
@@ -225,169 +219,44 @@ impl Schemas {
         Ok(Some(Some(Translated { id, schema })))
     }
 
-    /// Fills a new subject in the source's order. Records come in any order, and an old version that is registered
-    /// after a newer one would become the subject's latest.
-    async fn register_earlier_versions(
-        &mut self,
-        [source, target]: [&Registry; 2],
-        holder: &Holder,
+    /// Fails if the target's registry has an id that the source's lacks, because consumers would decode the copy with
+    /// it.
+    async fn check_unknown_id(
+        &self,
+        id: SchemaId,
         subject: &str,
+        doubtful: Option<Vec<u8>>,
     ) -> Result<(), CopyError> {
-        if !self.created.contains(subject) {
-            if !target
-                .live_versions(subject)
-                .await
-                .map_err(at_target(subject))?
-                .is_empty()
-            {
-                return Ok(());
+        let Some(target) = self.target.as_ref().filter(|_| !self.subjects.is_forced) else {
+            return Ok(());
+        };
+        match target.schema_of_record(id, subject).await {
+            Ok((schema, _)) if doubtful.is_none_or(|payload| decodes(Some(&schema), &payload)) => {
+                Err(CopyError::Unsafe(format!(
+                    "the source's registry lacks its schema id {id}, and the target's has a schema with that id. Check \
+                     --registry-url, or pass --force to copy such records unchanged"
+                )))
             }
-            self.created.insert(subject.to_owned());
+            Err(error) if error.is_outage() => {
+                Err(CopyError::TargetRegistry(subject.to_owned(), error))
+            }
+            Ok(_) | Err(_) => Ok(()),
         }
-        let numbers = source
-            .live_versions(&holder.subject)
-            .await
-            .map_err(CopyError::SourceRegistry)?;
-        for number in numbers
-            .into_iter()
-            .filter(|number| *number < holder.version)
-        {
-            let version = source
-                .version(&holder.subject, Some(number), Deleted::Hidden)
-                .await;
-            let definition = version.map_err(CopyError::SourceRegistry)?.definition;
-            self.register([source, target], (&holder.subject, definition), subject, 0)
-                .await?;
-        }
-        Ok(())
     }
 
-    /// Returns the target's version of a schema of the source's subject `referrer`, and registers it and its references
-    /// if necessary. Returns `None` if a dry run would register it.
-    async fn register(
-        &mut self,
-        [source, target]: [&Registry; 2],
-        (referrer, mut definition): (&str, Definition),
-        subject: &str,
-        depth: usize,
-    ) -> Result<Option<Version>, CopyError> {
-        if depth > REFERENCE_DEPTH_MAX {
-            let cause = format!(
-                "the references of {referrer} are nested more than {REFERENCE_DEPTH_MAX} deep"
-            );
-            return Err(CopyError::SourceRegistry(RegistryError::Schema(cause)));
-        }
-        let mut has_references = true;
-        for reference in &mut definition.references {
-            let name = qualify(&reference.subject, referrer);
-            let cache_key = (name.clone(), reference.version);
-            if !self.references.contains_key(&cache_key) {
-                let number = Some(reference.version).filter(|number| *number != -1);
-                let version = source.version(&name, number, Deleted::Included).await;
-                let referenced = (
-                    &*name,
-                    version.map_err(CopyError::SourceRegistry)?.definition,
-                );
-                let found =
-                    Box::pin(self.register([source, target], referenced, &name, depth + 1)).await?;
-                self.references
-                    .insert(cache_key.clone(), found.map(|found| found.version));
-            }
-            match self.references[&cache_key] {
-                Some(version) => reference.version = version,
-                None => has_references = false,
-            }
-        }
-        let failed = at_target(subject);
-        let look_up = || target.lookup(subject, &definition, false, Deleted::Hidden);
-        if has_references && let Some(found) = look_up().await.map_err(&failed)? {
-            return Ok(Some(found));
-        }
-        self.registered
-            .insert((subject.to_owned(), definition.schema.clone()));
-        if !self.is_dry_run {
-            target
-                .register(subject, &definition, false)
-                .await
-                .map_err(&failed)?;
-            let missing = RegistryError::Schema(
-                "the registry does not find the schema that it has registered".to_owned(),
-            );
-            return look_up()
-                .await
-                .and_then(|found| found.ok_or(missing))
-                .map(Some)
-                .map_err(failed);
-        }
-        if has_references
-            && !target
-                .live_versions(subject)
-                .await
-                .map_err(&failed)?
-                .is_empty()
-        {
-            let reasons = target
-                .check(subject, None, &definition, false)
-                .await
-                .map_err(&failed)?;
-            if !reasons.is_empty() {
-                return Err(failed(RegistryError::Schema(format!(
-                    "it is incompatible: {}",
-                    reasons.join("; ")
-                ))));
-            }
-        }
-        Ok(None)
+    /// The number of schemas that were registered, or that a dry run would register.
+    pub(crate) fn registered(&self) -> usize {
+        self.subjects.registered.len()
     }
-}
 
-/// A version that has a schema.
-#[derive(Deserialize)]
-struct Holder {
-    subject: String,
-    version: i32,
-}
-
-/// Returns the source's version from which the target's subject is derived: that of the topic, or else one that is
-/// named after a record type. Returns `None` if only the subjects of other topics have the schema.
-async fn holder_of(
-    source: &Registry,
-    id: SchemaId,
-    default_subject: &str,
-    topic: &str,
-) -> Option<Holder> {
-    let SchemaId::Id(id) = id else {
-        return None;
-    };
-    let path = format!(
-        "/schemas/ids/{id}/versions?subject={}",
-        escape(default_subject)
-    );
-    let holders: Vec<Holder> = source.get(path).await.ok()?;
-    let prefix = format!("{topic}-");
-    let rank = |subject: &str| {
-        let is_of_a_topic = subject.ends_with("-key") || subject.ends_with("-value");
-        match (subject == default_subject, is_of_a_topic) {
-            (true, _) => Some(0),
-            (false, true) => None,
-            (false, false) => Some(if subject.starts_with(&prefix) { 1 } else { 2 }),
-        }
-    };
-    let ranked = holders
-        .into_iter()
-        .filter_map(|holder| Some((rank(&holder.subject)?, holder)));
-    ranked
-        .min_by_key(|(rank, _)| *rank)
-        .map(|(_, holder)| holder)
+    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.subjects.warnings)
+    }
 }
 
 /// Whether the payload matches the schema. A schema that cannot be parsed matches everything.
 fn decodes(schema: Option<&Schema>, payload: &[u8]) -> bool {
     schema.is_none_or(|schema| schema.decode(payload).is_ok())
-}
-
-fn at_target(subject: &str) -> impl Fn(RegistryError) -> CopyError {
-    move |error| CopyError::TargetRegistry(subject.to_owned(), error)
 }
 
 fn unknown_registry(id: SchemaId, cluster: &str, option: &str) -> CopyError {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::text::{argument, records};
+use crate::text::records;
 use crate::{Finding, Now, Subject, code};
 
 /// A finding ends this many rounds after its last report. That bridges the time between two slow records of a key.
@@ -18,8 +18,10 @@ pub struct BlockedPartition {
     pub offset: i64,
     /// The number of the key's unfinished records.
     pub records: i64,
-    /// `share.partition.max.record.locks`.
+    /// The size of the window.
     pub locks_max: i64,
+    /// Whether the node's memory keeps the window below `share.partition.max.record.locks`.
+    pub lacks_memory: bool,
 }
 
 /// One blocked partition of each group.
@@ -68,16 +70,19 @@ impl Report {
         } = &self.blocked;
         let subject = Subject::Group(group.to_owned());
         let cause = format!(
-            "share {subject} gets no further keys of {topic}-{partition}: the record at offset {offset} is slow or \
-             fails, and its key has {} in the window of {locks_max} record locks",
+            "share {subject} cannot deliver other keys of {topic}-{partition}: the record at offset {offset} is \
+             slow or fails, and its key has {} in the window of {locks_max} record locks",
             records(self.blocked.records)
         );
+        let setting = if self.blocked.lacks_memory {
+            "chronik.memory.budget.bytes on the nodes"
+        } else {
+            "share.partition.max.record.locks for the group"
+        };
         let remedy = format!(
             "see the record with `chronik consume {topic} --partition {partition} --offset {offset} --count 1 \
-             --show-key`, and make the workers accept or reject this key's records; `chronik config set --group {} \
-             share.delivery.count.limit=2` gives up on them sooner, and a larger share.partition.max.record.locks \
-             lets the other keys run further ahead",
-            argument(group)
+             --show-key`, and make the workers accept or reject this key's records sooner; a larger {setting} lets \
+             the other keys run further ahead"
         );
         let finding = Finding::new(code::KEY_BLOCKS_PARTITION, subject, cause).with_remedy(remedy);
         finding.in_topic(topic).since(self.first_ms)

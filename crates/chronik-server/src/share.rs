@@ -1,6 +1,7 @@
 //! Share groups on the leaders of their partitions: which records each member holds.
 //!
 //! - `partition`: one group's delivery state for one partition, and the reads from its log.
+//! - `key_memory`: the share of the memory for keys that each partition with key order gets.
 //! - `sessions`: the partitions that each member fetches.
 //! - `store`: loads and saves the state through the group's coordinator (I16); `wire` has the peer messages.
 //! - `dead_letters`: writes the records that a group gives up on to its dead-letter topic.
@@ -15,6 +16,7 @@ mod activity;
 mod config;
 mod dead_letter_topic;
 mod dead_letters;
+mod key_memory;
 mod partition;
 mod sessions;
 mod store;
@@ -34,6 +36,7 @@ use tokio::sync::Notify;
 use self::activity::Activities;
 pub(crate) use self::activity::describe_delivery;
 pub(crate) use self::config::ShareConfig;
+use self::key_memory::KeyMemory;
 pub(crate) use self::partition::{Acquisition, SharePartition, Wanted};
 use self::sessions::Sessions;
 pub(crate) use self::sessions::{SessionRequest, ShareConnection};
@@ -57,6 +60,7 @@ pub(crate) struct Shares {
     pub(crate) in_use: Notify,
     /// Notified when a record waits for the dead-letter topic.
     pub(crate) dead_letters_waiting: Notify,
+    pub(crate) key_memory: KeyMemory,
     counters: Counters,
     activities: Mutex<Activities>,
     /// The number of record acquisitions on this node so far. It serves as a logical clock that orders partitions by
@@ -125,6 +129,7 @@ impl ShareGroup {
 impl Shares {
     pub(crate) fn new(node: Arc<Broker>, registry: Arc<Registry>, remote: Arc<Remote>) -> Self {
         Self {
+            key_memory: KeyMemory::new(&node.budgets.connections),
             node,
             registry,
             remote,

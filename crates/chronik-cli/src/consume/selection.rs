@@ -203,6 +203,20 @@ impl Selection {
             && self.search.matches(&record)
     }
 
+    /// Returns why a filter or search sees only the bytes of a record with a schema id, if its schema was not found.
+    pub(crate) fn missing_schema(
+        &self,
+        record: &FetchedRecord,
+        decodings: &Decodings,
+    ) -> Option<String> {
+        if let Some(Err(failure)) = self.decoder.as_ref()?.connected.get() {
+            return Decoder::has_schema_id(&view(record, self.encodings()))
+                .then(|| failure.message.clone());
+        }
+        let mut parts = decodings.key.iter().chain(&decodings.value);
+        parts.find(|part| part.format.is_none())?.json.clone().err()
+    }
+
     fn decoded<'a>(&self, record: &'a FetchedRecord, decodings: &'a Decodings) -> Record<'a> {
         Record {
             decodings: Some(decodings),

@@ -9,12 +9,13 @@
 
 mod options;
 mod ranges;
+mod reader;
 mod report;
 mod sender;
 mod transfer;
 
 use chronik_client::{Client, ClientOptions};
-use chronik_copy::{Copier, CopyError, Route, Schemas};
+use chronik_copy::{Copier, CopyError, CopyOptions, Route, Schemas};
 use clap::ArgMatches;
 
 pub(super) use self::options::command;
@@ -29,7 +30,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     let topic: &String = args.get_one("SOURCE").expect("clap requires the source");
     let options = options::copy_options(args);
     let source = cluster::target(args)?;
-    let target = Target::of_copy(args)?;
+    let target = Target::of_copy(args).map_err(at_target)?;
     let reader = cluster::connect_to(&source, ClientOptions::default()).await?;
     let writer = match &target {
         Some(target) => target
@@ -56,7 +57,7 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     }
     let schemas = match &target {
         Some(target) if !is_same_cluster && !args.get_flag("keep-schema-ids") => {
-            Some(Box::pin(registries(args, &source, target)).await?)
+            Some(Box::pin(registries(args, &options, &source, target)).await?)
         }
         _ => None,
     };
@@ -74,6 +75,21 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
     Box::pin(transfer.run(args, writer)).await
 }
 
+/// Replaces advice that names the source's options, because following it would send the target's secrets there.
+fn at_target(cause: Failure) -> Failure {
+    let text = match cause
+        .message
+        .split_once(": pass --")
+        .filter(|(_, advice)| !advice.starts_with("target-"))
+    {
+        Some((text, _)) => format!(
+            "{text}: add it to the target's profile, or to the file of --target-command-config"
+        ),
+        None => cause.message,
+    };
+    Failure::new(cause.code, format!("the target: {text}"))
+}
+
 fn is_same_cluster(one: &Client, other: &Client) -> bool {
     one.cluster().id.is_some() && one.cluster().id == other.cluster().id
 }
@@ -81,6 +97,7 @@ fn is_same_cluster(one: &Client, other: &Client) -> bool {
 /// Finds the registries of both clusters, if they have any.
 async fn registries(
     args: &ArgMatches,
+    options: &CopyOptions,
     source: &Target,
     target: &Target,
 ) -> Result<Schemas, Failure> {
@@ -90,7 +107,7 @@ async fn registries(
             failure(format!(
                 "cannot find the {name}'s schema registry: {}. If the records have no schema ids, pass \
                  --keep-schema-ids",
-                cause.message
+                if name == "target" { at_target(cause).message } else { cause.message }
             ))
         })?);
     }
@@ -99,6 +116,7 @@ async fn registries(
         found.pop().flatten(),
         of_target,
         args.get_flag("dry-run"),
+        options,
     ))
 }
 
@@ -110,9 +128,7 @@ fn explain(error: CopyError) -> Failure {
             registry::words(&error, "registry")
         ),
         CopyError::TargetRegistry(subject, error) => {
-            format!(
-                "the target's registry does not take the schema under the subject {subject}: {error}"
-            )
+            format!("cannot register its schema under the subject {subject} at the target: {error}")
         }
         CopyError::Unsafe(text) => text,
     };

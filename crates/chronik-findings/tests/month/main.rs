@@ -211,6 +211,7 @@ const INCIDENTS: [(&code::Code, Incident); 11] = [
             offset: 7,
             records: 2000,
             locks_max: 2000,
+            lacks_memory: false,
         };
         cluster.blocking_keys.record(now, "workers", blocked);
     }),

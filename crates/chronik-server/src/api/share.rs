@@ -160,7 +160,7 @@ impl<'a> Exchange<'a> {
                 )
             };
             let partition = self.group.partition(key).ok_or_else(not_acquired)?;
-            partition.touch(&self.config, node.env.clock.now());
+            partition.touch(&node.shares, &self.config);
             partition.acknowledge(&node.shares, &self.member, all)?;
             Ok(partition)
         });

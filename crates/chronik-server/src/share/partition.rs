@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_coordinator::{
-    Acknowledgement, DeadLetter, Delivery, DeliverySettings, Finished, RecordKey, Refusal,
-    ShareOwner, ShareSnapshot,
+    Acknowledgement, DeadLetter, Delivery, DeliverySettings, Finished, Refusal, ShareOwner,
+    ShareSnapshot,
 };
 use chronik_findings::blocking_keys::BlockedPartition;
 use chronik_findings::discards::Outcomes;
@@ -31,10 +31,8 @@ use crate::resources::memory_budget::{Budget, Reservation};
 pub(super) const OWN_BYTES: usize = 1024;
 /// A partition is unloaded after it has had no requests and no acquired records for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// A key that fills the window is reported once the same record of it has been unfinished for this long.
+/// A full window is reported once a key has blocked it for this long.
 const BLOCKING_AFTER: Duration = Duration::from_secs(1);
-/// With key order, a partition may always index this many records, so that it progresses without spare memory.
-const INDEXED_RECORDS_MIN: usize = 8;
 
 pub(crate) struct SharePartition {
     pub(crate) log: Arc<Partition>,
@@ -64,8 +62,8 @@ struct State {
     next_waiter: u64,
     waiters: BTreeMap<u64, Arc<FetchWaiter>>,
     memory: Reservation,
-    /// The first record of the key that fills the window, and since when it has done so.
-    blocking: Option<(i64, Instant)>,
+    /// Since when a key has blocked the window.
+    blocked_since: Option<Instant>,
 }
 
 impl SharePartition {
@@ -97,7 +95,7 @@ impl SharePartition {
                 next_waiter: 0,
                 waiters: BTreeMap::new(),
                 memory,
-                blocking: None,
+                blocked_since: None,
             }),
         }
     }
@@ -162,10 +160,10 @@ impl SharePartition {
     }
 
     /// Records that a request has used the partition, and applies the group's current configuration.
-    pub(crate) fn touch(&self, config: &ShareConfig, now: Instant) {
+    pub(crate) fn touch(&self, shares: &Shares, config: &ShareConfig) {
         let mut state = self.state.lock();
-        state.settings = config.delivery;
-        state.used_at = now;
+        state.settings = shares.key_memory.limit(config.delivery);
+        state.used_at = shares.node.env.clock.now();
     }
 
     pub(crate) fn acknowledge(
@@ -247,7 +245,7 @@ impl SharePartition {
     pub(crate) fn maintain(&self, shares: &Shares, config: &ShareConfig, pause: Duration) -> bool {
         let now = shares.node.env.clock.now();
         let start = self.log.known_start();
-        self.state.lock().settings = config.delivery;
+        self.state.lock().settings = shares.key_memory.limit(config.delivery);
         self.change(shares, |delivery, settings| {
             count(&shares.counters.timed_out, delivery.expire(now, settings));
             delivery.skip_to(start.unwrap_or_default());
@@ -270,20 +268,31 @@ impl SharePartition {
         !is_saved && now.since(state.snapshot_at) >= pause
     }
 
+    /// With key order, the number of records whose keys the partition has, or would have with enough memory.
+    pub(crate) fn wanted_keys(&self, config: &ShareConfig) -> Option<i64> {
+        let state = config.delivery.has_key_order.then(|| self.state.lock())?;
+        let indexed = i64::try_from(state.delivery.indexed_records()).unwrap_or(i64::MAX);
+        Some(if indexed > state.settings.locks_max / 2 {
+            config.delivery.locks_max
+        } else {
+            indexed
+        })
+    }
+
     fn report_blocking_key(&self, shares: &Shares, config: &ShareConfig, now: Instant) {
         let Ok(positions) = self.log.positions(None) else {
             return;
         };
         let mut state = self.state.lock();
-        let known = state.blocking.take();
+        let known = state.blocked_since.take();
         let Some(key) = state
             .delivery
-            .blocking_key(positions.end(config.isolation), &config.delivery)
+            .blocking_key(positions.end(config.isolation), &state.settings)
         else {
             return;
         };
-        let known = known.filter(|(offset, _)| *offset == key.offset);
-        let (_, since) = *state.blocking.insert(known.unwrap_or((key.offset, now)));
+        let since = *state.blocked_since.insert(known.unwrap_or(now));
+        let locks_max = state.settings.locks_max;
         drop(state);
         if now.since(since) >= BLOCKING_AFTER {
             let blocked = BlockedPartition {
@@ -291,7 +300,8 @@ impl SharePartition {
                 partition: self.log.partition.get(),
                 offset: key.offset,
                 records: key.records,
-                locks_max: config.delivery.locks_max,
+                locks_max,
+                lacks_memory: locks_max < config.delivery.locks_max,
             };
             shares.node.clients.note_blocking_key(&self.group, blocked);
         }
@@ -329,25 +339,6 @@ impl State {
     fn close(&mut self) {
         self.is_closed = true;
         self.wake();
-    }
-
-    /// Reserves memory for the keys of up to `records` more records, and returns how many may be indexed. Keys are
-    /// given only the first quarter of the budget, so that other partitions and sessions can still be loaded.
-    fn reserve_keys(&mut self, budget: &Budget, records: i64) -> i64 {
-        let records = usize::try_from(records).unwrap_or(0);
-        let unused = self
-            .memory
-            .bytes()
-            .saturating_sub(OWN_BYTES + self.delivery.weight());
-        let missing = (records * RecordKey::BYTES).saturating_sub(unused);
-        let spare = (budget.total() / 4).saturating_sub(budget.used());
-        let mut bytes = unused;
-        if let Some(more) = budget.try_reserve_spare(missing.min(spare)) {
-            bytes += more.bytes();
-            self.memory.merge(more);
-        }
-        let least = INDEXED_RECORDS_MIN.saturating_sub(self.delivery.indexed_records());
-        i64::try_from((bytes / RecordKey::BYTES).max(least).min(records)).unwrap_or(0)
     }
 
     /// Adjusts the memory reservation to the size of the delivery window. If the budget has too little spare memory for

@@ -35,10 +35,16 @@ pub(crate) async fn maintain(shares: Arc<Shares>) {
             shares.in_use.notified().await;
         }
         due = clock.now() + TICK;
+        let mut wanted_keys = Vec::new();
         for group in groups {
             group.drop_outdated();
             let config = group.config(node);
             let mut unsaved = group.partitions();
+            wanted_keys.extend(
+                unsaved
+                    .iter()
+                    .filter_map(|partition| partition.wanted_keys(&config)),
+            );
             unsaved.retain(|partition| partition.maintain(&shares, &config, TICK));
             if !unsaved.is_empty() && saving.insert(group.id.clone()) {
                 let shares = &shares;
@@ -49,6 +55,7 @@ pub(crate) async fn maintain(shares: Arc<Shares>) {
                 });
             }
         }
+        shares.key_memory.divide(wanted_keys);
     }
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -65,7 +66,7 @@ func main() {
 			m := &member{}
 			members[words.Member] = m
 			m.client, err = kgo.NewClient(
-				kgo.SeedBrokers(os.Args[1]),
+				kgo.SeedBrokers(strings.Split(os.Args[1], ",")...),
 				kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelInfo, nil)),
 				kgo.ShareGroup(words.Group),
 				kgo.ConsumeTopics(words.Topic),

@@ -50,7 +50,8 @@ fn copying() -> [Arg; 9] {
         option("max-redrives", "N", "Skip a dead letter whose record was already sent back this often [default: 3]")
             .value_parser(value_parser!(u32).range(1..))
             .conflicts_with("TARGET"),
-        option("group", "GROUP", "Resume at this consumer group's offsets, and commit what the target has acknowledged")
+        option("group", "GROUP", "Resume at this consumer group's offsets, and commit what the target has \
+             acknowledged; a start position applies only to partitions without an offset")
             .short('g')
             .value_parser(NonEmptyStringValueParser::new())
             .conflicts_with("last"),
@@ -67,8 +68,7 @@ fn copying() -> [Arg; 9] {
         flag("dry-run", "Read and check the records, but write, register and commit nothing"),
         flag(
             "force",
-            "Copy although the target's retention would delete records, the group's offsets are out of range, or the \
-             target is the source",
+            "Continue where the copy would stop to protect records or schemas; its message names this option then",
         ),
         flag("quiet", "Show no progress").short('q'),
     ]

@@ -113,7 +113,7 @@ impl Ranges {
             let remedy = if group.is_some() {
                 "Pass --force to continue at the partition's start"
             } else {
-                "Pass another"
+                "Pass another offset"
             };
             return Err(failure(format!("{text}. {remedy}")));
         }

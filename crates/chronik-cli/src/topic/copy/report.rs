@@ -8,8 +8,8 @@ use clap::ArgMatches;
 use serde_json::json;
 
 use super::sender::Sender;
+use crate::Outcome;
 use crate::output::{self, printable, size};
-use crate::{Outcome, failure};
 
 /// The records that were read and not copied.
 #[derive(Default)]
@@ -32,13 +32,6 @@ impl Report<'_> {
     pub(super) fn print(mut self, args: &ArgMatches, outcome: Outcome) -> Outcome {
         let letters = |reason| self.skipped.letters.get(&reason).copied().unwrap_or(0);
         let copied: u64 = self.sender.copied.values().sum();
-        let outcome = outcome.and_then(|()| match letters(Skip::NoOrigin) {
-            1.. if copied == 0 && self.skipped.letters.len() == 1 => Err(failure(format!(
-                "no record of {} has the headers of a dead letter; name a target topic instead of --redrive",
-                self.source
-            ))),
-            _ => Ok(()),
-        });
         let targets = self.copier.partitioners().map(|(topic, partitioner)| {
             let readers = self
                 .copier
@@ -149,8 +142,8 @@ impl Report<'_> {
         let untranslated = self.copier.untranslated_ids();
         if untranslated > 0 {
             self.warnings.push(format!(
-                "{untranslated} keys or values begin like a schema id that no known registry of the source has; they \
-                 keep their bytes"
+                "copied unchanged: {} with a schema id that no known registry of the source has",
+                counted(usize::try_from(untranslated).unwrap_or(usize::MAX), "field")
             ));
         }
         if self.skipped.letters.contains_key(&Skip::NoPayload) {
@@ -161,7 +154,8 @@ impl Report<'_> {
             );
         }
         let has_group = args.contains_id("group");
-        if args.get_flag("dry-run") || copied == 0 {
+        let repeatable = self.sender.repeatable();
+        if args.get_flag("dry-run") || copied + repeatable == 0 {
             return;
         }
         if !has_group && (!is_complete || args.get_flag("redrive")) {
@@ -169,10 +163,10 @@ impl Report<'_> {
                 "a second run would send these records again; with --group it resumes instead"
                     .to_owned(),
             );
-        } else if self.sender.repeatable > 0 {
+        } else if repeatable > 0 {
             self.warnings.push(format!(
                 "the next run may repeat up to {}",
-                records(self.sender.repeatable)
+                records(repeatable)
             ));
         }
     }

@@ -24,8 +24,8 @@ pub(super) struct Sender {
     /// The number of acknowledged copies in each topic.
     pub(super) copied: BTreeMap<Arc<str>, u64>,
     pub(super) copied_bytes: u64,
-    /// The copies that a resumed run may repeat, because they come after a failed one or their outcome is unknown.
-    pub(super) repeatable: u64,
+    /// The copies that come after a failed one, or whose outcome is unknown.
+    repeatable: u64,
 }
 
 struct Sent {
@@ -120,6 +120,11 @@ impl Sender {
                 self.failure.get_or_insert((origin, error));
             }
         }
+    }
+
+    /// The number of copies that a resumed run may repeat.
+    pub(super) fn repeatable(&self) -> u64 {
+        self.repeatable + self.pending.len() as u64
     }
 
     /// The first offset of each source partition whose copy is pending or has failed.

@@ -1,10 +1,10 @@
 //! The loop of a copy: it reads, selects and sends the records, shows the progress and commits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_client::{Client, Commit, Commits, FetchedRecord, Fetcher, FetcherOptions, Producer};
-use chronik_copy::{Copier, Prepared};
+use chronik_copy::{Copier, Prepared, Skip};
 use chronik_io::Clock;
 use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId};
 use clap::ArgMatches;
@@ -12,11 +12,12 @@ use tokio::time::{Instant, sleep};
 
 use super::explain;
 use super::ranges::Ranges;
+use super::reader::{MERGED_PARTITIONS_MAX, Reader};
 use super::report::{Report, Skipped};
 use super::sender::{Origin, Sender};
 use crate::consume::last;
 use crate::consume::selection::Selection;
-use crate::output::size;
+use crate::output::{printable, size};
 use crate::progress::ProgressLine;
 use crate::signals::Signals;
 use crate::{Failure, Outcome, cluster, failure};
@@ -42,6 +43,7 @@ pub(super) struct Transfer {
     positions: BTreeMap<PartitionId, Offset>,
     /// The records that `--count` still allows.
     left: u64,
+    is_forced: bool,
     skipped: Skipped,
     progress: ProgressLine,
     reported_at: Instant,
@@ -71,6 +73,7 @@ impl Transfer {
                 .map(|(id, offsets)| (*id, offsets.start))
                 .collect(),
             left: args.get_one("count").copied().unwrap_or(u64::MAX),
+            is_forced: args.get_flag("force"),
             skipped: Skipped::default(),
             progress: ProgressLine::new(args),
             reported_at: Instant::now(),
@@ -145,41 +148,50 @@ impl Transfer {
 
     /// Checks the first records of every partition. Most reasons to stop show there, before a part is copied.
     async fn check(&mut self, newest: Option<&[FetchedRecord]>) -> Outcome {
-        if let Some(records) = newest {
-            for record in records {
-                self.check_record(record).await?;
-            }
-            return Ok(());
+        if self.copier.has_split_keys()
+            && self.ranges.offsets.len() > MERGED_PARTITIONS_MAX
+            && !self.is_forced
+        {
+            return Err(failure(format!(
+                "some keys are in several partitions of {}, and more than {MERGED_PARTITIONS_MAX} partitions cannot be \
+                 merged in order. Pass --force to keep the order only within each partition",
+                self.ranges.topic
+            )));
+        }
+        let mut skips = BTreeSet::new();
+        for record in newest.into_iter().flatten() {
+            skips.insert(self.check_record(record).await?);
         }
         let options = FetcherOptions {
             partition_max_bytes: CHECK_FETCH_BYTES,
             ..fetcher_options()
         };
-        let fetcher = Fetcher::open(
-            self.source.clone(),
-            &self.ranges.first(CHECKED_OFFSETS),
-            options,
-        )
-        .await;
-        let mut fetcher = fetcher.map_err(cluster::explain)?;
+        let ranges = self
+            .ranges
+            .first(if newest.is_some() { 0 } else { CHECKED_OFFSETS });
+        let mut fetcher = Fetcher::open(self.source.clone(), &ranges, options)
+            .await
+            .map_err(cluster::explain)?;
         while let Some(record) = fetcher.next().await.map_err(cluster::explain)? {
             let (record, decodings) = self.selection.decode(record).await;
             if self.selection.is_match(&record, &decodings) {
-                self.check_record(&record).await?;
+                skips.insert(self.check_record(&record).await?);
             }
+        }
+        if skips == BTreeSet::from([Some(Skip::NoOrigin)]) && !self.is_forced {
+            return Err(failure(format!(
+                "the first records of {} lack the headers of a dead letter. Name a target topic instead of --redrive, \
+                 or pass --force to skip such records",
+                self.ranges.topic
+            )));
         }
         Ok(())
     }
 
-    async fn check_record(&mut self, record: &FetchedRecord) -> Outcome {
+    async fn check_record(&mut self, record: &FetchedRecord) -> Result<Option<Skip>, Failure> {
         let checked = self.copier.check(record, Clock::real().wall()).await;
-        checked.map_err(|error| {
-            failure(format!(
-                "{}: {}",
-                self.name((record.partition, record.offset)),
-                explain(error).message
-            ))
-        })
+        let name = || self.name((record.partition, record.offset));
+        checked.map_err(|error| failure(format!("{}: {}", name(), explain(error).message)))
     }
 
     /// Returns early if a copy has failed. The future is safe to cancel.
@@ -196,11 +208,13 @@ impl Transfer {
             shows_transactions: true,
             ..fetcher_options()
         };
-        let fetcher =
-            Fetcher::open(self.source.clone(), &self.ranges.first(i64::MAX), options).await;
-        let mut fetcher = fetcher.map_err(cluster::explain)?;
+        let ranges = self.ranges.first(i64::MAX);
+        let is_merged = self.copier.has_split_keys() && ranges.len() <= MERGED_PARTITIONS_MAX;
+        let mut reader = Reader::open(&self.source, &ranges, options, is_merged)
+            .await
+            .map_err(cluster::explain)?;
         while self.left > 0 && self.sender.failure.is_none() {
-            let Some(record) = fetcher.next().await.map_err(cluster::explain)? else {
+            let Some((record, transaction)) = reader.next().await.map_err(cluster::explain)? else {
                 self.positions = self
                     .ranges
                     .offsets
@@ -212,7 +226,7 @@ impl Transfer {
             let FetchedRecord {
                 partition, offset, ..
             } = record;
-            match fetcher.transaction() {
+            match transaction {
                 Some(batch) if batch.is_marker => {}
                 Some(batch) if batch.is_aborted => self.skipped.aborted += 1,
                 _ => self.send_if_selected(record).await?,
@@ -230,6 +244,18 @@ impl Transfer {
             return self.send(record).await;
         }
         let (record, decodings) = self.selection.decode(record).await;
+        if let Some(cause) = self
+            .selection
+            .missing_schema(&record, &decodings)
+            .filter(|_| !self.is_forced)
+        {
+            let text = format!(
+                "the filter cannot read it: {}. Pass --no-decode to filter the bytes of all records, or --force for \
+                 those without a schema",
+                printable(&cause)
+            );
+            return Err(self.stopped_at((record.partition, record.offset), &text));
+        }
         if !self.selection.matches(&record, &decodings) {
             self.skipped.not_selected += 1;
             return Ok(());

@@ -9,6 +9,9 @@
 //!
 //! The index has at most `share.partition.max.record.locks` records. Finished records do not count, so a key that is
 //! stuck stops the partition only once its own records fill the index.
+//!
+//! Out of scope: a record that compaction or retention removes before it is indexed. Its key is unknown, so it holds up
+//! no other record.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -24,13 +27,12 @@ use super::{
 /// While records are ready, more keys are read only if at least this fraction of the index is free. Otherwise each
 /// finished record would cause a read.
 const REFILL_DIVISOR: i64 = 8;
-/// A key is reported as blocking if it has at least this fraction of a full index.
-const BLOCKING_DIVISOR: i64 = 4;
 
 impl Delivery {
-    /// Turns key order on or off, as the settings say.
+    /// Turns key order on or off, as the settings say. An index that is far above a lowered limit is built again.
     pub fn configure(&mut self, settings: &DeliverySettings) {
-        if settings.has_key_order != self.has_key_order() {
+        let is_oversized = self.free_slots(settings) < -settings.locks_max / 4;
+        if settings.has_key_order != self.has_key_order() || is_oversized {
             self.keys = settings.has_key_order.then(KeyIndex::default);
             self.normalize();
         }
@@ -75,18 +77,24 @@ impl Delivery {
         self.normalize();
     }
 
-    /// Returns the key whose records fill the index, if no record is ready and later ones cannot be indexed.
+    /// Returns the most frequent key of a full index if it keeps later records waiting: because it has half of the
+    /// index, or because it fails while a few keys have most of it.
     pub fn blocking_key(
         &self,
         log_end: Offset,
         settings: &DeliverySettings,
     ) -> Option<BlockingKey> {
         let keys = self.keys.as_ref()?;
-        if self.first_unindexed() >= log_end.get() || self.next_offset(settings).is_some() {
+        let is_full = self.free_slots(settings) <= settings.locks_max / REFILL_DIVISOR;
+        if !is_full || self.first_unindexed() >= log_end.get() {
             return None;
         }
-        keys.most_frequent_key()
-            .filter(|key| key.records >= settings.locks_max / BLOCKING_DIVISOR)
+        let key = keys.most_frequent_key()?;
+        let (_, run) = self.runs.range(..=key.offset).next_back()?;
+        let has_failed = run.count > i16::from(matches!(run.state, State::Acquired { .. }));
+        let is_stalled =
+            keys.unblocked.len() <= keys.len() / 4 && self.next_offset(settings).is_none();
+        (key.records >= settings.locks_max / 2 || (has_failed && is_stalled)).then_some(key)
     }
 
     /// [`Self::next_offset`] with key order.

@@ -161,6 +161,30 @@ fn a_stuck_key_holds_up_only_itself_until_its_own_records_fill_the_window() {
 }
 
 #[test]
+fn a_few_keys_that_fill_the_window_are_reported_only_if_they_fail() {
+    let backoff = Some(ReleaseBackoff {
+        initial: seconds(2),
+        max: seconds(9),
+        is_exponential: true,
+    });
+    let mut leader = Leader::new(
+        (0..200).map(|offset| Some(offset % 5)),
+        DeliverySettings { backoff, ..ORDERED },
+    );
+    let blocking = |leader: &Leader| {
+        leader
+            .delivery
+            .blocking_key(Offset::new(leader.log_end), &leader.settings)
+    };
+    let held = leader.fetch("a", 500, 1);
+    assert_eq!(blocking(&leader), None);
+    for offset in held {
+        assert!(leader.acknowledge("a", offset, RELEASE));
+    }
+    assert_eq!(blocking(&leader).map(|key| key.records), Some(20));
+}
+
+#[test]
 fn the_keys_are_divided_among_the_members() {
     let mut leader = Leader::new((0..200).map(|offset| Some(offset % 40)), ORDERED);
     for (member, waiting) in [("a", 4), ("b", 3), ("c", 2), ("d", 1)] {

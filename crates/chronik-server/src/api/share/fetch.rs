@@ -321,7 +321,9 @@ impl Exchange<'_> {
         // The partition that has waited longest comes first, so that none is starved.
         partitions.sort_by_cached_key(|partition| partition.last_turn());
         for partition in partitions {
-            partition.touch(&self.config, node.env.clock.now());
+            // The configuration is read again, because an outdated one would turn key order off.
+            self.config = self.group.config(node);
+            partition.touch(&node.shares, &self.config);
             if wanted.is_satisfied() {
                 continue;
             }

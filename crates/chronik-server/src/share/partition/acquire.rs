@@ -175,36 +175,21 @@ impl SharePartition {
         }
     }
 
-    /// Expires locks, skips deleted records, and returns the next read. Keys are read only as far as they get memory.
+    /// Expires locks, skips deleted records, and returns the next read.
     fn plan_read(
         &self,
         shares: &Shares,
         log: Range<Offset>,
         demand: Demand,
     ) -> Option<PlannedRead> {
-        let node = &shares.node;
-        let plan = self.change(shares, |delivery, settings| {
+        self.change(shares, |delivery, settings| {
             count(
                 &shares.counters.timed_out,
-                delivery.expire(node.env.clock.now(), settings),
+                delivery.expire(shares.node.env.clock.now(), settings),
             );
             delivery.skip_to(log.start);
             delivery.plan_read(log.end, demand, settings)
-        })?;
-        if plan.limit.is_some() {
-            return Some(plan);
-        }
-        let mut state = self.state.lock();
-        match state.reserve_keys(&node.budgets.connections, plan.offsets) {
-            0 => {
-                let demand = Demand {
-                    key_reads: KeyReads::None,
-                    ..demand
-                };
-                state.delivery.plan_read(log.end, demand, &state.settings)
-            }
-            offsets => Some(PlannedRead { offsets, ..plan }),
-        }
+        })
     }
 
     async fn index_keys(

@@ -84,7 +84,7 @@ fn keys_go_where_a_producer_sends_them_and_keep_their_order() {
         "topic copy three --redrive",
         "",
         1,
-        "no record of three has the headers of a dead letter",
+        "the first records of three lack the headers of a dead letter",
     );
     let selected = site.json("topic copy three three --force --key key-7 --last 2");
     assert_eq!(selected["copied"], 2);
@@ -92,6 +92,23 @@ fn keys_go_where_a_producer_sends_them_and_keep_their_order() {
         site.keys("three")["key-7"].0,
         ["7", "67", "127", "67", "127"]
     );
+}
+
+#[test]
+fn the_keys_of_a_source_that_has_grown_come_together_in_order() {
+    let site = RegistryNode::start();
+    site.ok("topic create grown --partitions 2");
+    site.ok("topic create target expected --partitions 5");
+    for round in 0..2 {
+        let orders = orders().replace(':', &format!(":{round}-"));
+        site.feed("produce grown -K :", &orders);
+        site.feed("produce expected -K :", &orders);
+        if round == 0 {
+            site.ok("topic alter grown --partitions 3");
+        }
+    }
+    site.ok("topic copy grown target");
+    assert_eq!(site.keys("target"), site.keys("expected"));
 }
 
 #[test]
@@ -128,9 +145,10 @@ fn a_group_resumes_at_the_first_record_that_the_target_has_not_acknowledged() {
     let site = RegistryNode::start();
     site.ok("topic create source");
     site.ok("topic create target --config max.message.bytes=1000");
+    // The record is below the limit, but its batch is not. Only the broker finds that out.
     site.feed(
         "produce source -k key",
-        &format!("a\nb\n{}\nc\nd\n", "x".repeat(2000)),
+        &format!("a\nb\n{}\nc\nd\n", "x".repeat(990)),
     );
     let stopped = site.fails(
         "topic copy source target -g copier",
@@ -211,6 +229,22 @@ fn schema_ids_are_translated_for_another_cluster() {
         target.ok("schema get sales-value").contains("note"),
         "the old version is the latest"
     );
+
+    target.ok("topic create newer");
+    target.write("v2.avsc", &order(&[ID, NOTE]));
+    target.ok("schema register newer-value v2.avsc");
+    source.fails(
+        &copy.replace("sales", "newer"),
+        "",
+        1,
+        "its schema is older than the latest version",
+    );
+    let closed = Reserved::new().unwrap();
+    let filtered = format!(
+        "topic copy orders early -g copier --filter id=8 --registry-url http://{}",
+        closed.address
+    );
+    source.fails(&filtered, "", 1, "the filter cannot read it");
 
     let piped = target.run(
         "produce sales --json",

@@ -160,7 +160,7 @@ export function Redrive(source: Source): JSX.Element {
   return (
     <JobDialog {...common} job={job} verb={sent > 0 ? "Redrive" : undefined} onSubmit={() => job.run(step, ranges)}>
       <div class="summary">
-        {sent > 0 ? `Send ${counted(sent, "dead letter")} back to ${topicsOf(origins)}?` : "No dead letter can return."}
+        {sent > 0 ? `Send ${counted(sent, "dead letter")} back to ${topicsOf(origins)}?` : "No dead letter can be sent back."}
       </div>
       <p>
         The records lose the headers about their failure and get the current time. The letters stay in {topic}, so a
@@ -176,7 +176,7 @@ export function Redrive(source: Source): JSX.Element {
       ))}
       {rejected[0] && (
         <Notice tone="bad">
-          {counted(rejectedCount, "letter")} cannot return. <Message text={rejected[0].error} />
+          {counted(rejectedCount, "letter")} cannot be sent back. <Message text={rejected[0].error} />
         </Notice>
       )}
     </JobDialog>

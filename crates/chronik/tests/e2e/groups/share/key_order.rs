@@ -122,7 +122,7 @@ async fn a_finding_names_the_record_of_a_key_that_fills_the_window() {
     let deadline = std::time::Instant::now() + READ_MAX;
     let status = loop {
         let (_, status) = node.command(&["cluster", "status"]);
-        if status.contains("gets no further keys of jobs-0") {
+        if status.contains("cannot deliver other keys of jobs-0") {
             break status;
         }
         assert!(std::time::Instant::now() < deadline, "{status}");
