@@ -184,7 +184,7 @@ impl Copier {
         })?;
         if choice == PartitionChoice::Detect
             && placement.is_guess(&self.source, &sample)
-            && self.source.has_keys()
+            && self.source.may_have_keys()
         {
             self.warnings.push(format!(
                 "the topics do not show which partitioner the producers of {name} use; if it is not the one above, \

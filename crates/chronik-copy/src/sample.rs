@@ -18,6 +18,10 @@ const PARTITIONS_MAX: usize = 16;
 /// The offsets that are read at one end of a partition.
 const OFFSETS: i64 = 50;
 const FETCH_BYTES: i32 = 256 << 10;
+/// These limit the memory of a sample, which the console takes inside a node.
+const BATCH_BYTES_MAX: usize = 16 << 20;
+const HEADERS_MAX: u32 = 10_000;
+const KEY_BYTES_MAX: usize = 1024;
 /// After this time, a sample has only the records that were read so far.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A sample identifies a partitioner if its keys would match by chance at most once in this many topics.
@@ -35,6 +39,7 @@ pub(crate) enum Ends {
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) partition_count: usize,
+    is_complete: bool,
     /// The partitions in which each key was seen.
     keys: BTreeMap<Bytes, BTreeSet<PartitionId>>,
     /// The partitioners that put every key where it is.
@@ -49,6 +54,7 @@ impl Sample {
     pub(crate) fn empty(partition_count: usize) -> Self {
         Self {
             partition_count,
+            is_complete: true,
             keys: BTreeMap::new(),
             matching: Partitioner::ALL.to_vec(),
             has_split_keys: false,
@@ -60,7 +66,8 @@ impl Sample {
     /// smaller.
     pub(crate) async fn take(client: &Client, (name, topic): (&str, &Topic), ends: Ends) -> Self {
         let mut sample = Self::empty(topic.partitions.len());
-        drop(timeout(TIMEOUT, Box::pin(sample.read(client, (name, topic), ends))).await);
+        let read = timeout(TIMEOUT, Box::pin(sample.read(client, (name, topic), ends))).await;
+ sample.is_complete = matches!(read, Ok(Ok(())));
         sample.allow_for_growth();
         sample
     }
@@ -117,7 +124,7 @@ impl Sample {
         ranges: &[PartitionRange],
     ) -> Result<(), ClientError> {
         let options = FetcherOptions {
-            partition_max_bytes: FETCH_BYTES,
+            partition_max_bytes: FETCH_BYTES, batch_memory_max: BATCH_BYTES_MAX, headers_max: Some(HEADERS_MAX),
             ..FetcherOptions::default()
         };
         let mut fetcher = Fetcher::open(client.clone(), ranges, options).await?;
@@ -134,7 +141,7 @@ impl Sample {
 
     pub(crate) fn add(&mut self, key: &[u8], partition: PartitionId) {
         // Some clients treat an empty key like none, and spread its records.
-        if key.is_empty() {
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return;
         }
         let count = self.partition_count;
@@ -165,8 +172,8 @@ impl Sample {
         self.has_split_keys |= !self.matching.is_empty();
     }
 
-    pub(crate) fn has_keys(&self) -> bool {
-        !self.keys.is_empty()
+    pub(crate) fn may_have_keys(&self) -> bool {
+        !self.keys.is_empty() || !self.is_complete
     }
 
     /// The partitioner that the topic's producers use, if the sample has enough keys to show it.

@@ -62,6 +62,7 @@ fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwr
         "acl add --principal billing --consumer --topic orders --group billing",
         "quota set --user billing consumer_byte_rate=1000000",
         "quota set --default-user producer_byte_rate=5000",
+        "config set --group billing chronik.share.order=key",
         "remote status --wait 30s",
     ] {
         let ended = run_as(&old, old_admin, line);
@@ -98,6 +99,8 @@ fn users_log_in_with_their_old_passwords_under_their_old_acls_and_none_is_overwr
         let [before, after] = lists(line);
         assert_eq!(before, after);
     }
+    let exported = run_as(&new, new_admin, "export").stdout;
+    assert!(exported.contains("chronik.share.order: key"), "{exported}");
     let quotas = run_as(&new, new_admin, "quota list").stdout;
     assert!(
         quotas.contains("billing") && !quotas.contains("5000"),
