@@ -67,7 +67,7 @@ impl Sample {
     pub(crate) async fn take(client: &Client, (name, topic): (&str, &Topic), ends: Ends) -> Self {
         let mut sample = Self::empty(topic.partitions.len());
         let read = timeout(TIMEOUT, Box::pin(sample.read(client, (name, topic), ends))).await;
- sample.is_complete = matches!(read, Ok(Ok(())));
+        sample.is_complete = matches!(read, Ok(Ok(())));
         sample.allow_for_growth();
         sample
     }
@@ -124,7 +124,9 @@ impl Sample {
         ranges: &[PartitionRange],
     ) -> Result<(), ClientError> {
         let options = FetcherOptions {
-            partition_max_bytes: FETCH_BYTES, batch_memory_max: BATCH_BYTES_MAX, headers_max: Some(HEADERS_MAX),
+            partition_max_bytes: FETCH_BYTES,
+            batch_memory_max: BATCH_BYTES_MAX,
+            headers_max: Some(HEADERS_MAX),
             ..FetcherOptions::default()
         };
         let mut fetcher = Fetcher::open(client.clone(), ranges, options).await?;

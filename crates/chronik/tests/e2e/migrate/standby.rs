@@ -49,7 +49,10 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
     topic.assert_committed(&["a"]).await;
     target.run("config set --group workers chronik.share.order=key", "");
     let warnings = pair.succeeds("back orders --idle 0").stderr;
-    assert!(warnings.contains("will be lost for these share groups: workers"), "{warnings}");
+    assert!(
+        warnings.contains("will be lost for these share groups: workers"),
+        "{warnings}"
+    );
     assert_eq!(read(&pair.source, "orders"), "1=a 3=b");
 }
 

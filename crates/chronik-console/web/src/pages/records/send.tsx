@@ -160,7 +160,9 @@ export function Redrive(source: Source): JSX.Element {
   return (
     <JobDialog {...common} job={job} verb={sent > 0 ? "Redrive" : undefined} onSubmit={() => job.run(step, ranges)}>
       <div class="summary">
-        {sent > 0 ? `Send ${counted(sent, "dead letter")} back to ${topicsOf(origins)}?` : "No dead letter can be sent back."}
+        {sent > 0
+          ? `Send ${counted(sent, "dead letter")} back to ${topicsOf(origins)}?`
+          : "No dead letter can be sent back."}
       </div>
       <p>
         The records lose the headers about their failure and get the current time. The letters stay in {topic}, so a
