@@ -29,7 +29,8 @@ SETTINGS = {
 
 
 def librdkafka(context):
-    return steered.Steered(context, [sys.executable, "-B", str(Path(steered.__file__).with_name("librdkafka_share.py"))])
+    script = Path(steered.__file__).with_name("librdkafka_share.py")
+    return steered.Steered(context, [sys.executable, "-B", str(script)])
 
 
 class Jobs:
