@@ -175,6 +175,7 @@ impl Writer {
                     self.finish_all().await?;
                     if self.needs_cover {
                         self.cover().await?;
+                        self.finish_all().await?;
                     }
                     self.shared.journal.renames.flush().await;
                     self.mark_file.store().await;
@@ -455,20 +456,6 @@ impl Writer {
             // The caller may have stopped waiting.
             let _ = waiter.send(());
         }
-        Ok(())
-    }
-
-    /// Writes an empty frame that records the last commit as durable. Recovery can then tell whether damage in that
-    /// commit is corruption or a torn write.
-    async fn cover(&mut self) -> Result<(), FileError> {
-        self.needs_cover = false;
-        if self.position.at + FRAME_ALIGN > self.position.file.bytes {
-            return Ok(());
-        }
-        let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
-        frames.close_frame(true);
-        self.write(frames, 0).await?;
-        self.needs_cover = false;
         Ok(())
     }
 

@@ -300,6 +300,20 @@ async fn an_append_during_a_write_waits_only_for_its_own_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_append_does_not_wait_for_the_empty_frame_of_an_idle_journal() {
+    let world = SimWorld::new();
+    let (manager, log) = on_a_slow_disk(&world).await;
+    log.durable(write(&log, 1, b"first").last_offset.next())
+        .await;
+    tokio::time::sleep(Duration::from_millis(102)).await;
+    assert!(manager.writing_for().is_some());
+    let began = tokio::time::Instant::now();
+    log.durable(write(&log, 1, b"second").last_offset.next())
+        .await;
+    assert_eq!(began.elapsed(), Duration::from_millis(10));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_commit_that_overtakes_another_is_not_durable_before_it_and_leaves_no_hole() {
     let mut ends = std::collections::BTreeSet::new();
     for seed in 0..40 {

@@ -3,7 +3,8 @@
 //! A small commit of appends is written without a change of thread. On a disk with latency, the next such commit may
 //! start meanwhile. The writes can then reach the disk in any order, but the commits always finish in the order in
 //! which they started. Recovery stops at the first missing frame, so a commit counts as durable only once all earlier
-//! ones are (I1). Every other write begins only when no commit is in flight.
+//! ones are (I1). The empty frame that an idle journal writes counts as such a commit. Every other write begins only
+//! when no commit is in flight.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::manager::chooser::{Commit, CommitPath, IN_FLIGHT_MAX, PENDING_BYTES_M
 /// The largest commit that is written without a change of thread. Its bytes are copied on a runtime worker.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 
-/// A commit whose write has been started.
+/// A commit whose write has been started. A [cover](Writer::cover) has no entries.
 pub(super) struct InFlight {
     io: IoFuture<()>,
     write: Write,
@@ -83,6 +84,26 @@ impl Writer {
         self.finish_commit(write, entries)
     }
 
+    /// Starts writing an empty frame that records the last commit as durable. Recovery can then tell whether damage in
+    /// that commit is corruption or a torn write. Like a small commit, this write may overlap with the next one.
+    pub(super) async fn cover(&mut self) -> Result<(), FileError> {
+        self.needs_cover = false;
+        if self.position.at + FRAME_ALIGN > self.position.file.bytes {
+            return Ok(());
+        }
+        let mut frames = Frames::new(&self.position, self.durable_frames, self.frame_max());
+        frames.close_frame(true);
+        let offset = self.position.at;
+        let (bufs, write) = self.begin_write(frames);
+        let entries = Vec::new();
+        if let Some(io) = self.position.file.file.start_durable_write(&bufs, offset) {
+            self.in_flight.push_back(InFlight { io, write, entries });
+            return Ok(());
+        }
+        self.write_and_sync(bufs, offset).await?;
+        self.finish_commit(write, entries)
+    }
+
     /// Finishes commits until the next one may start.
     pub(super) async fn wait_for_turn(&mut self) -> Result<(), FileError> {
         let shared = Arc::clone(&self.shared);
@@ -132,6 +153,11 @@ impl Writer {
     fn finish_commit(&mut self, write: Write, entries: Vec<Entry>) -> Result<(), FileError> {
         let began = write.began;
         self.end_write(write);
+        if entries.is_empty() {
+            // This was a cover, which needs no cover itself.
+            self.needs_cover = false;
+            return Ok(());
+        }
         self.measure(CommitPath::Journal, Some(began), &entries);
         let count = entries.len();
         self.complete(entries)?;
