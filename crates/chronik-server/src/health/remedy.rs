@@ -98,7 +98,10 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         }
         restored = assessment.restored;
         if !restored.is_empty() {
-            let elected = elect_preferred_leaders(node, |preferred| restored.contains(&preferred));
+            // The load may belong to a partition that the broker had itself taken over, so all partitions return.
+            let elected = elect_preferred_leaders(node, |preferred| {
+                !assessment.aside.contains_key(&preferred)
+            });
             // After a timeout, the election is retried at the next metadata change.
             let _ = tokio::time::timeout(CONTROLLER_WAIT, elected).await;
         }

@@ -134,15 +134,24 @@ impl Schedule {
                     .iter()
                     .find(has_no_controller)
                     .unwrap_or(&replicas[0]);
+                let shared_partitions = |node: &&NodeId| {
+                    let of_second = replicas.iter().filter(|other| other.contains(&pair[1]));
+                    of_second.filter(|other| other.contains(node)).count()
+                };
                 let unrelated = *all[1..]
                     .iter()
-                    .find(|node| !pair.contains(node))
+                    .filter(|node| !pair.contains(node))
+                    .min_by_key(shared_partitions)
                     .unwrap_or(&all[0]);
                 // Only one end of the link loses its connections, so that the node at the other end steps aside.
                 let closed = node_fault(pair[1], PORT_CLOSED, &[unrelated]);
                 schedule.faults.push((from_second(0), closed));
                 schedule.kill = (seed == 5).then_some((Duration::from_secs(25), pair[0]));
-                vec![resume, KeepsIsrsWithout(pair[1], unrelated)]
+                vec![
+                    resume,
+                    KeepsIsrsWithout(pair[1], unrelated),
+                    KeepsIsrsWithout(unrelated, pair[1]),
+                ]
             }
             6 | 7 => {
                 let [disk, port] = if seed == 6 { [0, 20] } else { [20, 0] };
