@@ -172,6 +172,7 @@ impl ClusterHealth {
                 .commits
                 .lock()
                 .sample(node, &image, best_throughput, now);
+            remedy::wait_for_restored(node, &image, self.commits.lock().uncommitted.keys());
             let sample = monitor::Sample {
                 now,
                 late: now.since(due),

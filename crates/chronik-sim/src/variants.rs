@@ -118,6 +118,7 @@ pub const CASES: &[Case] = &[
     case("votes-time-out-early", BrokenVariant::VotesTimeOutEarly, Scenario::Comparison, 60),
     case("minority-keeps-its-leader", BrokenVariant::MinorityKeepsItsLeader, Scenario::Comparison, 60),
     case("moves-never-undone", BrokenVariant::MovesNeverUndone, Scenario::Comparison, 60),
+    case("restored-leader-not-awaited", BrokenVariant::RestoredLeaderNotAwaited, Scenario::Comparison, 60),
     case("consumer-load-ignored", BrokenVariant::ConsumerLoadIgnored, Scenario::Comparison, 60),
     case("slow-disk-keeps-its-place", BrokenVariant::SlowDiskKeepsItsPlace, Scenario::Comparison, 60),
     case("leaves-every-isr", BrokenVariant::LeavesEveryIsr, Scenario::Comparison, 60),

@@ -187,6 +187,8 @@ pub enum BrokenVariant {
     /// A node that has stepped aside for a slow disk stays aside, and so prevents a node with a worse fault from
     /// stepping aside. Only a minority of the nodes may step aside at a time.
     SlowDiskKeepsItsPlace,
+    /// When a move is undone, the new leader's commits do not wait for the old leader to catch up.
+    RestoredLeaderNotAwaited,
     /// A node that steps aside because of one faulty link leaves all ISRs.
     LeavesEveryIsr,
     /// A node that is merely slow leaves an ISR of two members, so that only one replica remains in sync.

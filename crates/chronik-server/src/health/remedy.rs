@@ -1,5 +1,5 @@
 //! On the controller, writes the health assessment to the metadata. If another voter is healthier, the controller's
-//! role is first handed over to that voter.
+//! role is first handed over to that voter. On a partition leader, helps to undo a move.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 
 use crate::broker::Broker;
 use crate::metadata::successor::Successors;
+use crate::replica::replication::TopicIdPartition;
 
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
@@ -104,6 +105,29 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
             });
             // After a timeout, the election is retried at the next metadata change.
             let _ = tokio::time::timeout(CONTROLLER_WAIT, elected).await;
+        }
+    }
+}
+
+/// While a move is being undone, makes the commits of these partitions wait for their preferred leaders. The load now
+/// saturates this node's links, so those brokers could otherwise not rejoin the ISRs and take the load back.
+pub(super) fn wait_for_restored<'a>(
+    node: &Broker,
+    image: &MetadataImage,
+    partitions: impl Iterator<Item = &'a TopicIdPartition>,
+) {
+    let restored = node.assessment.borrow().restored.clone();
+    if restored.is_empty() || BrokenVariant::RestoredLeaderNotAwaited.is_active() {
+        return;
+    }
+    for &(topic, id) in partitions {
+        let preferred = image
+            .topic_by_id(topic)
+            .and_then(|topic| topic.partition(id)?.preferred_leader());
+        if let Some(preferred) = preferred.filter(|preferred| restored.contains(preferred))
+            && let Ok(partition) = node.replicas.get(topic, id)
+        {
+            partition.wait_for_follower(preferred);
         }
     }
 }

@@ -97,7 +97,12 @@ fn compare(on: &Outcome, off: &Outcome) -> Vec<String> {
             && !on.alone_since.is_some_and(was_stalled);
         writes[0] += on.writes;
         writes[1] += off.writes;
-        if on.longest_outage > off.longest_outage + BOUND || has_lost_redundancy {
+        // A partition can be offline until the end in both runs. A write that was committed before may then be
+        // acknowledged late, which splits the outage although nothing was gained.
+        let is_equally_offline = !on.is_online && !off.is_online && on.writes >= off.writes;
+        let has_longer_outage =
+            on.longest_outage > off.longest_outage + BOUND && !is_equally_offline;
+        if has_longer_outage || has_lost_redundancy {
             worse.push(format!(
                 "{TOPIC}-{id} had {on:?}, and without stepping aside {off:?}"
             ));

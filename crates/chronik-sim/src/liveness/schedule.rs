@@ -14,7 +14,7 @@ use super::workload::Load;
 use crate::machine_fault::millis;
 
 /// The number of seeds that [`Schedule::known`] handles.
-pub(super) const KNOWN_CASES: u64 = 14;
+pub(super) const KNOWN_CASES: u64 = 17;
 /// How long a run lasts after the first fault has begun.
 pub(super) const LENGTH: Duration = Duration::from_secs(70);
 
@@ -55,7 +55,7 @@ impl Layout {
         let (nodes, replicas) = match seed {
             5 | 10 | 13 => (5, 2),
             8 => (5, 5),
-            12 => (5, 3),
+            12 | 15..=17 => (5, 3),
             ..=KNOWN_CASES => (3, 3),
             _ => [(5, 2), (3, 3), (3, 3), (5, 3), (3, 3), (3, 3)][(seed % 6) as usize],
         };
@@ -113,7 +113,8 @@ impl Schedule {
         let mut add = |span, node, kind| schedule.faults.push((span, node_fault(node, kind, all)));
         let resume = WritesResume(Duration::ZERO);
         schedule.expectations = match seed {
-            1..=3 => {
+            // On five nodes, the result depends on the placement, which differs from seed to seed.
+            1..=3 | 15..=17 => {
                 schedule.load = Some(if seed == 3 { Kind::SlowDisk } else { FULL_LINK });
                 let mut expectations = vec![
                     MovesAtMost(if seed == 1 { 0 } else { 2 }),
