@@ -106,8 +106,8 @@ function Dialog(props: Props): JSX.Element {
     setBusy(false);
   };
   const isDestructive = props.confirm !== undefined;
-  // A new preview needs a new confirmation.
-  useEffect(() => setTyped(""), [isDestructive]);
+  // A new preview needs a new confirmation. A deferred effect would erase what has been typed meanwhile.
+  useLayoutEffect(() => setTyped(""), [isDestructive]);
   return (
     <dialog ref={dialog} class={props.dryRun && "broad"} onClose={props.onClose} aria-label={props.title}>
       <form
