@@ -173,6 +173,7 @@ async fn roll(
         for _ in 0..2 {
             kill_controller(setup, cluster, clients, &phase, outcome).await?;
         }
+        restore_leaders(cluster, &client).await?;
     }
     Ok(())
 }
@@ -193,7 +194,7 @@ async fn kill_controller(
             outcome,
         )
         .await?;
-    cluster.start(controller)?;
+    cluster.nodes.start(index(controller))?;
     cluster.nodes.wait_healthy(setup.chronik(), NODE_TIMEOUT)?;
     Ok(())
 }
