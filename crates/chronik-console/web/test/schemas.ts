@@ -62,6 +62,8 @@ export function schemaTests(cluster: Cluster, shop: Shop, tab: Tab, markup: stri
     for (const id of [ID, "9007199254740992"]) {
       await tab.click("Produce");
       await tab.sees("JSON for version 2 of the Avro schema");
+      // The template arrives later, and would undo the selection by which the text is replaced.
+      await page.waitForFunction(() => document.querySelector<HTMLTextAreaElement>("dialog [name=value]")?.value);
       await tab.submit({ value: `{"id": ${id}, "customer": 5, "total": ${TOTAL}}` });
       await tab.sees(/The value cannot be encoded.*customer/);
       await tab.shoot("schema-produce");
