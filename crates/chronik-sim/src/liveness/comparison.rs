@@ -11,6 +11,9 @@
 //! `min.insync.replicas=1` permits. With the setting off, it is removed after `replica.lag.time.max.ms`, if at all. So
 //! the last measure is not applied if the partition's writes also stalled with the setting off. If, in addition, the
 //! only remaining in-sync replica was then lost, no measure is applied to the partition.
+//!
+//! The first measure is not applied to a partition that ends offline in both runs, unless it had fewer writes with the
+//! setting on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
