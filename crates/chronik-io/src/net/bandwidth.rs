@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
 use tokio::time::Sleep;
 use turmoil::ToSocketAddrs;
 use turmoil::net::{self, tcp};
@@ -113,6 +114,7 @@ impl TcpStream {
         let inner = FaultyReader {
             socket: inner,
             ends,
+            reset: ends.map(|(peer, _)| faults::on_reset(peer.ip())),
             arrived: Bytes::new(),
             on_the_way: None,
         };
@@ -215,6 +217,7 @@ struct FaultyReader {
     socket: tcp::OwnedReadHalf,
     /// The peer's address and the local address.
     ends: Option<(SocketAddr, SocketAddr)>,
+    reset: Option<oneshot::Receiver<()>>,
     arrived: Bytes,
     on_the_way: Option<Delivery>,
 }
@@ -233,6 +236,13 @@ impl AsyncRead for FaultyReader {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self
+            .reset
+            .take_if(|reset| Pin::new(reset).poll(cx).is_ready())
+            .is_some()
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         if self.arrived.is_empty() && self.on_the_way.is_none() {
             let Some((from, to)) = self.ends.filter(|(from, to)| faults::has_fault(*from, *to))
             else {

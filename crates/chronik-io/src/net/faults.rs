@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::Rng;
@@ -58,7 +59,9 @@ thread_local! {
     /// The network faults of the simulation. They are thread-local, because a simulation runs all its hosts in one
     /// thread.
     static NETWORK: RefCell<Option<Network>> = const { RefCell::new(None) };
-static HOSTS: RefCell<Vec<(Id, IpAddr)>> = const { RefCell::new(Vec::new()) };
+    static HOSTS: RefCell<Vec<(Id, IpAddr)>> = const { RefCell::new(Vec::new()) };
+    /// For each open connection, the peer's address and the sender that resets the connection.
+    static RESETS: RefCell<Vec<(IpAddr, oneshot::Sender<()>)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Replaces the faults of this thread's simulation. `rng` decides which packets are lost.
@@ -69,6 +72,27 @@ pub fn set(port: u16, rng: &Rng, faults: Faults) {
         rng: rng.clone(),
         faults,
     }));
+}
+
+/// Resets the other hosts' connections with `host`, as its kernel does when its process is killed. The connections are
+/// reset in the order in which they were opened.
+pub fn reset_connections(host: IpAddr) {
+    RESETS.with_borrow_mut(|resets| {
+        for (_, reset) in resets.extract_if(.., |(peer, _)| *peer == host) {
+            // The connection may be closed already.
+            let _ = reset.send(());
+        }
+    });
+}
+
+/// Registers a connection with `peer`. The receiver completes when [`reset_connections`] resets it.
+pub(super) fn on_reset(peer: IpAddr) -> oneshot::Receiver<()> {
+    let (sender, receiver) = oneshot::channel();
+    RESETS.with_borrow_mut(|resets| {
+        resets.retain(|(_, reset)| !reset.is_closed());
+        resets.push((peer, sender));
+    });
+    receiver
 }
 
 fn with_network<T: Default>(read: impl FnOnce(&Network) -> T) -> T {

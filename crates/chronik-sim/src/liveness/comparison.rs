@@ -19,12 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_controller::{MetadataImage, PartitionRegistration};
+use chronik_io::net::faults;
 use chronik_types::{NodeId, PartitionId};
 use tracing::Level;
 
 use super::schedule::{self, Expectation, LENGTH, Layout, Schedule};
 use super::workload::{Job, TOPIC};
 use super::{BOUND, RAFT, Run, STEP};
+use crate::machine::machine_index;
 use crate::run::Report;
 use crate::steered::{self, Nodes};
 use crate::world::Stuck;
@@ -166,6 +168,9 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
         let time = run.nodes.elapsed() - began;
         if let Some((_, node)) = schedule.kill.take_if(|(at, _)| *at <= time) {
             run.nodes.kill(node);
+            // Otherwise a client would wait for its request timeout in whichever run has a request in flight.
+            let world = &run.nodes.world;
+            faults::reset_connections(world.sim.lookup(world.machines[machine_index(node)].name));
             killed = Some(node);
         }
         let image = run.image();
