@@ -347,6 +347,13 @@ fn election<'a>(
             .filter(|broker| broker.has_fault())
             .map(|broker| broker.node)
             .collect(),
+        keeps_leading: image
+            .brokers()
+            .filter(|broker| {
+                broker.aside.is_some() && broker.disk_fault.is_none() && !broker.disk_full
+            })
+            .map(|broker| broker.node)
+            .collect(),
         maintenance: image.brokers_in_maintenance().collect(),
         lost,
         pick: Pick::First,

@@ -11,7 +11,7 @@
 //!         else none
 //!         (a preferred election chooses the first replica, if it is in the ISR and active)
 //!         Within the ISR or ELR, the order is: healthy, in maintenance, stepped aside, full disk.
-//!         This order also applies to the current leader.
+//!         This order also applies to the current leader, unless it has stepped aside with a good disk.
 //!         From level 16 on, a partition with an empty ISR waits, and its replicas' log ends decide
 //!         (`log_ends/choice.rs`).
 //! unclean: the ISR becomes [leader], and `unclean_epoch` is set, because committed records may be missing.
@@ -41,6 +41,9 @@ pub(crate) struct Election<'a> {
     pub(crate) full: Vec<NodeId>,
     /// The brokers that have stepped aside, because they have a disk fault or delay other brokers.
     pub(crate) stepped_aside: Vec<NodeId>,
+    /// The brokers that have stepped aside although their disks are good. Such a broker may lead well and yet be unable
+    /// to follow, so only a change of its own status moves its leaderships.
+    pub(crate) keeps_leading: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,
     /// A broker that may have lost data since it was in the ISR or ELR, and how much it may have lost.
@@ -134,7 +137,14 @@ impl Election<'_> {
         let in_order = || after.replicas.iter().copied();
         let is_in_sync = |node: &NodeId| after.isr.contains(node);
         let may_lead = |node: &NodeId| is_in_sync(node) && (self.is_active)(*node);
-        after.leader = self.first(before.leader.into_iter().chain(in_order()), may_lead);
+        let kept = before.leader.filter(|leader| {
+            !BrokenVariant::GoodLeaderDisplaced.is_active()
+                && may_lead(leader)
+                && self.keeps_leading.contains(leader)
+                && !self.maintenance.contains(leader)
+        });
+        after.leader =
+            kept.or_else(|| self.first(before.leader.into_iter().chain(in_order()), may_lead));
         after.last_leader = match after.leader {
             Some(_) => None,
             None => {
@@ -305,6 +315,7 @@ mod tests {
                 unclean,
                 full: Vec::new(),
                 stepped_aside: Vec::new(),
+                keeps_leading: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
                 pick: Pick::First,
@@ -389,6 +400,7 @@ mod tests {
                 unclean,
                 full: Vec::new(),
                 stepped_aside: Vec::new(),
+                keeps_leading: Vec::new(),
                 maintenance: Vec::new(),
                 lost: None,
                 pick: Pick::First,
@@ -424,6 +436,7 @@ mod tests {
             unclean: Unclean::Off,
             full: Vec::new(),
             stepped_aside: Vec::new(),
+            keeps_leading: Vec::new(),
             maintenance: Vec::new(),
             lost: None,
             pick: Pick::First,

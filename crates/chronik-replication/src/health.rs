@@ -40,6 +40,28 @@ pub struct NodeHealth {
     pub client_bytes_per_second: u64,
 }
 
+impl NodeHealth {
+    /// Whether the node has waited noticeably in the last few seconds, for its own disk or for any peer.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        let of_peers = self
+            .peers
+            .values()
+            .flat_map(|peer| [peer.link, peer.commits]);
+        of_peers
+            .chain([self.own])
+            .any(|waits| waits.recent.mean_ms >= waits::WAITING_MS)
+    }
+
+    /// The peers whose links have delayed the node's probes noticeably in the last few seconds.
+    pub fn slow_links(&self) -> impl Iterator<Item = NodeId> {
+        let peers = self.peers.iter();
+        peers
+            .filter(|(_, waits)| waits.link.recent.mean_ms >= waits::WAITING_MS)
+            .map(|(peer, _)| *peer)
+    }
+}
+
 /// How long one node has waited for one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerWaits {
@@ -179,6 +201,19 @@ pub struct Assessment {
     pub disk_faults: BTreeMap<NodeId, DiskFault>,
     /// The failed links, keyed by source and destination node.
     pub failed_links: BTreeMap<(NodeId, NodeId), LinkFailure>,
-    /// The nodes at either end of a failed link between running nodes. Empty unless a running node is fenced.
+    /// The nodes at either end of a failed link with a node that is fenced although it is running.
     pub partly_reachable: BTreeSet<NodeId>,
+    /// The serving nodes that cannot open a connection to, or accept one from, another serving node. As the new
+    /// controller, such a node would fence the other or send it no metadata.
+    pub cannot_connect: BTreeSet<NodeId>,
+}
+
+impl Assessment {
+    /// Whether `node` should be aside because it is one end of a failed link.
+    #[must_use]
+    pub fn is_aside_for_failed_links(&self, node: NodeId) -> bool {
+        self.aside
+            .get(&node)
+            .is_some_and(|aside| aside.cause == Some(AsideCause::FailedLinks))
+    }
 }

@@ -183,6 +183,8 @@ impl ClusterHealth {
                 disk_fault: self.disk.fault(),
             };
             let outcome = self.monitor.lock().record(node, &image, &sample);
+            *node.replicas.replication().slow_links.write() =
+                self.monitor.lock().report.health.slow_links().collect();
             node.assessment.send_if_modified(|assessment| {
                 *assessment = outcome.assessment;
                 // Subscribers are not woken while the cluster is healthy.

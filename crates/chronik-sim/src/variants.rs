@@ -125,6 +125,11 @@ pub const CASES: &[Case] = &[
     case("slow-node-leaves-one-copy", BrokenVariant::SlowNodeLeavesOneCopy, Scenario::Comparison, 60),
     case("stays-aside-among-equals", BrokenVariant::StaysAsideAmongEquals, Scenario::Comparison, 60),
     case("moves-for-blocked-dials", BrokenVariant::MovesForBlockedDials, Scenario::Comparison, 60),
+    case("good-leader-displaced", BrokenVariant::GoodLeaderDisplaced, Scenario::Comparison, 60),
+    case("successor-cannot-connect", BrokenVariant::SuccessorCannotConnect, Scenario::Comparison, 60),
+    case("unreachable-leader-stays", BrokenVariant::UnreachableLeaderStays, Scenario::Comparison, 60),
+    case("brief-failure-leaves-one-copy", BrokenVariant::BriefFailureLeavesOneCopy, Scenario::Comparison, 60),
+    case("backlog-fills-slow-link", BrokenVariant::BacklogFillsSlowLink, Scenario::Comparison, 60),
 ];
 
 const fn case(name: &'static str, variant: BrokenVariant, scenario: Scenario, seeds: u64) -> Case {

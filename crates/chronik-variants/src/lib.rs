@@ -197,6 +197,16 @@ pub enum BrokenVariant {
     StaysAsideAmongEquals,
     /// A node steps aside when new connections fail, although its existing connections still carry all traffic.
     MovesForBlockedDials,
+    /// Any change of a partition takes the leadership from a node that has stepped aside, even if that node leads well.
+    GoodLeaderDisplaced,
+    /// A leader that has stepped aside keeps its partitions if it is cut off, although no follower can fetch from it.
+    UnreachableLeaderStays,
+    /// A controller hands over to a voter that cannot connect to another serving node.
+    SuccessorCannotConnect,
+    /// A follower leaves an ISR of two members as soon as its link fails.
+    BriefFailureLeavesOneCopy,
+    /// On a slow link, records that no write waits for are queued in front of those that writes wait for.
+    BacklogFillsSlowLink,
 }
 
 #[cfg(not(feature = "sim"))]

@@ -346,6 +346,7 @@ fn update_health(
         // Put this broker's new status into the election rules, because the image does not have it yet.
         rules.full.retain(|other| *other != node);
         rules.full.extend(full.then_some(node));
+        rules.keeps_leading.retain(|other| *other != node);
         rules.stepped_aside.retain(|other| *other != node);
         rules
             .stepped_aside
@@ -382,20 +383,18 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // A faulty leader keeps its leadership if its commits wait for no follower, and it either has to stay in
-            // the ISR or is one of only two members. As a follower it might be unable to replicate, which would leave
-            // the new leader with the only in-sync replica.
+            // A faulty leader keeps its leadership if its commits wait for no follower. As a follower it might be
+            // unable to replicate, and the partition would lose an in-sync replica.
             let leads_well = broker.has_fault()
                 && controller.holdups.get(&node).is_some_and(|holdups| {
                     !isr.iter().any(|other| holdups.followers.contains(other))
                 });
-            // The exception for an ISR of two does not cover internal topics. Their leaders are coordinators, which
-            // need working links to all nodes, so their leadership moves if it can.
-            let is_pair = state.isr.len() == 2 && !topic.name.is_internal();
+            // The leader of an internal topic is a coordinator, which needs working links to all nodes. It therefore
+            // hands over, unless it would then delay the new leader's commits.
+            let must_move = topic.name.is_internal() && (least.is_none() || may_leave);
             if leads_well
                 && state.leader == Some(node)
-                && (least.is_some() || is_pair)
-                && !may_leave
+                && !must_move
                 && !yields_to_elr
                 && !broker.disk_full
             {

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::{AsideCause, CollectBTree, Holdup, Holdups, NodeId};
+use chronik_types::{AsideCause, CollectBTree, Holdup, Holdups, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 
 use super::verdict::FACTOR;
-use super::waits::WAITING_MS;
+use super::waits::{LONG_WAIT_MS, WAITING_MS};
 use super::{Aside, ClusterView, Waits, Window};
 
 const WINDOWS: [fn(Waits) -> Window; 2] = [|waits| waits.recent, |waits| waits.minute];
@@ -52,7 +52,14 @@ fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSe
         .collect_btree()
 }
 
-/// The followers for which the commits of `node` wait.
+/// Whether the follower's fetch requests, or the leader's large responses, do not arrive.
+fn cannot_fetch(cluster: &ClusterView, follower: NodeId, leader: NodeId) -> bool {
+    let requests = cluster.waits(follower, leader);
+    (requests.has_failed() && requests.failure != Some(LinkFailure::LargePackets))
+        || cluster.waits(leader, follower).failure == Some(LinkFailure::LargePackets)
+}
+
+/// The followers for which the commits of `node` wait, or would wait.
 fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
     let is_awaited = |peer: &NodeId| {
         let commits = cluster.waits(node, *peer).commits;
@@ -60,7 +67,7 @@ fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTree
             longest_stall(cluster, node, window)
                 .is_some_and(|longest| window(commits).mean_ms > longest / FACTOR)
         };
-        (has_failed_link(cluster, node, *peer) && commits.recent.mean_ms >= WAITING_MS)
+        (cannot_fetch(cluster, *peer, node) && !BrokenVariant::UnreachableLeaderStays.is_active())
             || WINDOWS.into_iter().any(is_like_stall)
     };
     peers_of(cluster, node)
@@ -68,9 +75,11 @@ fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTree
         .collect_btree()
 }
 
-/// Updates `holdups`, which records the leaders and followers that `node` has delayed since it stepped aside. On a
-/// failed link, replication counts as stopped only if commits are waiting too, because the existing replication
-/// connection may still work when probes fail. It then counts as stopped until the link recovers.
+/// Updates `holdups`, which records the leaders and followers that `node` has delayed since it stepped aside.
+///
+/// A follower whose replication has stopped may leave its leader as the only in-sync replica. So a link must have
+/// failed for 8 s, and commits must be waiting too, because the existing replication connection may still work when
+/// probes fail. Replication then counts as stopped until the link recovers.
 pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups: &mut Holdups) {
     for leader in held_up_leaders(cluster, node, aside) {
         holdups.leaders.entry(leader).or_insert(Holdup::Slow);
@@ -81,14 +90,14 @@ pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups:
     let has_failed_disk = aside.disk_fault.is_some_and(|fault| !fault.is_slowness());
     for (leader, holdup) in &mut holdups.leaders {
         let of_leader = cluster.waits(*leader, node);
-        let has_failed_link = of_leader
-            .failure
-            .or_else(|| cluster.waits(node, *leader).failure)
-            .is_some();
-        let has_waited =
-            *holdup == Holdup::Stopped || of_leader.commits.recent.mean_ms >= WAITING_MS;
+        let has_long_failed = [of_leader, cluster.waits(node, *leader)]
+            .iter()
+            .any(|waits| waits.link.recent.mean_ms >= LONG_WAIT_MS)
+            || BrokenVariant::BriefFailureLeavesOneCopy.is_active();
+        let has_waited = *holdup == Holdup::Stopped
+            || (has_long_failed && of_leader.commits.recent.mean_ms >= WAITING_MS);
         let is_stopped = has_failed_disk
-            || (has_failed_link && has_waited)
+            || (has_failed_link(cluster, node, *leader) && has_waited)
             || BrokenVariant::SlowNodeLeavesOneCopy.is_active();
         *holdup = if is_stopped {
             Holdup::Stopped

@@ -13,7 +13,7 @@ use chronik_variants::BrokenVariant;
 
 use super::history::{History, SETTLING, Trial, is_recent};
 use super::verdict::{Severity, Verdict};
-use super::waits::WAITING_MS;
+use super::waits::{LONG_WAIT_MS, WAITING_MS};
 use super::{Aside, Assessment, BrokerState, ClusterView, holdups};
 
 /// A link counts as narrow (low in bandwidth) if transferring a probe's payload takes at least this long. That happens
@@ -26,9 +26,6 @@ const NARROW_SPAN: Duration = Duration::from_secs(3600);
 const UNDO_SPAN: Duration = Duration::from_secs(30);
 /// How long a broker keeps counting as overloaded, so that the finding does not flap.
 const OVERLOADED_SPAN: Duration = Duration::from_secs(10);
-/// A failed link of a busy broker is ignored until its mean wait reaches this value, which happens once its probes have
-/// failed for 8 s.
-const BUSY_FAILURE_MS: u16 = 2400;
 
 /// The history of all brokers.
 #[derive(Debug, Default)]
@@ -89,6 +86,7 @@ impl Supervisor {
         if cluster.may_step_aside {
             assessment.aside = self.fill_minority(now, cluster, &candidates);
         }
+        assessment.cannot_connect = cannot_connect(cluster, &assessment.aside);
         for (node, history) in &mut self.brokers {
             let Some(aside) = assessment.aside.get(node) else {
                 history.held_up = Holdups::default();
@@ -142,7 +140,7 @@ impl Supervisor {
             for (_, waits) in links {
                 waits
                     .failure
-                    .take_if(|_| waits.link.recent.mean_ms < BUSY_FAILURE_MS);
+                    .take_if(|_| waits.link.recent.mean_ms < LONG_WAIT_MS);
             }
         }
         running
@@ -364,11 +362,11 @@ impl Supervisor {
     ) -> BTreeSet<NodeId> {
         let is_present = |node: &&NodeId| now.since(self.brokers[node].absent_at) >= SETTLING;
         let nodes = || running.brokers.keys().filter(is_present).copied();
-        if nodes().all(|node| cluster.brokers[&node].is_active) {
-            return BTreeSet::new();
-        }
         let links = || {
-            nodes().flat_map(|from| nodes().map(move |to| ([from, to], cluster.waits(from, to))))
+            let pairs = nodes().flat_map(|from| nodes().map(move |to| [from, to]));
+            pairs
+                .filter(|ends| ends.iter().any(|end| !cluster.brokers[end].is_active))
+                .map(|[from, to]| ([from, to], cluster.waits(from, to)))
         };
         let has_failure = links().any(|(_, waits)| waits.failure.is_some());
         let failing = links().filter(|(_, waits)| {
@@ -411,6 +409,29 @@ fn cannot_be_dialled(cluster: &ClusterView, node: NodeId) -> bool {
     };
     others().all(|other| cluster.waits(other, node).is_dormant)
         || others().all(|other| cluster.waits(node, other).is_dormant)
+}
+
+/// Computes [`Assessment::cannot_connect`].
+fn cannot_connect(cluster: &ClusterView, aside: &BTreeMap<NodeId, Aside>) -> BTreeSet<NodeId> {
+    let serves = |node: &NodeId| {
+        cluster
+            .brokers
+            .get(node)
+            .is_some_and(|broker| broker.is_active)
+            && !aside.contains_key(node)
+    };
+    let failing = cluster.reports.iter().flat_map(|(from, report)| {
+        let peers = report.peers.iter();
+        peers
+            .filter(|(_, waits)| waits.is_dormant || waits.failure.is_some())
+            .map(|(to, _)| [*from, *to])
+    });
+    failing
+        .filter(|ends| {
+            ends.iter().all(serves) && !BrokenVariant::SuccessorCannotConnect.is_active()
+        })
+        .flatten()
+        .collect_btree()
 }
 
 fn has_narrow_link(cluster: &ClusterView, node: NodeId) -> bool {

@@ -223,8 +223,8 @@ fn edges(cluster: &ClusterView) -> Vec<Edge> {
     edges
 }
 
-/// Returns the best of the smallest covers. The criteria, in order: the fewest serving nodes must step aside, the
-/// busiest node is not included, and the cover accounts for the most waiting time.
+/// Returns the best of the smallest covers. The criteria, in order: the fewest serving nodes must step aside, the most
+/// nodes are aside already, the busiest node is not included, and the cover accounts for the most waiting time.
 fn best_cover(
     cluster: &ClusterView,
     graph: &[Edge],
@@ -255,8 +255,12 @@ fn best_cover(
             .filter(|edge| cover.contains(&edge.ends[0]))
             .map(weight)
             .sum();
+        let not_aside = cover
+            .iter()
+            .filter(|node| !cluster.brokers[node].aside.is_some());
         (
             Reverse(serving.count()),
+            Reverse(not_aside.count()),
             !cover.iter().any(|node| cluster.is_busiest(*node)),
             waiting * 16 + accused,
         )

@@ -14,6 +14,8 @@ const STALL_MIN: Duration = Duration::from_millis(500);
 const CURRENT: Duration = Duration::from_secs(2);
 /// The value that the recent mean reaches once a single wait has lasted for a second.
 pub(super) const WAITING_MS: u16 = 90;
+/// The value that the recent mean reaches once a single wait has lasted for 8 s.
+pub(super) const LONG_WAIT_MS: u16 = 2400;
 const MINUTE: Duration = Duration::from_secs(60);
 /// This much stalled time within a minute counts as an intermittent fault.
 const STALLED_PER_MINUTE: Duration = Duration::from_secs(9);
@@ -76,7 +78,7 @@ impl WaitHistory {
     }
 
     /// Whether a stall is ongoing, or has just ended.
-    pub fn has_current_stall(&self, now: Instant) -> bool {
+    fn has_current_stall(&self, now: Instant) -> bool {
         self.within(now, CURRENT).any(|(_, wait)| wait >= STALL_MIN)
     }
 

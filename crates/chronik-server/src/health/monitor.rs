@@ -42,6 +42,9 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// is still useful: when replication between two nodes stalls, the probe delays show which of the two nodes has slow
 /// links.
 const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
+/// The maximum wait that is recorded for a follower that has stepped aside. No write waits for such a follower, so its
+/// lag can grow without limit. It would then always seem worse than the followers in the ISR.
+const ASIDE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The waits that are tolerated while a node is catching up. `CATCH_UP_ALLOWANCE` applies to the node that is catching
 /// up. `SERVING_ALLOWANCE` applies to the nodes that send it the data.
 const CATCH_UP_ALLOWANCE: Duration = Duration::from_secs(5);
@@ -83,6 +86,8 @@ pub(super) struct Monitor {
     awake_since: Option<Instant>,
     behind_since: Option<Instant>,
     was_cut_off: bool,
+    /// Whether the last assessment had this node aside because it delays other nodes.
+    was_aside: bool,
 }
 
 /// The health data of another broker, for one broker epoch.
@@ -213,6 +218,14 @@ impl Monitor {
         }
     }
 
+    /// Whether any node reports that it waits for its disk or for a peer.
+    pub(super) fn is_any_waiting(&self, now: Instant) -> bool {
+        let of_peers = self.peers.values().filter_map(|peer| peer.report(now));
+        of_peers
+            .chain([&self.report])
+            .any(|report| report.health.is_waiting())
+    }
+
     /// The highest throughput at which another leader replicates without commit waits.
     pub(super) fn best_throughput(&self, now: Instant) -> u64 {
         self.peers
@@ -250,7 +263,7 @@ impl Monitor {
             health: NodeHealth {
                 disk_fault: sample.disk_fault,
                 client_bytes_per_second: self.record_client_load(node),
-                ..self.record_waits(node, sample, awake, is_catching_up)
+                ..self.record_waits(node, image, sample, awake, is_catching_up)
             },
         };
         log_link_changes(node, image, &self.report.health, &report.health);
@@ -284,11 +297,11 @@ impl Monitor {
             .fold(end_of(quorum.committed_by_leader), u64::max);
         let behind_since = self.behind_since.filter(|_| !has_advanced).unwrap_or(now);
         self.behind_since = (committed > self.report.metadata_end).then_some(behind_since);
-        let is_suspect = assessment
+        self.was_aside = assessment
             .aside
             .get(&me)
-            .is_some_and(|aside| aside.cause.is_some())
-            || self.peers.values().any(|peer| peer.failure.is_some());
+            .is_some_and(|aside| aside.cause.is_some());
+        let is_suspect = self.was_aside || self.peers.values().any(|peer| peer.failure.is_some());
         let behind_max = if is_suspect {
             SUSPECT_BEHIND_MAX
         } else {
@@ -318,6 +331,7 @@ impl Monitor {
     fn record_waits(
         &mut self,
         node: &Broker,
+        image: &MetadataImage,
         sample: &Sample,
         awake: Duration,
         is_catching_up: bool,
@@ -363,15 +377,22 @@ impl Monitor {
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
             // Ignore commit waits while this node is cut off from the metadata. The followers may have moved to another
-            // leader without this node knowing.
+            // leader without this node knowing. If the node is aside already, the waits show whether it can keep leading.
             let waited = sample
                 .commits
                 .get(id)
-                .filter(|_| !self.was_cut_off)
+                .filter(|_| {
+                    !self.was_cut_off
+                        || (self.was_aside && !BrokenVariant::UnreachableLeaderStays.is_active())
+                })
                 .copied()
                 .unwrap_or_default()
                 .min(awake);
-            peer.commits.record(now, waited.saturating_sub(explained));
+            let mut waited = waited.saturating_sub(explained);
+            if image.broker(*id).is_some_and(|peer| peer.aside.is_some()) {
+                waited = waited.min(ASIDE_WAIT_MAX);
+            }
+            peer.commits.record(now, waited);
             let of_peer = PeerWaits {
                 failure: peer
                     .failure()

@@ -128,11 +128,10 @@ impl Prober {
         }
     }
 
-    /// Returns how often a probe opens a new connection. The interval is shorter while commits are stalled. A node may
-    /// then soon have to step aside, and stepping aside works only if new connections can be opened.
+    /// Returns how often a probe opens a new connection. The interval is shorter while any node waits. Leaderships may
+    /// then soon have to move, which works only if new connections can be opened.
     fn reconnect_interval(&self) -> Duration {
-        let now = self.now();
-        if self.with_peer(|peer| peer.commits.has_current_stall(now)) == Some(true) {
+        if self.health.monitor.lock().is_any_waiting(self.now()) {
             RECONNECT_INTERVAL / 5
         } else {
             RECONNECT_INTERVAL

@@ -1,7 +1,7 @@
 //! On the controller, writes the health assessment to the metadata. If another voter is healthier, the controller's
 //! role is first handed over to that voter. On a partition leader, helps to undo a move.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use chronik_controller::{
     BrokerRegistration, ElectLeaders, ElectionType, MetadataImage, UpdateBrokerStatus, WantedStatus,
 };
 use chronik_raft::RaftNode;
-use chronik_replication::health::Assessment;
+use chronik_replication::health::{Aside, Assessment};
 use chronik_types::{AsideCause, ChronikVersion, LinkFailure, NodeId};
 use chronik_variants::BrokenVariant;
 use futures_util::future::join_all;
@@ -20,6 +20,9 @@ use crate::replica::replication::TopicIdPartition;
 
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
+/// How long a handover is put off while this controller's links work. A handover cannot be taken back, and the probes
+/// need this long to show whether the successor can open its connections.
+const HANDOVER_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs the handover and publishing loops. Never returns.
 pub(super) async fn run(node: &Broker, raft: &RaftNode) {
@@ -34,12 +37,20 @@ fn may_hand_over(node: &Broker, image: &MetadataImage) -> bool {
 
 async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
-    while assessments.changed().await.is_ok() {
+    let successor = || {
         let image = Arc::clone(&raft.image().borrow());
-        if let Some(successor) = successors
+        successors
             .healthier()
             .filter(|_| may_hand_over(node, &image))
-        {
+    };
+    while assessments.changed().await.is_ok() {
+        if successor().is_none() {
+            continue;
+        }
+        let is_urgent = assessments
+            .wait_for(|assessment| assessment.is_aside_for_failed_links(node.config.node_id));
+        drop(tokio::time::timeout(HANDOVER_DELAY, is_urgent).await);
+        if let Some(successor) = successor() {
             tracing::warn!(
                 event = "controller_stepping_aside",
                 successor = %successor.node_id,
@@ -60,13 +71,14 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
     let mut assessments = node.assessment.subscribe();
     let mut published = None;
     let mut restored = BTreeSet::new();
+    let mut in_doubt = BTreeMap::new();
     while assessments.changed().await.is_ok() {
         let assessment = assessments.borrow().clone();
         let image = Arc::clone(&raft.image().borrow());
         let state = Some((assessment.clone(), image.applied()));
-        // Submit nothing while this controller is handing over its role. The controller is unhealthy, so it may be
-        // unable to replicate a new Raft entry. An unreplicated entry would delay the handover.
-        let is_handing_over = assessment.aside.contains_key(&node.config.node_id)
+        // Submit nothing while this controller is handing over its role because of failed links. It may be unable to
+        // replicate a new Raft entry, and an unreplicated entry would delay the handover.
+        let is_handing_over = assessment.is_aside_for_failed_links(node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
         if published == state || is_handing_over {
@@ -84,10 +96,15 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
             continue;
         }
         // The statuses are submitted together so that they share one log entry, which matters when a disk is slow.
-        let submissions = statuses(&image, &assessment)
+        let submissions = statuses(&image, &assessment, &in_doubt)
             .into_iter()
             .map(|(broker, status)| submit(node, broker, status));
         let is_applied = !join_all(submissions).await.contains(&false);
+        if is_applied {
+            in_doubt.clear();
+        } else {
+            in_doubt.extend(assessment.aside.clone());
+        }
         published = state.filter(|_| is_applied);
         for broker in assessment.restored.difference(&restored) {
             tracing::warn!(
@@ -139,7 +156,7 @@ async fn publish_own_disk_fault(
     image: &MetadataImage,
     assessment: &Assessment,
 ) -> bool {
-    let own = statuses(image, assessment)
+    let own = statuses(image, assessment, &BTreeMap::new())
         .into_iter()
         .find(|(broker, status)| {
             broker.node == node.config.node_id && matches!(status, WantedStatus::DiskFault(_))
@@ -151,10 +168,12 @@ async fn publish_own_disk_fault(
 }
 
 /// Returns the status to submit for each broker. Brokers that should return to normal service come first in the list.
-/// This order ensures that the stepped-aside brokers are a minority at all times.
+/// This order ensures that the stepped-aside brokers are a minority at all times. `in_doubt` has the statuses whose
+/// submission timed out. They may still be committed, so they are cleared like those in `image`.
 fn statuses<'a>(
     image: &'a MetadataImage,
     assessment: &Assessment,
+    in_doubt: &BTreeMap<NodeId, Aside>,
 ) -> Vec<(&'a BrokerRegistration, WantedStatus)> {
     let mut brokers: Vec<_> = image.brokers().collect();
     brokers.sort_by_key(|broker| assessment.aside.contains_key(&broker.node));
@@ -165,7 +184,12 @@ fn statuses<'a>(
             .get(&broker.node)
             .copied()
             .unwrap_or_default();
-        let of_disk = wanted.disk_fault.or(broker.disk_fault).is_some()
+        let submitted = in_doubt.get(&broker.node).copied().unwrap_or_default();
+        let of_disk = wanted
+            .disk_fault
+            .or(broker.disk_fault)
+            .or(submitted.disk_fault)
+            .is_some()
             && image.has_level(ChronikVersion::DiskFaults)
             && image.node_supports(broker.node, ChronikVersion::HealthReports);
         let of_disk = of_disk.then_some(WantedStatus::DiskFault(wanted.disk_fault));
@@ -176,8 +200,8 @@ fn statuses<'a>(
         } else {
             WantedStatus::Aside(wanted.cause)
         };
-        let of_waits =
-            wanted.cause.or(broker.aside).is_some() && image.has_level(ChronikVersion::Progress);
+        let of_waits = wanted.cause.or(broker.aside).or(submitted.cause).is_some()
+            && image.has_level(ChronikVersion::Progress);
         let mut both = [of_disk, of_waits.then_some(status)];
         // When the cause changes, set the new cause before clearing the old one. Otherwise the broker would briefly
         // have no cause and would rejoin its ISRs.

@@ -54,28 +54,30 @@ impl Successors {
     /// Returns the best voter that is healthier than this controller. Voters in maintenance are skipped, because they
     /// would hand the controller role back.
     ///
-    /// Returns `None` if the other responding voters do not form a majority without this node, because the successor's
-    /// commits would still wait for this node. The majority check is skipped if this node has a failed network link,
-    /// because the voters that this node cannot reach may still be running.
+    /// Unless this node has a failed link, it stays the controller in two more cases:
+    /// - The other responding voters do not form a majority, so the successor's commits would still wait for this node.
+    /// - The successor could not connect to a serving node, which this node still reaches on its open connections.
     pub(crate) fn healthier(&self) -> Option<Member> {
+        let me = self.raft.member();
+        let assessment = self.assessment.borrow().clone();
         let mut voters = self.raft.metrics().members;
         voters.retain(|member| member.voter);
         let others = voters
             .iter()
-            .filter(|voter| voter.member != self.raft.member() && responds(voter));
-        let has_failed_link = self
-            .assessment
-            .borrow()
-            .partly_reachable
-            .contains(&self.raft.member().node_id);
+            .filter(|voter| voter.member != me && responds(voter));
+        let has_failed_link = assessment.partly_reachable.contains(&me.node_id);
         if others.count() * 2 <= voters.len() && !has_failed_link {
             return None;
         }
+        let is_unreachable = assessment.is_aside_for_failed_links(me.node_id);
         let image = Arc::clone(&self.raft.image().borrow());
-        let best = self.best(|voter| !image.node_intent(voter.member.node_id).maintenance)?;
-        let assessment = self.assessment.borrow();
-        let is_healthier = health_penalty(&assessment, best.node_id)
-            < health_penalty(&assessment, self.raft.member().node_id);
+        let best = self.best(|voter| {
+            let node = voter.member.node_id;
+            !image.node_intent(node).maintenance
+                && (is_unreachable || !assessment.cannot_connect.contains(&node))
+        })?;
+        let is_healthier =
+            health_penalty(&assessment, best.node_id) < health_penalty(&assessment, me.node_id);
         is_healthier.then_some(best)
     }
 }
@@ -135,6 +137,7 @@ fn choose(
         let node = voter.member.node_id;
         (
             health_penalty(assessment, node),
+            assessment.cannot_connect.contains(&node),
             !image
                 .broker(node)
                 .is_some_and(|broker| broker.is_active() && broker.is_healthy()),

@@ -79,6 +79,8 @@ pub(crate) struct Replication {
     pub(crate) unsampled: DirtySet<TopicIdPartition>,
     pub(crate) read_threads: ReadThreads,
     pub(crate) bulk: BulkTransfers,
+    /// The peers whose links are slow, according to this node's probes.
+    pub(crate) slow_links: RwLock<Vec<NodeId>>,
     /// The throttles for replicas that are not in sync.
     pub(crate) throttles: Arc<Throttles>,
     /// Counts of ISR changes and elections.
@@ -110,6 +112,7 @@ impl Replication {
             live: RwLock::default(),
             read_threads: ReadThreads::default(),
             bulk: BulkTransfers::default(),
+            slow_links: RwLock::default(),
             without_fault: RwLock::default(),
             with_disk_space: RwLock::default(),
             slow: RwLock::default(),

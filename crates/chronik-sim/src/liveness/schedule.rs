@@ -13,8 +13,8 @@ use super::node_faults::{Direction, Kind, NodeFault};
 use super::workload::Load;
 use crate::machine_fault::millis;
 
-/// The number of seeds that [`Schedule::known`] handles.
-pub(super) const KNOWN_CASES: u64 = 17;
+/// The number of seeds with a fixed schedule.
+pub(super) const KNOWN_CASES: u64 = 22;
 /// How long a run lasts after the first fault has begun.
 pub(super) const LENGTH: Duration = Duration::from_secs(70);
 
@@ -53,9 +53,9 @@ pub(super) struct Layout {
 impl Layout {
     pub(super) fn of(seed: u64) -> Self {
         let (nodes, replicas) = match seed {
-            5 | 10 | 13 => (5, 2),
+            5 | 10 | 13 | 21 => (5, 2),
             8 => (5, 5),
-            12 | 15..=17 => (5, 3),
+            12 | 15..=17 | 22 => (5, 3),
             ..=KNOWN_CASES => (3, 3),
             _ => [(5, 2), (3, 3), (3, 3), (5, 3), (3, 3), (3, 3)][(seed % 6) as usize],
         };
@@ -97,10 +97,10 @@ impl Schedule {
     /// Returns the schedule of a seed. `all` lists the nodes, beginning with the controller. `replicas` lists the
     /// replicas of each partition.
     pub(super) fn of(seed: u64, all: &[NodeId], replicas: &[Vec<NodeId>]) -> Self {
-        if seed <= KNOWN_CASES {
-            Self::known(seed, all, replicas)
-        } else {
-            Self::draw(seed, all)
+        match seed {
+            ..=17 => Self::known(seed, all, replicas),
+            18..=KNOWN_CASES => Self::known_after_a_move(seed, all, replicas),
+            _ => Self::draw(seed, all),
         }
     }
 
@@ -195,6 +195,58 @@ impl Schedule {
                 vec![resume, NoneAsideAtTheEnd]
             }
         };
+        schedule
+    }
+
+    /// The known cases in which a second fault would turn the remedy for the first one into an outage.
+    fn known_after_a_move(seed: u64, all: &[NodeId], replicas: &[Vec<NodeId>]) -> Self {
+        let mut schedule = Self::default();
+        let mut add =
+            |span, node, kind, peers| schedule.faults.push((span, node_fault(node, kind, peers)));
+        let until_second = |second| Duration::ZERO..Duration::from_secs(second);
+        let cannot_follow = Kind::Links(LinkFault::LargePacketsDropped, Direction::Inbound);
+        match seed {
+            // A node can lead but not follow, and another node dies.
+            18 => {
+                add(from_second(0), all[1], cannot_follow, all);
+                schedule.kill = Some((Duration::from_secs(20), all[2]));
+            }
+            // The controller's disk stalls, and the other two nodes cannot open a connection to each other.
+            19 => {
+                let kind = Kind::Links(LinkFault::NewConnectionsDropped, Direction::Both);
+                add(from_second(0), all[1], kind, &all[2..]);
+                add(from_second(8), all[0], Kind::StalledDisk, all);
+                schedule.expectations = vec![Expectation::CutOff(0)];
+            }
+            // A node can lead but not follow, and then its port closes.
+            20 => {
+                add(from_second(0), all[1], cannot_follow, all);
+                add(from_second(15), all[1], PORT_CLOSED, all);
+                schedule.expectations = vec![Expectation::WritesResume(Duration::ZERO)];
+            }
+            // A node with narrow links leaves the ISR of one partition. It stays in the ISR of a second partition with
+            // the same leader, because the third replica of that partition has a slow disk.
+            22 => {
+                let node = all[0];
+                let followed = || replicas.iter().filter(|of| of[1..].contains(&node));
+                let third = followed().find_map(|first| {
+                    let second = replicas.iter().find(|other| {
+                        *other != first && other.contains(&node) && other.contains(&first[0])
+                    })?;
+                    second.iter().find(|other| !first.contains(other))
+                });
+                let third = *third.expect("neighbouring partitions share two replicas");
+                let narrow = Kind::Links(LinkFault::Slow(7_000), Direction::Both);
+                add(from_second(0), node, narrow, all);
+                add(from_second(0), third, Kind::SlowDisk, all);
+            }
+            // A follower's links fail briefly, and its leader dies before they recover.
+            _ => {
+                add(until_second(6), replicas[0][1], cannot_follow, all);
+                schedule.kill = Some((Duration::from_secs(6), replicas[0][0]));
+                schedule.expectations = vec![Expectation::WritesResume(Duration::ZERO)];
+            }
+        }
         schedule
     }
 

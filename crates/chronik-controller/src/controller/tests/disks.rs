@@ -217,7 +217,7 @@ fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_sto
     };
     let mut expected = [
         (Some(1), vec![1, 2, 4]),
-        (Some(1), vec![4, 1, 2]),
+        (Some(4), vec![4, 1, 2]),
         (Some(3), vec![3, 1]),
         (Some(3), vec![3, 4]),
         (Some(4), vec![4, 1]),
@@ -242,6 +242,25 @@ fn a_broker_that_is_slow_only_as_a_follower_leads_the_partitions_that_need_it() 
     assert_eq!(world.leader_and_isr("pair"), (Some(1), vec![1, 2]));
     assert_eq!(world.leader_and_isr("waiting"), (Some(3), vec![1, 3]));
     assert_eq!(world.leader_and_isr("three"), (Some(2), vec![2, 3]));
+}
+
+#[test]
+fn a_broker_that_leads_well_stays_the_leader_when_a_follower_is_fenced() {
+    let mut world = World::of_nodes(3);
+    world.manual("three", &[1, 2, 3]);
+    let holdups = Holdups {
+        leaders: [(node(2), Holdup::Slow), (node(3), Holdup::Slow)].into(),
+        followers: [].into(),
+    };
+    world.controller.set_holdups([(node(1), holdups)].into());
+    world.status(1, ASIDE);
+    assert_eq!(world.leader_and_isr("three"), (Some(1), vec![1, 2, 3]));
+    world.status(3, WantedStatus::Fenced);
+    assert_eq!(world.leader_and_isr("three"), (Some(1), vec![1, 2]));
+    world.status(1, SLOW);
+    world.controller.set_holdups([].into());
+    world.status(1, ASIDE);
+    assert_eq!(world.leader_and_isr("three"), (Some(2), vec![1, 2]));
 }
 
 #[test]

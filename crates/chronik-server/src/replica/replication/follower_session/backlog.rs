@@ -70,7 +70,8 @@ impl Backlog {
 }
 
 impl Session {
-    /// Queues a marked stream if it is throttled or lacks committed records, and returns whether it is queued.
+    /// Queues a marked stream if it is throttled or lacks committed records, and returns whether it is queued. On a slow
+    /// link, a stream is queued unless the high watermark waits for it.
     pub(super) fn queue_if_behind(&mut self, now: Instant, index: u32) -> bool {
         let is_behind = |stream: &&Stream| {
             let caught_up_at = stream.caught_up_at;
@@ -88,11 +89,15 @@ impl Session {
                     .of_new_records(throttles)
             }
         });
-        let lacks_committed = |stream: &Stream| {
-            stream.may_be_behind && stream.partition.is_backlog(self.follower, stream.next)
+        let is_backlog = |stream: &Stream| {
+            let partition = &stream.partition;
+            if self.flow.is_link_slow {
+                stream.next < partition.log_offsets().log_end && !partition.waits_for(self.follower)
+            } else {
+                stream.may_be_behind && partition.is_backlog(self.follower, stream.next)
+            }
         };
-        if throttles == ThrottleSet::NONE && !self.streams.get(&index).is_some_and(lacks_committed)
-        {
+        if throttles == ThrottleSet::NONE && !self.streams.get(&index).is_some_and(is_backlog) {
             self.backlog.queue.remove(index);
             return false;
         }
@@ -107,7 +112,8 @@ impl Session {
         if backlog.queue.is_empty() || backlog.read.is_some() {
             return None;
         }
-        let bytes_max = Some(self.flow.backlog_bytes_max()).filter(|bytes_max| *bytes_max > 0)?;
+        let bytes_max =
+            Some(self.flow.backlog_bytes_max(now)).filter(|bytes_max| *bytes_max > 0)?;
         let grant = backlog.grant.map(|grant| self.flow.unused(grant));
         let allowance = |throttle| backlog.share.allowance(now, throttle, grant);
         let turn = backlog.queue.next_turn(allowance)?;
