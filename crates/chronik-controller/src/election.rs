@@ -11,7 +11,7 @@
 //!         else none
 //!         (a preferred election chooses the first replica, if it is in the ISR and active)
 //!         Within the ISR or ELR, the order is: healthy, in maintenance, stepped aside, full disk.
-//!         This order also applies to the current leader, unless it has stepped aside with a good disk.
+//!         This order also applies to the current leader, unless it is in `keeps_leading` and not in maintenance.
 //!         From level 16 on, a partition with an empty ISR waits, and its replicas' log ends decide
 //!         (`log_ends/choice.rs`).
 //! unclean: the ISR becomes [leader], and `unclean_epoch` is set, because committed records may be missing.
@@ -41,8 +41,8 @@ pub(crate) struct Election<'a> {
     pub(crate) full: Vec<NodeId>,
     /// The brokers that have stepped aside, because they have a disk fault or delay other brokers.
     pub(crate) stepped_aside: Vec<NodeId>,
-    /// The brokers that have stepped aside although their disks are good. Such a broker may lead well and yet be unable
-    /// to follow, so only a change of its own status moves its leaderships.
+    /// The brokers that have stepped aside, but whose disks are neither faulty nor full. Such a broker may lead well and
+    /// yet be unable to follow, so a change of the ISR does not move its leaderships.
     pub(crate) keeps_leading: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,

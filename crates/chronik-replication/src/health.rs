@@ -41,14 +41,13 @@ pub struct NodeHealth {
 }
 
 impl NodeHealth {
-    /// Whether the node has waited noticeably in the last few seconds, for its own disk or for any peer.
+    /// Whether the node has waited noticeably in the last few seconds, for its own disk or for a peer that it
+    /// still reaches.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
-        let of_peers = self
-            .peers
-            .values()
-            .flat_map(|peer| [peer.link, peer.commits]);
-        of_peers
+        let reached = self.peers.values().filter(|peer| peer.failure.is_none());
+        reached
+            .flat_map(|peer| [peer.link, peer.commits])
             .chain([self.own])
             .any(|waits| waits.recent.mean_ms >= waits::WAITING_MS)
     }
@@ -203,17 +202,18 @@ pub struct Assessment {
     pub failed_links: BTreeMap<(NodeId, NodeId), LinkFailure>,
     /// The nodes at either end of a failed link with a node that is fenced although it is running.
     pub partly_reachable: BTreeSet<NodeId>,
-    /// The serving nodes that cannot open a connection to, or accept one from, another serving node. As the new
+    /// The active nodes that cannot open a connection to, or accept one from, another active node. As the new
     /// controller, such a node would fence the other or send it no metadata.
     pub cannot_connect: BTreeSet<NodeId>,
 }
 
 impl Assessment {
-    /// Whether `node` should be aside because it is one end of a failed link.
+    /// Whether `node` should be aside for failed links, and cannot send to some other node. As the controller, it might
+    /// be unable to commit.
     #[must_use]
-    pub fn is_aside_for_failed_links(&self, node: NodeId) -> bool {
-        self.aside
-            .get(&node)
-            .is_some_and(|aside| aside.cause == Some(AsideCause::FailedLinks))
+    pub fn cannot_send(&self, node: NodeId) -> bool {
+        let cause = self.aside.get(&node).and_then(|aside| aside.cause);
+        cause == Some(AsideCause::FailedLinks)
+            && self.failed_links.keys().any(|(from, _)| *from == node)
     }
 }

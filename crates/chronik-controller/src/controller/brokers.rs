@@ -383,18 +383,23 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // A faulty leader keeps its leadership if its commits wait for no follower. As a follower it might be
-            // unable to replicate, and the partition would lose an in-sync replica.
+            // A faulty leader works well if it serves the ISR and the replicas that a reassignment adds.
             let leads_well = broker.has_fault()
                 && controller.holdups.get(&node).is_some_and(|holdups| {
-                    !isr.iter().any(|other| holdups.followers.contains(other))
+                    let mut followers = isr.iter().chain(&state.adding);
+                    !followers.any(|other| holdups.followers.contains(other))
                 });
-            // The leader of an internal topic is a coordinator, which needs working links to all nodes. It therefore
-            // hands over, unless it would then delay the new leader's commits.
-            let must_move = topic.name.is_internal() && (least.is_none() || may_leave);
+            // It then keeps its leadership if it would delay the new leader, or is one of only two members. As a
+            // follower it might be unable to replicate, and the partition would lose an in-sync replica. The leader of
+            // an internal topic is a coordinator, which needs working links to all nodes, so it moves if it can.
+            let is_better_as_leader = if topic.name.is_internal() {
+                least.is_some() && !may_leave
+            } else {
+                least.is_some() || state.isr.len() == 2
+            };
             if leads_well
+                && is_better_as_leader
                 && state.leader == Some(node)
-                && !must_move
                 && !yields_to_elr
                 && !broker.disk_full
             {

@@ -52,14 +52,17 @@ fn held_up_leaders(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSe
         .collect_btree()
 }
 
-/// Whether the follower's fetch requests, or the leader's large responses, do not arrive.
+/// Whether the follower's fetch requests, or the leader's large responses, do not arrive. The failures of a follower
+/// that was just fenced do not count, because they are probably its own fault.
 fn cannot_fetch(cluster: &ClusterView, follower: NodeId, leader: NodeId) -> bool {
     let requests = cluster.waits(follower, leader);
-    (requests.has_failed() && requests.failure != Some(LinkFailure::LargePackets))
-        || cluster.waits(leader, follower).failure == Some(LinkFailure::LargePackets)
+    let has_failed = (requests.has_failed() && requests.failure != Some(LinkFailure::LargePackets))
+        || cluster.waits(leader, follower).failure == Some(LinkFailure::LargePackets);
+    has_failed && cluster.brokers[&follower].is_active
 }
 
-/// The followers for which the commits of `node` wait, or would wait.
+/// The followers for which the commits of `node` wait, or would wait. A follower to which `node` cannot open a new
+/// connection does not count, because `node` could not follow it as the new leader.
 fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTreeSet<NodeId> {
     let is_awaited = |peer: &NodeId| {
         let commits = cluster.waits(node, *peer).commits;
@@ -71,14 +74,16 @@ fn awaited_followers(cluster: &ClusterView, node: NodeId, aside: Aside) -> BTree
             || WINDOWS.into_iter().any(is_like_stall)
     };
     peers_of(cluster, node)
-        .filter(|peer| !is_link_fault(aside) || is_awaited(peer))
+        .filter(|peer| {
+            !is_link_fault(aside) || (is_awaited(peer) && !cluster.waits(node, *peer).is_dormant)
+        })
         .collect_btree()
 }
 
 /// Updates `holdups`, which records the leaders and followers that `node` has delayed since it stepped aside.
 ///
 /// A follower whose replication has stopped may leave its leader as the only in-sync replica. So a link must have
-/// failed for 8 s, and commits must be waiting too, because the existing replication connection may still work when
+/// failed for long, and commits must be waiting too, because the existing replication connection may still work when
 /// probes fail. Replication then counts as stopped until the link recovers.
 pub(super) fn update(cluster: &ClusterView, node: NodeId, aside: Aside, holdups: &mut Holdups) {
     for leader in held_up_leaders(cluster, node, aside) {

@@ -239,7 +239,7 @@ impl Supervisor {
             }
             let must_stay = is_load
                 || (is_new
-                    && (cannot_be_dialled(running, candidate.node)
+                    && (cannot_dial(running, candidate.node)
                         || self.evaluate_earlier_moves(now, candidate)));
             !must_stay
         });
@@ -397,41 +397,40 @@ fn serves_most_clients(cluster: &ClusterView, candidate: &Candidate) -> bool {
         && !BrokenVariant::ConsumerLoadIgnored.is_active()
 }
 
-/// Whether new connections fail between `node` and all other nodes, in at least one direction. Moving leaderships needs
-/// new connections, so it would cut `node` off.
-fn cannot_be_dialled(cluster: &ClusterView, node: NodeId) -> bool {
-    let others = || {
-        cluster
-            .brokers
-            .keys()
-            .copied()
-            .filter(|other| *other != node)
-    };
-    others().all(|other| cluster.waits(other, node).is_dormant)
-        || others().all(|other| cluster.waits(node, other).is_dormant)
+/// Whether `node` cannot open a new connection to any other node. It could then not follow the new leaders of its
+/// partitions.
+fn cannot_dial(cluster: &ClusterView, node: NodeId) -> bool {
+    let mut others = cluster.brokers.keys().filter(|other| **other != node);
+    others.all(|other| cluster.waits(node, *other).is_dormant)
 }
 
 /// Computes [`Assessment::cannot_connect`].
 fn cannot_connect(cluster: &ClusterView, aside: &BTreeMap<NodeId, Aside>) -> BTreeSet<NodeId> {
-    let serves = |node: &NodeId| {
+    let is_active = |node: &NodeId| {
         cluster
             .brokers
             .get(node)
             .is_some_and(|broker| broker.is_active)
-            && !aside.contains_key(node)
     };
-    let failing = cluster.reports.iter().flat_map(|(from, report)| {
-        let peers = report.peers.iter();
-        peers
-            .filter(|(_, waits)| waits.is_dormant || waits.failure.is_some())
-            .map(|(to, _)| [*from, *to])
-    });
-    failing
-        .filter(|ends| {
-            ends.iter().all(serves) && !BrokenVariant::SuccessorCannotConnect.is_active()
-        })
-        .flatten()
-        .collect_btree()
+    let mut nodes = BTreeSet::new();
+    for (from, report) in &cluster.reports {
+        for (to, waits) in &report.peers {
+            let ends = [*from, *to];
+            // A node that is aside counts only if its open connections clearly work, so that it has something to lose.
+            let is_failing = if ends.iter().any(|end| aside.contains_key(end)) {
+                waits.is_dormant && waits.failure.is_some()
+            } else {
+                waits.is_dormant || waits.failure.is_some()
+            };
+            if is_failing
+                && ends.iter().all(is_active)
+                && !BrokenVariant::SuccessorCannotConnect.is_active()
+            {
+                nodes.extend(ends);
+            }
+        }
+    }
+    nodes
 }
 
 fn has_narrow_link(cluster: &ClusterView, node: NodeId) -> bool {

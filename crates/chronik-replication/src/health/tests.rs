@@ -432,3 +432,29 @@ fn a_flapping_node_takes_the_place_of_a_slow_one() {
     };
     assert_eq!(changes(3, script), [(3, vec![3]), (40, vec![2])]);
 }
+
+#[test]
+fn the_same_end_of_a_failed_link_stays_aside_when_both_ends_were_just_unfenced() {
+    let script = |from, to, at| match (from, to) {
+        (1, 1) | (2, 2) => when(at == 0, Fencing),
+        (1, 2) => when(at >= 1000, Failure),
+        // The waits would shift the blame to node 1.
+        (3, 1) => when(at >= 8000, Wait(400)),
+        _ => Wait(0),
+    };
+    assert_eq!(changes(3, script), [(6, vec![2])]);
+}
+
+#[test]
+fn only_a_failed_link_with_a_fenced_node_makes_a_node_partly_reachable() {
+    let partly_reachable = |failing: i32| {
+        let script = |from, to, _, _: &[i32]| match (from, to) {
+            (4, 4) => Fencing,
+            _ => when((from, to) == (5, failing), Failure),
+        };
+        let nodes = run(5, 20, script).1.partly_reachable;
+        Vec::from_iter(nodes.iter().map(|node| node.get()))
+    };
+    assert_eq!(partly_reachable(4), [4, 5]);
+    assert_eq!(partly_reachable(3), [0; 0]);
+}

@@ -14,7 +14,7 @@ const STALL_MIN: Duration = Duration::from_millis(500);
 const CURRENT: Duration = Duration::from_secs(2);
 /// The value that the recent mean reaches once a single wait has lasted for a second.
 pub(super) const WAITING_MS: u16 = 90;
-/// The value that the recent mean reaches once a single wait has lasted for 8 s.
+/// The value that the recent mean reaches once a single wait has lasted for 8 s, with the default broker session.
 pub(super) const LONG_WAIT_MS: u16 = 2400;
 const MINUTE: Duration = Duration::from_secs(60);
 /// This much stalled time within a minute counts as an intermittent fault.

@@ -42,8 +42,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// is still useful: when replication between two nodes stalls, the probe delays show which of the two nodes has slow
 /// links.
 const PROBE_DELAY_MAX: Duration = Duration::from_millis(400);
-/// The maximum wait that is recorded for a follower that has stepped aside. No write waits for such a follower, so its
-/// lag can grow without limit. It would then always seem worse than the followers in the ISR.
+/// The maximum wait that is recorded for a follower that has stepped aside. Outside an ISR its lag can grow without
+/// limit, so it would always seem worse than the other followers.
 const ASIDE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The waits that are tolerated while a node is catching up. `CATCH_UP_ALLOWANCE` applies to the node that is catching
 /// up. `SERVING_ALLOWANCE` applies to the nodes that send it the data.
@@ -376,18 +376,19 @@ impl Monitor {
                 .record(now, if is_dormant { Duration::ZERO } else { failing });
             let explained = allowance(is_catching_up || peer.is_catching_up(now))
                 + peer.round_trip.unwrap_or_default() * ROUND_TRIPS;
-            // Ignore commit waits while this node is cut off from the metadata. The followers may have moved to another
-            // leader without this node knowing. If the node is aside already, the waits show whether it can keep leading.
-            let waited = sample
-                .commits
-                .get(id)
-                .filter(|_| {
-                    !self.was_cut_off
-                        || (self.was_aside && !BrokenVariant::UnreachableLeaderStays.is_active())
-                })
-                .copied()
-                .unwrap_or_default()
-                .min(awake);
+            let waited = match (self.was_cut_off, self.was_aside) {
+                (false, _) => sample.commits.get(id),
+                // The followers may have moved to another leader without this node knowing.
+                (true, false) => None,
+                // This node would not learn that a follower has left an ISR. Reporting the wait for every peer makes it
+                // give up the partitions that it still leads.
+                (true, true) => sample
+                    .commits
+                    .values()
+                    .max()
+                    .filter(|_| !BrokenVariant::UnreachableLeaderStays.is_active()),
+            };
+            let waited = waited.copied().unwrap_or_default().min(awake);
             let mut waited = waited.saturating_sub(explained);
             if image.broker(*id).is_some_and(|peer| peer.aside.is_some()) {
                 waited = waited.min(ASIDE_WAIT_MAX);

@@ -20,7 +20,7 @@ use crate::replica::replication::TopicIdPartition;
 
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
-/// How long a handover is put off while this controller's links work. A handover cannot be taken back, and the probes
+/// How long a handover is put off while this controller can send to the others. A handover cannot be taken back, and the probes
 /// need this long to show whether the successor can open its connections.
 const HANDOVER_DELAY: Duration = Duration::from_secs(5);
 
@@ -47,8 +47,8 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
         if successor().is_none() {
             continue;
         }
-        let is_urgent = assessments
-            .wait_for(|assessment| assessment.is_aside_for_failed_links(node.config.node_id));
+        let is_urgent =
+            assessments.wait_for(|assessment| assessment.cannot_send(node.config.node_id));
         drop(tokio::time::timeout(HANDOVER_DELAY, is_urgent).await);
         if let Some(successor) = successor() {
             tracing::warn!(
@@ -78,7 +78,7 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let state = Some((assessment.clone(), image.applied()));
         // Submit nothing while this controller is handing over its role because of failed links. It may be unable to
         // replicate a new Raft entry, and an unreplicated entry would delay the handover.
-        let is_handing_over = assessment.is_aside_for_failed_links(node.config.node_id)
+        let is_handing_over = assessment.cannot_send(node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
         if published == state || is_handing_over {
@@ -98,7 +98,7 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         // The statuses are submitted together so that they share one log entry, which matters when a disk is slow.
         let submissions = statuses(&image, &assessment, &in_doubt)
             .into_iter()
-            .map(|(broker, status)| submit(node, broker, status));
+            .map(|(broker, status)| submit(node, broker, status, Route::Here));
         let is_applied = !join_all(submissions).await.contains(&false);
         if is_applied {
             in_doubt.clear();
@@ -162,14 +162,14 @@ async fn publish_own_disk_fault(
             broker.node == node.config.node_id && matches!(status, WantedStatus::DiskFault(_))
         });
     match own {
-        Some((broker, status)) => submit(node, broker, status).await,
+        Some((broker, status)) => submit(node, broker, status, Route::ToController).await,
         None => true,
     }
 }
 
 /// Returns the status to submit for each broker. Brokers that should return to normal service come first in the list.
-/// This order ensures that the stepped-aside brokers are a minority at all times. `in_doubt` has the statuses whose
-/// submission timed out. They may still be committed, so they are cleared like those in `image`.
+/// This order ensures that the stepped-aside brokers are a minority at all times. `in_doubt` has the statuses of
+/// submissions that failed. They may still be committed, so they are cleared like those in `image`.
 fn statuses<'a>(
     image: &'a MetadataImage,
     assessment: &Assessment,
@@ -225,16 +225,33 @@ fn is_unreachable(image: &MetadataImage, assessment: &Assessment, node: NodeId) 
     })
 }
 
+/// Which controller may receive a status.
+#[derive(Clone, Copy)]
+enum Route {
+    /// Only this node. If a deposed controller forwarded its assessment, it could arrive after a newer one.
+    Here,
+    ToController,
+}
+
 /// Submits a broker's status, and returns whether the controller has applied it.
-async fn submit(node: &Broker, broker: &BrokerRegistration, status: WantedStatus) -> bool {
+async fn submit(
+    node: &Broker,
+    broker: &BrokerRegistration,
+    status: WantedStatus,
+    route: Route,
+) -> bool {
     let request = UpdateBrokerStatus {
         node: broker.node,
         broker_epoch: broker.broker_epoch,
         status,
     };
-    let Ok(Ok((_, Ok(())))) =
-        tokio::time::timeout(CONTROLLER_WAIT, node.controller.submit(request)).await
-    else {
+    let submitted = async {
+        match route {
+            Route::Here => node.controller.submit_here(request).await,
+            Route::ToController => node.controller.submit(request).await,
+        }
+    };
+    let Ok(Ok((_, Ok(())))) = tokio::time::timeout(CONTROLLER_WAIT, submitted).await else {
         return false;
     };
     let cause = match status {

@@ -52,6 +52,15 @@ impl ControllerClient {
         Ok((index, R::response(response)))
     }
 
+    /// Like [`Self::submit`], but fails unless this node is the controller.
+    pub(crate) async fn submit_here<R: TypedRequest>(
+        &self,
+        request: R,
+    ) -> Result<(LogIndex, R::Response), ControllerError> {
+        let (index, response) = submit(&self.here, request.into_request(), None).await?;
+        Ok((index, R::response(response)))
+    }
+
     /// Like [`Self::submit`], on a client's behalf. Passing a requester needs level 3 of `chronik.version`.
     pub(crate) async fn submit_for(
         &self,

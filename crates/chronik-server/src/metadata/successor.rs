@@ -54,9 +54,11 @@ impl Successors {
     /// Returns the best voter that is healthier than this controller. Voters in maintenance are skipped, because they
     /// would hand the controller role back.
     ///
-    /// Unless this node has a failed link, it stays the controller in two more cases:
+    /// There is also none in these cases:
     /// - The other responding voters do not form a majority, so the successor's commits would still wait for this node.
-    /// - The successor could not connect to a serving node, which this node still reaches on its open connections.
+    ///   This check is skipped if this node cannot reach a fenced node that is still running.
+    /// - Every such voter fails to connect with an active node, which this node still reaches on its open connections.
+    ///   This check is skipped if this node is aside and cannot send to some node.
     pub(crate) fn healthier(&self) -> Option<Member> {
         let me = self.raft.member();
         let assessment = self.assessment.borrow().clone();
@@ -69,12 +71,12 @@ impl Successors {
         if others.count() * 2 <= voters.len() && !has_failed_link {
             return None;
         }
-        let is_unreachable = assessment.is_aside_for_failed_links(me.node_id);
+        let must_hand_over = assessment.cannot_send(me.node_id);
         let image = Arc::clone(&self.raft.image().borrow());
         let best = self.best(|voter| {
             let node = voter.member.node_id;
             !image.node_intent(node).maintenance
-                && (is_unreachable || !assessment.cannot_connect.contains(&node))
+                && (must_hand_over || !assessment.cannot_connect.contains(&node))
         })?;
         let is_healthier =
             health_penalty(&assessment, best.node_id) < health_penalty(&assessment, me.node_id);
@@ -177,6 +179,9 @@ mod tests {
         let [one, two, three] = [1, 2, 3].map(NodeId::new);
         let mut assessment = Assessment::default();
         assert_eq!(successor(&assessment), Some(2));
+        assessment.cannot_connect.insert(two);
+        assert_eq!(successor(&assessment), Some(3));
+        assessment.cannot_connect.clear();
         assessment.disk_faults.insert(two, DiskFault::SlowSyncs);
         assert_eq!(successor(&assessment), Some(3));
         assessment.failed_links = [

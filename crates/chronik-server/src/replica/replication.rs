@@ -160,6 +160,11 @@ impl Replication {
         brokers
     }
 
+    /// Whether a live broker has stepped aside, but can still store records.
+    pub(crate) fn is_aside(&self, node: NodeId) -> bool {
+        self.slow.read().contains_key(&node)
+    }
+
     /// Returns all live brokers. Brokers with a full disk are included, because they keep their records and may still
     /// be in sync.
     pub(crate) fn all_live_brokers(&self) -> LiveBrokers {

@@ -217,7 +217,7 @@ fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_sto
     };
     let mut expected = [
         (Some(1), vec![1, 2, 4]),
-        (Some(4), vec![4, 1, 2]),
+        (Some(1), vec![4, 1, 2]),
         (Some(3), vec![3, 1]),
         (Some(3), vec![3, 4]),
         (Some(4), vec![4, 1]),
@@ -257,10 +257,31 @@ fn a_broker_that_leads_well_stays_the_leader_when_a_follower_is_fenced() {
     assert_eq!(world.leader_and_isr("three"), (Some(1), vec![1, 2, 3]));
     world.status(3, WantedStatus::Fenced);
     assert_eq!(world.leader_and_isr("three"), (Some(1), vec![1, 2]));
-    world.status(1, SLOW);
-    world.controller.set_holdups([].into());
+}
+
+#[test]
+fn a_broker_hands_over_a_partition_whose_new_replica_cannot_fetch_from_it() {
+    let mut world = World::of_nodes(4);
+    world.manual("moving", &[1, 2, 3]);
+    world.manual("staying", &[1, 2, 3]);
+    let reassignment = PartitionReassignment {
+        partition: PartitionId::new(0),
+        replicas: Some([2, 3, 4].map(node).into()),
+    };
+    world.submit(ControllerRequest::AlterPartitionReassignments(
+        AlterPartitionReassignments {
+            topics: vec![("moving".to_owned(), vec![reassignment])],
+            may_change_factor: false,
+        },
+    ));
+    let holdups = Holdups {
+        leaders: [2, 3, 4].map(|id| (node(id), Holdup::Slow)).into(),
+        followers: [node(4)].into(),
+    };
+    world.controller.set_holdups([(node(1), holdups)].into());
     world.status(1, ASIDE);
-    assert_eq!(world.leader_and_isr("three"), (Some(2), vec![1, 2]));
+    let leaders = ["moving", "staying"].map(|topic| world.leader_and_isr(topic).0);
+    assert_eq!(leaders, [Some(2), Some(1)]);
 }
 
 #[test]

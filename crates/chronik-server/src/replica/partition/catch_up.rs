@@ -46,10 +46,9 @@ impl Partition {
 
     /// Whether the high watermark waits for a follower. True if this node is not the leader.
     pub(crate) fn waits_for(&self, follower: NodeId) -> bool {
-        !self
-            .lock()
+        self.lock()
             .leader()
-            .is_ok_and(|leader| !leader.waits_for(follower))
+            .map_or(true, |leader| leader.waits_for(follower))
     }
 
     /// On the leader: whether a throttle limits a follower.

@@ -70,8 +70,7 @@ impl Backlog {
 }
 
 impl Session {
-    /// Queues a marked stream if it is throttled or lacks committed records, and returns whether it is queued. On a slow
-    /// link, a stream is queued unless the high watermark waits for it.
+    /// Queues a marked stream if it is throttled or lacks committed records, and returns whether it is queued.
     pub(super) fn queue_if_behind(&mut self, now: Instant, index: u32) -> bool {
         let is_behind = |stream: &&Stream| {
             let caught_up_at = stream.caught_up_at;
@@ -89,9 +88,13 @@ impl Session {
                     .of_new_records(throttles)
             }
         });
+        // A follower that has stepped aside does not join an ISR by catching up. On a slow link its new records
+        // therefore count as backlog too, unless the high watermark waits for them.
+        let is_aside_on_slow_link =
+            self.flow.is_link_slow && self.replicas.replication().is_aside(self.follower);
         let is_backlog = |stream: &Stream| {
             let partition = &stream.partition;
-            if self.flow.is_link_slow {
+            if is_aside_on_slow_link {
                 stream.next < partition.log_offsets().log_end && !partition.waits_for(self.follower)
             } else {
                 stream.may_be_behind && partition.is_backlog(self.follower, stream.next)

@@ -6,7 +6,8 @@
 //! window, so there the backlog in flight is limited by time while in-sync partitions use the link too.
 //!
 //! Out of scope: detecting that the network route has become slower during a catch-up. In that case the window stays at
-//! its minimum until the link is idle.
+//! its minimum until the link is idle. If a follower on a slow link also needs over a second for each sync, its backlog
+//! gets one batch at a time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -31,7 +32,7 @@ const QUEUE_TIME: Duration = Duration::from_millis(10);
 /// The queueing delay that a backlog may cause on a slow link.
 const SLOW_QUEUE_TIME: Duration = Duration::from_secs(1);
 /// In-sync partitions count as using the link for this long after their last records were sent.
-const IN_SYNC_USE: Duration = Duration::from_secs(30);
+const IN_SYNC_ACTIVE_FOR: Duration = Duration::from_secs(30);
 
 /// Records that the follower has not confirmed.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +44,7 @@ struct InFlight {
     backlog: Option<ThrottleSet>,
     sent_at: Instant,
     /// The unconfirmed bytes that were sent before these records.
-    ahead: usize,
+    bytes_ahead: usize,
 }
 
 #[derive(Debug, Default)]
@@ -56,8 +57,8 @@ pub(super) struct Flow {
     in_sync_bytes: usize,
     backlog_bytes: usize,
     idle_round_trip: Duration,
-    /// Whether probes show that the link is slow. Late confirmations do not, because they also wait for the follower's
-    /// disk.
+    /// Whether the link is slow, according to the probes. Late confirmations cannot show that, because they also wait
+    /// for the follower's disk.
     pub(super) is_link_slow: bool,
     /// The bytes that the link carries in [`SLOW_QUEUE_TIME`], at the rate of the last confirmed records.
     slow_window: usize,
@@ -83,7 +84,7 @@ impl Flow {
     pub(super) fn backlog_bytes_max(&self, now: Instant) -> usize {
         let is_shared = self
             .in_sync_sent_at
-            .is_some_and(|at| now.since(at) < IN_SYNC_USE);
+            .is_some_and(|at| now.since(at) < IN_SYNC_ACTIVE_FOR);
         match self.window {
             None => Window::BYTES_MIN,
             Some(window) if self.backlog_bytes < window.max(self.in_sync_bytes) => {
@@ -124,7 +125,7 @@ impl Flow {
         if backlog.is_none() {
             self.in_sync_sent_at = Some(now);
         }
-        let ahead = self.unconfirmed();
+        let bytes_ahead = self.unconfirmed();
         self.sent += bytes as u64;
         *self.bytes_of(backlog) += bytes;
         self.in_flight.push_back(InFlight {
@@ -132,7 +133,7 @@ impl Flow {
             bytes,
             backlog,
             sent_at: now,
-            ahead,
+            bytes_ahead,
         });
     }
 
@@ -151,10 +152,10 @@ impl Flow {
             self.in_flight.pop_front();
             *self.bytes_of(sent.backlog) -= sent.bytes;
             round_trip = now.since(sent.sent_at);
-            let carried = (sent.ahead + sent.bytes) as u128 * SLOW_QUEUE_TIME.as_micros();
+            let carried = (sent.bytes_ahead + sent.bytes) as u128 * SLOW_QUEUE_TIME.as_micros();
             self.slow_window =
                 usize::try_from(carried / round_trip.as_micros().max(1)).unwrap_or(usize::MAX);
-            if sent.ahead < IDLE_BYTES || round_trip < self.idle_round_trip {
+            if sent.bytes_ahead < IDLE_BYTES || round_trip < self.idle_round_trip {
                 self.idle_round_trip = round_trip;
             }
         }
