@@ -146,7 +146,9 @@ impl ClusterView {
                     .get(node)
                     .is_some_and(|waits| waits.failure.is_some() || waits.link.recent.mean_ms > 0)
             };
-            broker.is_active || !self.reports.values().all(has_failed)
+            // The broker's own last report may still be here.
+            let mut others = self.reports.iter().filter(|(from, _)| *from != node);
+            broker.is_active || !others.all(|(_, report)| has_failed(report))
         });
         running
     }
@@ -208,12 +210,14 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// Whether `node` should be aside for failed links, and cannot send to some other node. As the controller, it might
-    /// be unable to commit.
+    /// Whether `node` should be aside for failed links that a controller needs. It needs all its links, except that the
+    /// responses and heartbeats that it receives are small.
     #[must_use]
-    pub fn cannot_send(&self, node: NodeId) -> bool {
+    pub fn lacks_controller_links(&self, node: NodeId) -> bool {
+        let is_needed = |(&(from, to), failure): (&(NodeId, NodeId), &LinkFailure)| {
+            from == node || (to == node && *failure != LinkFailure::LargePackets)
+        };
         let cause = self.aside.get(&node).and_then(|aside| aside.cause);
-        cause == Some(AsideCause::FailedLinks)
-            && self.failed_links.keys().any(|(from, _)| *from == node)
+        cause == Some(AsideCause::FailedLinks) && self.failed_links.iter().any(is_needed)
     }
 }

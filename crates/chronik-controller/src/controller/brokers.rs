@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use chronik_types::{
-    AsideCause, BrokerEpoch, ChronikVersion, CollectBTree, Durability, ErrorCode, NodeId,
-    PartitionId, TopicId,
+    AsideCause, BrokerEpoch, ChronikVersion, CollectBTree, Durability, ErrorCode, Holdups, NodeId,
+    PartitionId, TopicId, TopicName,
 };
 
 use super::operations::set_intent;
@@ -383,26 +383,11 @@ fn update_health(
             let yields_to_elr = request.status == WantedStatus::Unreachable
                 && state.isr == [node]
                 && state.elr.iter().any(can_lead);
-            // A faulty leader works well if it serves the ISR and the replicas that a reassignment adds.
-            let leads_well = broker.has_fault()
-                && controller.holdups.get(&node).is_some_and(|holdups| {
-                    let mut followers = isr.iter().chain(&state.adding);
-                    !followers.any(|other| holdups.followers.contains(other))
-                });
-            // It then keeps its leadership if it would delay the new leader, or is one of only two members. As a
-            // follower it might be unable to replicate, and the partition would lose an in-sync replica. The leader of
-            // an internal topic is a coordinator, which needs working links to all nodes, so it moves if it can.
-            let is_better_as_leader = if topic.name.is_internal() {
-                least.is_some() && !may_leave
-            } else {
-                least.is_some() || state.isr.len() == 2
-            };
-            if leads_well
-                && is_better_as_leader
-                && state.leader == Some(node)
-                && !yields_to_elr
-                && !broker.disk_full
-            {
+            let holdups = controller.holdups.get(&node).filter(|_| broker.has_fault());
+            let stays_leader = state.leader == Some(node)
+                && holdups
+                    .is_some_and(|holdups| is_better_as_leader(holdups, &topic.name, state, least));
+            if stays_leader && !yields_to_elr && !broker.disk_full {
                 continue;
             }
             let change = if may_leave || yields_to_elr {
@@ -412,6 +397,27 @@ fn update_health(
             };
             push_change(topic.id, id, change, records);
         }
+    }
+}
+
+/// Whether a partition's faulty leader should keep the leadership. `least` is the size that the ISR must keep without
+/// it, or `None` if it would not delay the new leader.
+fn is_better_as_leader(
+    holdups: &Holdups,
+    topic: &TopicName,
+    state: &PartitionRegistration,
+    least: Option<usize>,
+) -> bool {
+    let serves = |nodes: &[NodeId]| !nodes.iter().any(|node| holdups.followers.contains(node));
+    // The leader of an internal topic is a coordinator, which needs working links to all nodes. It therefore moves,
+    // unless it would have to stay in the ISR and delay the new leader.
+    if topic.is_internal() && least.is_none_or(|least| state.isr.len() > least) {
+        return false;
+    }
+    match least {
+        None => serves(&state.replicas),
+        // A move would cost an in-sync replica, so only the ISR and a reassignment justify it.
+        Some(_) => serves(&state.isr) && serves(&state.adding),
     }
 }
 

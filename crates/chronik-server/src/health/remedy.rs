@@ -20,7 +20,7 @@ use crate::replica::replication::TopicIdPartition;
 
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
-/// How long a handover is put off while this controller can send to the others. A handover cannot be taken back, and the probes
+/// How long a handover is put off while this controller has the links that it needs. A handover cannot be taken back, and the probes
 /// need this long to show whether the successor can open its connections.
 const HANDOVER_DELAY: Duration = Duration::from_secs(5);
 
@@ -47,8 +47,8 @@ async fn hand_over(node: &Broker, raft: &RaftNode, successors: &Successors) {
         if successor().is_none() {
             continue;
         }
-        let is_urgent =
-            assessments.wait_for(|assessment| assessment.cannot_send(node.config.node_id));
+        let is_urgent = assessments
+            .wait_for(|assessment| assessment.lacks_controller_links(node.config.node_id));
         drop(tokio::time::timeout(HANDOVER_DELAY, is_urgent).await);
         if let Some(successor) = successor() {
             tracing::warn!(
@@ -78,7 +78,7 @@ async fn publish(node: &Broker, raft: &RaftNode, successors: &Successors) {
         let state = Some((assessment.clone(), image.applied()));
         // Submit nothing while this controller is handing over its role because of failed links. It may be unable to
         // replicate a new Raft entry, and an unreplicated entry would delay the handover.
-        let is_handing_over = assessment.cannot_send(node.config.node_id)
+        let is_handing_over = assessment.lacks_controller_links(node.config.node_id)
             && may_hand_over(node, &image)
             && successors.healthier().is_some();
         if published == state || is_handing_over {

@@ -58,7 +58,7 @@ impl Successors {
     /// - The other responding voters do not form a majority, so the successor's commits would still wait for this node.
     ///   This check is skipped if this node cannot reach a fenced node that is still running.
     /// - Every such voter fails to connect with an active node, which this node still reaches on its open connections.
-    ///   This check is skipped if this node is aside and cannot send to some node.
+    ///   This check is skipped if this node is aside for links that a controller needs.
     pub(crate) fn healthier(&self) -> Option<Member> {
         let me = self.raft.member();
         let assessment = self.assessment.borrow().clone();
@@ -71,7 +71,7 @@ impl Successors {
         if others.count() * 2 <= voters.len() && !has_failed_link {
             return None;
         }
-        let must_hand_over = assessment.cannot_send(me.node_id);
+        let must_hand_over = assessment.lacks_controller_links(me.node_id);
         let image = Arc::clone(&self.raft.image().borrow());
         let best = self.best(|voter| {
             let node = voter.member.node_id;

@@ -4,7 +4,7 @@ use chronik_types::codec::{Reader, Writer};
 use chronik_types::{AsideCause, ChronikVersion, DiskFault, Holdup, Holdups, Offset};
 
 use super::*;
-use crate::{ChosenLeader, LogEnd, LogTail};
+use crate::{AlterPartitionReassignments, ChosenLeader, LogEnd, LogTail, PartitionReassignment};
 
 const SLOW: WantedStatus = WantedStatus::DiskFault(Some(DiskFault::SlowSyncs));
 
@@ -217,7 +217,7 @@ fn a_broker_leaves_only_isrs_that_it_delays_and_an_isr_of_two_only_if_it_has_sto
     };
     let mut expected = [
         (Some(1), vec![1, 2, 4]),
-        (Some(1), vec![4, 1, 2]),
+        (Some(4), vec![4, 1, 2]),
         (Some(3), vec![3, 1]),
         (Some(3), vec![3, 4]),
         (Some(4), vec![4, 1]),
