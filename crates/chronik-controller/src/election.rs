@@ -41,8 +41,8 @@ pub(crate) struct Election<'a> {
     pub(crate) full: Vec<NodeId>,
     /// The brokers that have stepped aside, because they have a disk fault or delay other brokers.
     pub(crate) stepped_aside: Vec<NodeId>,
-    /// The brokers that have stepped aside, but whose disks are neither faulty nor full. Such a broker may lead well and
-    /// yet be unable to follow, so a change of the ISR does not move its leaderships.
+    /// The brokers that have stepped aside, but whose disks are neither faulty nor full. Such a broker may lead well
+    /// and yet be unable to follow, so a change of the ISR does not move its leaderships.
     pub(crate) keeps_leading: Vec<NodeId>,
     /// The brokers in maintenance mode.
     pub(crate) maintenance: Vec<NodeId>,

@@ -1,5 +1,5 @@
 //! On the controller, writes the health assessment to the metadata. If another voter is healthier, the controller's
-//! role is first handed over to that voter. On a partition leader, helps to undo a move.
+//! role is handed over to that voter. On a partition leader, helps to undo a move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::replica::replication::TopicIdPartition;
 
 /// The time limit of a controller request, and the minimum time between two handover attempts.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
-/// How long a handover is put off while this controller has the links that it needs. A handover cannot be taken back, and the probes
-/// need this long to show whether the successor can open its connections.
+/// How long a handover is put off while this controller has the links that it needs. A handover cannot be taken back,
+/// and the probes need this long to show whether the successor can open its connections.
 const HANDOVER_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs the handover and publishing loops. Never returns.
