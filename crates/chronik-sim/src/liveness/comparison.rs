@@ -168,9 +168,13 @@ fn measure(nodes: &mut Nodes<'_, '_>, seed: u64, layout: Layout) -> Result<Outco
         let time = run.nodes.elapsed() - began;
         if let Some((_, node)) = schedule.kill.take_if(|(at, _)| *at <= time) {
             run.nodes.kill(node);
-            // Otherwise a client would wait for its request timeout in whichever run has a request in flight.
-            let world = &run.nodes.world;
-            faults::reset_connections(world.sim.lookup(world.machines[machine_index(node)].name));
+            // Without a reset, a client waits for its request timeout in whichever run has a request in flight.
+            if !schedule.is_kill_silent {
+                let world = &run.nodes.world;
+                faults::reset_connections(
+                    world.sim.lookup(world.machines[machine_index(node)].name),
+                );
+            }
             killed = Some(node);
         }
         let image = run.image();

@@ -76,6 +76,8 @@ pub(super) struct Schedule {
     /// A fault that affects whichever node currently leads the first partition.
     load: Option<Kind>,
     pub(super) kill: Option<(Duration, NodeId)>,
+    /// Whether the killed node's connections fall silent, as when its machine is lost. Otherwise they are reset.
+    pub(super) is_kill_silent: bool,
     pub(super) expectations: Vec<Expectation>,
 }
 
@@ -167,6 +169,7 @@ impl Schedule {
             9 => {
                 add(from_second(0), all[1], Kind::SlowDisk);
                 schedule.kill = Some((Duration::from_secs(20), all[0]));
+                schedule.is_kill_silent = true;
                 // Every write then waits for the slow disk, whose syncs take up to two seconds.
                 vec![WritesResume(Duration::from_secs(2)), TermsAtMost(2)]
             }
