@@ -5,7 +5,7 @@ name: chronik-backup
 
 services:
   chronik:
-    image: ${CHRONIK_IMAGE:-localhost/chronik:0.7.0}
+    image: ${CHRONIK_IMAGE:-localhost/chronik:0.8.0}
     command: [start, --dev]
     depends_on: [minio]
     environment:

@@ -4,7 +4,7 @@ name: chronik
 
 services:
   chronik:
-    image: ${CHRONIK_IMAGE:-localhost/chronik:0.7.0}
+    image: ${CHRONIK_IMAGE:-localhost/chronik:0.8.0}
     command: [start, --dev]
     environment:
       CHRONIK_LISTENERS: HOST://:9092,SERVICES://:29092

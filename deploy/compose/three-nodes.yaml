@@ -5,7 +5,7 @@
 name: chronik-cluster
 
 x-node: &node
-  image: ${CHRONIK_IMAGE:-localhost/chronik:0.7.0}
+  image: ${CHRONIK_IMAGE:-localhost/chronik:0.8.0}
   read_only: true
   cap_drop: [ALL]
   stop_grace_period: 1m

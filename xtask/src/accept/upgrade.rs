@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The commits from which a cluster must support a rolling upgrade: the preview of 0.1.0, and every release.
-const OLD_COMMITS: [&str; 7] = [
+const OLD_COMMITS: [&str; 8] = [
     "67ca4b9cffb0a00e517f9a131908a8adbac9d80f",
     "58fd2c2299550bde4f6978e23f2a5c4691e3c68a",
     "bbbae4e2d697a40862af7d51ccf62ffd4efc6028",
@@ -14,6 +14,7 @@ const OLD_COMMITS: [&str; 7] = [
     "b7d436e7950570afba739219d6a586206130fd1d",
     "214bbd4f811bc69b4d5c8efe3277bd27bd3b731b",
     "d1b7925991c529dea5e11bcfcdc2cc6f4912a60a",
+    "e78d48a45b76e73f1dac917c10c170777a04fa8e",
 ];
 
 /// Returns the name of the part of the upgrade run that suits this old binary. The preview of 0.1.0 has its own part,

@@ -68,7 +68,7 @@ const FEATURES: &[&str] = &[
     "readme::readmes_commands_work_as_written",
     "registry::the_registry_creates_and_protects_its_topic",
     "sample::a_directory_of_disk_format_1",
-    "sample::a_directory_of_release_0_6_0",
+    "sample::a_directory_of_release_0_7_0",
     "sasl::each_mechanism_logs_in",
     "tables::removal::a_trim_and_the_deletion_of_the_topic",
     "tls::records_cross_a_tls_listener_unchanged",

@@ -314,6 +314,11 @@ fn a_directory_of_release_0_6_0_remembers_its_applied_files() {
     );
 }
 
+#[test]
+fn a_directory_of_release_0_7_0_continues_its_table_and_its_backup() {
+    continues_its_table_and_its_backup(&unpack("release-0.7.0.tar.gz"));
+}
+
 fn continues_its_table_and_its_backup(dir: &TempDir) -> Node {
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     run(BINARY, &["log", "check", &path("data")], None);
