@@ -130,6 +130,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
         .as_ref()
         .filter(|_| changed.iter().any(|name| name == CONFIG));
     let changed_settings = old_settings.map(|installed| installed.settings.differences(&settings));
+    let drop_in = service::volumes_drop_in(&data_dir, &settings);
     let report = Report {
         node: settings.node_id(),
         data_dir,
@@ -140,7 +141,7 @@ pub(crate) fn run(args: &ArgMatches, server: &Server) -> Outcome {
             .collect(),
         changed,
         kept: installation.kept(),
-        service: service::start(unit.as_deref(), options.no_start).map_err(failure)?,
+        service: service::start(unit.as_deref(), &drop_in, options.no_start).map_err(failure)?,
     };
     let warnings: Vec<_> = warnings
         .iter()

@@ -26,9 +26,17 @@ impl MetadataImage {
         let mut lost = 0;
         let mut holders = BTreeSet::new();
         let mut behind = 0;
+        let mut emptied = 0;
+        let mut emptied_nodes = BTreeSet::new();
         let states = self.topics().flat_map(TopicImage::partitions);
         for (_, state) in states.filter(|(_, state)| state.leader.is_none()) {
-            if state.replicas.iter().any(|node| self.is_active(*node)) {
+            if state
+                .awaited_node()
+                .is_some_and(|node| self.is_active(node))
+            {
+                emptied += 1;
+                emptied_nodes.extend(state.awaited_node());
+            } else if state.replicas.iter().any(|node| self.is_active(*node)) {
                 // A partition with a running ELR member needs no advice, because that replica is about to be elected.
                 behind += usize::from(!state.elr.iter().any(|node| self.is_active(*node)));
             } else {
@@ -44,6 +52,14 @@ impl MetadataImage {
                 "{lost} partition(s) have no running replica; start node(s) {holders} with their data, or \
                  if that is gone for good, recreate the partitions without records: `chronik cluster \
                  recreate-partitions --lost-nodes {holders}`"
+            ));
+        }
+        if emptied > 0 {
+            let nodes = ids(&emptied_nodes);
+            return Some(format!(
+                "node(s) {nodes} started without the data directory that has the only replica of {emptied} \
+                 partition(s); mount its volume and restart the node, or if it is gone for good, recreate the \
+                 partitions without records: `chronik cluster recreate-partitions --lost-nodes {nodes}`"
             ));
         }
         (behind > 0).then(|| {

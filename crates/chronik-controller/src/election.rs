@@ -210,11 +210,11 @@ impl Election<'_> {
 
     /// The last leader, which probably has the longest log. Returns `None` if it has lost that log.
     fn last_leader(&self, state: &PartitionRegistration) -> Option<NodeId> {
-        let only = match state.replicas[..] {
-            [node] => Some(node),
-            _ => None,
-        };
-        let last = state.leader.or(state.last_leader).or(only);
+        let last = state.leader.or(state.last_leader).or_else(|| {
+            state
+                .awaited_node()
+                .filter(|_| BrokenVariant::EmptyReplicaElected.is_active())
+        });
         last.filter(|node| self.lost != Some((*node, Loss::Everything)))
     }
 

@@ -48,6 +48,8 @@ pub enum Operation {
     },
     /// Plans moves for replicas that are still left on draining nodes.
     ContinueDrains,
+    /// Plans the missing replicas of the topics that grow with the cluster.
+    GrowTopics,
     /// Sets the replication factor of every partition of each listed topic.
     SetReplicationFactor(Vec<(String, i16)>),
     /// Reassigns each listed partition to the given replicas.
@@ -73,6 +75,7 @@ impl Operation {
             Self::Maintenance(_, false) => "maintenance-off",
             Self::Drain(_) | Self::ContinueDrains => "drain",
             Self::Undrain(_) => "undrain",
+            Self::GrowTopics => "grow-topics",
             Self::RemoveNode(_) | Self::RemoveNodeAndShrink(_) => "remove-node",
             Self::RecreatePartitions { .. } => "recreate-partitions",
             Self::SetReplicationFactor(_) => "replication-factor",
@@ -95,6 +98,7 @@ impl Operation {
             | Self::RemoveNode(node)
             | Self::RemoveNodeAndShrink(node) => Some(*node),
             Self::ContinueDrains
+            | Self::GrowTopics
             | Self::RecreatePartitions { .. }
             | Self::SetReplicationFactor(_)
             | Self::Reassign(_)
@@ -111,6 +115,7 @@ impl Operation {
             Self::RemoveNodeAndShrink(_) | Self::RecreatePartitions { .. } => {
                 ChronikVersion::Maintenance
             }
+            Self::GrowTopics => ChronikVersion::SafeDefaults,
             _ => ChronikVersion::Operations,
         }
     }
@@ -124,6 +129,7 @@ impl Operation {
             | Self::RemoveNodeAndShrink(_)
             | Self::RecreatePartitions { .. }
             | Self::ContinueDrains
+            | Self::GrowTopics
             | Self::SetReplicationFactor(_)
             | Self::Reassign(_)
             | Self::Rebalance { .. } => true,

@@ -14,6 +14,7 @@ use std::ops::Range;
 
 use chronik_types::{NodeId, PartitionId};
 
+use crate::growth::DEFAULT_FACTOR;
 use crate::image::{MetadataImage, TopicImage};
 use crate::intent::{MoveCause, PlannedMove};
 use crate::operation::{Disk, Load, Move, NodeChange, Plan, Unplaced, Usage};
@@ -274,7 +275,13 @@ impl<'a> Planner<'a> {
                 let partition = &self.partitions[index];
                 let may_shrink = match shrink {
                     Shrink::NoTopic => false,
-                    Shrink::InternalTopics => self.topics[partition.topic].0.name.is_internal(),
+                    Shrink::InternalTopics => {
+                        let topic = self.topics[partition.topic].0;
+                        // A topic that has reached the default factor is protected like one that was created with it.
+                        let is_growing = self.image.grows_with_cluster(topic)
+                            && partition.replicas.len() < DEFAULT_FACTOR;
+                        topic.name.is_internal() || is_growing
+                    }
                     Shrink::AllTopics => true,
                 };
                 let has_another = partition.replicas.iter().any(|n| !leaving.contains(n));
@@ -310,6 +317,25 @@ impl<'a> Planner<'a> {
                 }
             }
         }
+    }
+
+    /// Adds replicas to the topics that grow with the cluster, as far as the nodes have room for them.
+    pub(crate) fn grow_topics(&mut self) {
+        let factor = self.image.grown_factor();
+        for (topic, indexes) in self.topics.clone() {
+            let is_growing = self.image.grows_with_cluster(topic);
+            for index in indexes.filter(|_| is_growing) {
+                while self.partitions[index].replicas.len() < factor
+                    && self.partitions[index].state.reassignment.is_none()
+                {
+                    if let Err(reason) = self.step_towards(index, factor) {
+                        self.mark_unplaced(index, reason);
+                        break;
+                    }
+                }
+            }
+        }
+        self.spread_successors_of_moves();
     }
 
     fn step_towards(&mut self, index: Index, factor: usize) -> Result<(), String> {

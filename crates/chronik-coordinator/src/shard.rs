@@ -408,6 +408,19 @@ impl CoordinatorShard for GroupShard {
 }
 
 impl GroupShard {
+    /// The groups that may be deleted to free memory at `now`, each with the time since when it may, and its size in
+    /// bytes. Reads every group.
+    #[must_use]
+    pub fn evictable(&self, now: Timestamp) -> Vec<(Timestamp, Str, usize)> {
+        let evictable = |group: &Group| {
+            let since = group
+                .evictable_at(&self.shared)
+                .filter(|since| *since <= now)?;
+            Some((since, group.id.clone(), group.weight()))
+        };
+        self.groups.values().filter_map(evictable).collect()
+    }
+
     /// Cancels a parked request whose client has disconnected. The member stays in the group, and gets no response.
     pub fn cancel(&mut self, ticket: Ticket) {
         if let Some((group, member)) = self.shared.parked.remove(&ticket)

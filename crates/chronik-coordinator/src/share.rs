@@ -276,14 +276,33 @@ impl ShareGroup {
         written.chain(self.members.empty_since()).max()
     }
 
+    /// The longest `retention` of the topics for which the group has state.
+    pub(crate) fn longest_retention(
+        &self,
+        shared: &Shared,
+        retention: impl Fn(&str) -> std::time::Duration,
+    ) -> Option<std::time::Duration> {
+        let mut topics: Vec<_> = self
+            .states
+            .keys()
+            .map(|partition| partition.topic)
+            .collect();
+        topics.dedup();
+        let names = topics
+            .into_iter()
+            .map(|id| shared.cluster.topic_name(id).unwrap_or(""));
+        names.map(retention).max()
+    }
+
     /// Returns tombstones for the states of deleted topics, or for all states once the group has been empty and
-    /// unchanged for `offsets.retention.minutes`.
+    /// unchanged for the retention of its offsets.
     pub(crate) fn expired(&self, shared: &Shared, now: Now) -> Vec<Result<Record, EncodeError>> {
         let last_use = self.last_use();
         let is_old = |at: Timestamp| {
             let age = now.wall.as_millis().saturating_sub(at.as_millis());
-            u128::try_from(age)
-                .is_ok_and(|age| age >= shared.settings.offsets_retention.as_millis())
+            let retention =
+                self.longest_retention(shared, |topic| shared.offsets_retention(Some(topic)));
+            u128::try_from(age).is_ok_and(|age| age >= retention.unwrap_or_default().as_millis())
         };
         let is_expired = self.members.members() == 0 && last_use.is_some_and(is_old);
         let has_metadata = shared.cluster.version() > 0;

@@ -131,6 +131,13 @@ codes! {
         CLOCK_SKEW = "clock_skew", Warning, Some(10),
             "A node's clock is so far off that it deletes nothing by time. Half a second is a note.",
             "synchronize the clocks";
+        CLOCK_JUMPED = "clock_jumped", Warning, Some(2),
+            "A node's clock has jumped by over an hour, or the cluster was stopped for that long. The node deletes \
+             nothing by time for 6 hours.",
+            "if the node's clock is wrong, correct it now; otherwise wait";
+        RETENTION_DIFFERS = "retention_differs", Warning, Some(60),
+            "The nodes have different values of a setting that deletes data, so the safest one applies.",
+            "give all nodes the same value, and restart them";
         FILES_NOT_APPLIED = "files_not_applied", Warning, Some(30),
             "The cluster does not match the files of `chronik.apply`.",
             "see `chronik diff`";

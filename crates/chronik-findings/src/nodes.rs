@@ -151,6 +151,32 @@ pub fn unclean_elections(now: Now, events: &Events) -> Vec<Finding> {
     findings.collect()
 }
 
+/// The finding for a node that has not yet accepted a jump of its clock.
+#[must_use]
+pub fn clock_jump(node: NodeId, ahead_ms: i64) -> Finding {
+    let jump = span(ahead_ms.saturating_abs());
+    let event = if ahead_ms > 0 {
+        format!("its clock has jumped {jump} ahead, or it was stopped for that long")
+    } else {
+        format!("its clock has jumped {jump} back")
+    };
+    let cause = format!("node {node} deletes nothing by time for up to 6 hours, because {event}");
+    Finding::new(code::CLOCK_JUMPED, Subject::Node(node.to_string()), cause)
+}
+
+/// The finding for a node whose value of a setting that deletes is overruled by the safer value of `other`.
+#[must_use]
+pub fn overruled_setting(node: NodeId, name: &str, other: NodeId, value: &str) -> Finding {
+    let cause = format!(
+        "{name} of node {node} is not used, because node {other} has a safer value: {name}={value}"
+    );
+    Finding::new(
+        code::RETENTION_DIFFERS,
+        Subject::Node(node.to_string()),
+        cause,
+    )
+}
+
 /// Returns a finding if the node keeps ending without a shutdown. It lasts until the node has run for clearly longer
 /// than between its crashes.
 pub fn crashes(now: Now, node: NodeId, events: &Events) -> Option<Finding> {

@@ -59,7 +59,15 @@ pub struct Clock {
     start: tokio::time::Instant,
     /// Wall-clock milliseconds at `start`. With `None`, the system clock is read each time.
     wall_at_start: Option<Arc<AtomicI64>>,
-    reference: Arc<Mutex<WallReference>>,
+    checks: Arc<Mutex<WallChecks>>,
+}
+
+/// What a wall clock is checked against.
+#[derive(Clone, Copy, Debug, Default)]
+struct WallChecks {
+    reference: WallReference,
+    /// The [offset](Clock::offset_ms) of the last time that was accepted as correct.
+    accepted_ms: Option<i64>,
 }
 
 /// The reference that a wall clock is checked against to detect skew. The bounds are stored as
@@ -84,6 +92,10 @@ pub enum WallReference {
 /// If the wall clock differs from its reference by more than this, no data is deleted by time.
 const SKEW_MS_MAX: i64 = 5 * 60 * 1000;
 
+/// If the wall clock differs by more than this from the time that was last accepted plus the uptime since, no data is
+/// deleted by time. An ordinary restart takes less.
+const JUMP_MS_MAX: i64 = 60 * 60 * 1000;
+
 impl Clock {
     /// The machine's own clocks.
     #[must_use]
@@ -91,7 +103,7 @@ impl Clock {
         Self {
             start: tokio::time::Instant::now(),
             wall_at_start: None,
-            reference: Arc::default(),
+            checks: Arc::default(),
         }
     }
 
@@ -101,7 +113,7 @@ impl Clock {
         Self {
             start: tokio::time::Instant::now(),
             wall_at_start: Some(Arc::new(AtomicI64::new(wall_at_start.as_millis()))),
-            reference: Arc::default(),
+            checks: Arc::default(),
         }
     }
 
@@ -141,7 +153,40 @@ impl Clock {
 
     /// Sets what the wall clock is checked against, for all clones.
     pub fn set_reference(&self, reference: WallReference) {
-        *self.reference.lock() = reference;
+        self.checks.lock().reference = reference;
+    }
+
+    /// Accepts `wall` as the correct current time, for all clones. Jumps are measured from it.
+    pub fn accept(&self, wall: Timestamp) {
+        self.checks.lock().accepted_ms = Some(self.offset_ms(wall));
+    }
+
+    /// Returns the wall-clock time, or after a jump the last accepted time plus the uptime since.
+    #[must_use]
+    pub fn steady_wall(&self) -> Timestamp {
+        let wall = self.wall();
+        Timestamp::from_millis(
+            wall.as_millis()
+                .saturating_sub(self.jump_of(wall).unwrap_or(0)),
+        )
+    }
+
+    /// How far the wall clock has jumped ahead, in milliseconds, if that is too far to trust it.
+    #[must_use]
+    pub fn jump_ms(&self) -> Option<i64> {
+        self.jump_of(self.wall())
+    }
+
+    fn jump_of(&self, wall: Timestamp) -> Option<i64> {
+        let accepted_ms = self.checks.lock().accepted_ms?;
+        let jump = self.offset_ms(wall).saturating_sub(accepted_ms);
+        (jump.saturating_abs() > JUMP_MS_MAX).then_some(jump)
+    }
+
+    /// Whether another clock with this [offset](Self::offset_ms) shows about the same time as the wall clock.
+    #[must_use]
+    pub fn agrees_with(&self, offset_ms: i64) -> bool {
+        self.offset_ms(self.wall()).abs_diff(offset_ms) <= SKEW_MS_MAX.unsigned_abs()
     }
 
     /// Returns the wall-clock time for time-based deletion, or `None` while the clock may be far off.
@@ -149,27 +194,30 @@ impl Clock {
     pub fn trusted_wall(&self) -> Option<Timestamp> {
         let wall = self.wall();
         let skew = self.skew_of(wall)?;
-        (skew.saturating_abs() <= SKEW_MS_MAX).then_some(wall)
+        (skew.saturating_abs() <= SKEW_MS_MAX && self.jump_of(wall).is_none()).then_some(wall)
     }
 
-    /// How far the wall clock is ahead of its reference, in milliseconds, if that is too far to trust it.
+    /// How far the wall clock is ahead of its reference, in milliseconds, if that is too far to trust it. Returns `None`
+    /// after a jump, because the other clocks may have jumped too, and then report their [`Self::steady_wall`].
     #[must_use]
     pub fn excessive_skew_ms(&self) -> Option<i64> {
-        let skew = self.skew_of(self.wall());
+        let wall = self.wall();
+        let skew = self.skew_of(wall).filter(|_| self.jump_of(wall).is_none());
         skew.filter(|skew| skew.saturating_abs() > SKEW_MS_MAX)
     }
 
-    /// Returns the wall-clock time, or the reference time if the clock is far behind. Use it to stamp data, so that the
-    /// data does not look old once a slow clock has been corrected.
+    /// Returns the wall-clock time, or the time that it should show if it is far behind or has jumped back. Use it to
+    /// stamp data, so that the data does not look old once a slow clock has been corrected.
     #[must_use]
     pub fn latest_wall(&self) -> Timestamp {
         let wall = self.wall();
         let skew = self.skew_of(wall).filter(|skew| *skew < -SKEW_MS_MAX);
-        Timestamp::from_millis(wall.as_millis().saturating_sub(skew.unwrap_or(0)))
+        let behind = skew.unwrap_or(0).min(self.jump_of(wall).unwrap_or(0));
+        Timestamp::from_millis(wall.as_millis().saturating_sub(behind))
     }
 
     fn skew_of(&self, wall: Timestamp) -> Option<i64> {
-        let reference = *self.reference.lock();
+        let reference = self.checks.lock().reference;
         match reference {
             WallReference::None => Some(0),
             WallReference::Unknown => None,

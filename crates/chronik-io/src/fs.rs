@@ -237,6 +237,9 @@ pub trait File: Debug + Send + Sync + 'static {
     fn modified(&self) -> Option<Timestamp> {
         None
     }
+    /// Sets what [`Self::modified`] returns until the next write. A failure is ignored, because the file then only looks
+    /// newer than it should.
+    fn set_modified(&self, _time: Timestamp) {}
     /// Truncates the file to `len`, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Reserves blocks so that writing within `len` cannot run out of space. A shorter file

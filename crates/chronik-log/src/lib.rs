@@ -30,6 +30,7 @@ pub use config::{LogConfig, LogManagerOptions, MaintenanceOptions, TimestampType
 pub use error::{AppendError, FileError, LogError, OpenError, ReadError};
 pub use journal::backlog::BacklogPermit;
 pub use journal::scan::JournalHole;
+pub use log::arrival::{ARRIVAL_TOLERANCE_MS, Arrival};
 pub use log::{
     AppendAsLeader, AppendImported, Appended, CleanupOffsets, Compaction, CompactionProgress,
     CompactionRun, CorruptRange, Damage, DeletedSegment, FileRegion, Finding, LocalRetention,

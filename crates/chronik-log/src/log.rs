@@ -23,6 +23,7 @@
 //! - `transactions`: markers, the last stable offset and aborted transactions.
 
 mod append;
+pub(crate) mod arrival;
 mod change;
 mod checkpoint;
 mod closed;

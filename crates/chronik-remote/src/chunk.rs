@@ -129,6 +129,7 @@ impl ChunkBuilder {
             bytes: 0,
             footer_bytes: 0,
             max_timestamp: Timestamp::from_millis(-1),
+            arrived: None,
             last_epoch: LeaderEpoch::new(-1),
             suffix,
         };
@@ -138,6 +139,17 @@ impl ChunkBuilder {
             parts: Vec::new(),
             footer: Footer::default(),
         }
+    }
+
+    /// The greatest timestamp of the batches added so far.
+    #[must_use]
+    pub const fn max_timestamp(&self) -> Timestamp {
+        self.entry.max_timestamp
+    }
+
+    /// Sets [`Entry::arrived`].
+    pub const fn set_arrived(&mut self, arrived: Option<Timestamp>) {
+        self.entry.arrived = arrived;
     }
 
     /// The total size of the batches added so far.

@@ -212,8 +212,8 @@ impl Draft {
         let mut rest = manifest.bytes();
         for entry in entries.chain(manifest.entries().skip(opened)) {
             rest = rest.saturating_sub(entry.bytes);
-            let has_time = entry.max_timestamp >= Timestamp::default();
-            let is_old = has_time && entry.max_timestamp < retention.expired_before;
+            let has_time = entry.newest() >= Timestamp::default();
+            let is_old = has_time && entry.newest() < retention.expired_before;
             if entry.end <= start || is_old || retention.bytes.is_some_and(|most| rest >= most) {
                 start = start.max(entry.end);
             } else if has_time {
@@ -362,7 +362,7 @@ impl Draft {
     pub(crate) fn small_run(&self, sizes: Sizes, retention_ms: Option<u64>) -> Option<Vec<Entry>> {
         let period = retention_ms.filter(|_| self.manifest.may_have_evicted);
         let period = period.and_then(|ms| i64::try_from(ms / 8).ok());
-        let period_of = |chunk: &Entry| chunk.max_timestamp.as_millis().checked_div(period?);
+        let period_of = |chunk: &Entry| chunk.newest().as_millis().checked_div(period?);
         let is_large = |chunk: &Entry| chunk.bytes >= sizes.chunk_bytes / SMALL_CHUNK_DIVISOR;
         let chunks = &self.manifest.chunks;
         let half = sizes.page_chunks / 2;

@@ -6,7 +6,10 @@
 //! page        list of entry (chunks)
 //! generation  version, end i64, ended i64
 //! entry       base i64, end i64, bytes u64, footer bytes u32, max timestamp i64, last epoch i32, suffix u64
+//! arrivals    for each entry of the object, in order: arrived i64
 //! ```
+//! Version 2 of a manifest or a page ends with `arrivals`. It is written only if an entry has an arrival time.
+//!
 //! Invariant: each entry begins where the previous one ends, and the first begins at or below the log start offset.
 
 use std::fmt;
@@ -31,6 +34,8 @@ pub struct Entry {
     pub footer_bytes: u32,
     /// The greatest timestamp of its batches.
     pub max_timestamp: Timestamp,
+    /// When its newest record reached the cluster, if that was later than `max_timestamp`. From feature level 28 on.
+    pub arrived: Option<Timestamp>,
     /// The leader epoch of its last batch.
     pub last_epoch: LeaderEpoch,
     /// The random suffix of the object's key.
@@ -69,6 +74,14 @@ impl Entry {
         self.footer_bytes == 0
     }
 
+    /// The time from which the age of its newest record counts. It is negative if that is not known.
+    #[must_use]
+    pub fn newest(&self) -> Timestamp {
+        self.arrived.map_or(self.max_timestamp, |arrived| {
+            arrived.max(self.max_timestamp)
+        })
+    }
+
     pub(crate) const fn name(&self) -> Name {
         Name {
             base: self.base,
@@ -93,10 +106,34 @@ impl Entry {
             bytes: r.u64()?,
             footer_bytes: r.u32()?,
             max_timestamp: read_time(r)?,
+            arrived: None,
             last_epoch: LeaderEpoch::new(r.i32()?),
             suffix: r.u64()?,
         })
     }
+}
+
+/// The format version that can represent these entries.
+fn format_of<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> u8 {
+    1 + u8::from(entries.any(|entry| entry.arrived.is_some()))
+}
+
+fn write_arrivals<'a>(w: &mut Writer, entries: impl Iterator<Item = &'a Entry> + Clone) {
+    if format_of(entries.clone()) > 1 {
+        entries.for_each(|entry| write_time(w, entry.arrived.unwrap_or_default()));
+    }
+}
+
+fn read_arrivals<'a>(
+    r: &mut Reader<'_>,
+    entries: impl Iterator<Item = &'a mut Entry>,
+) -> Result<(), DecodeError> {
+    if !r.is_empty() {
+        for entry in entries {
+            entry.arrived = Some(read_time(r)?).filter(|time| *time != Timestamp::default());
+        }
+    }
+    Ok(())
 }
 
 fn check_contiguous<'a>(
@@ -192,6 +229,11 @@ impl Manifest {
 
 impl Object for Manifest {
     const KIND: u8 = 1;
+    const NEWEST_FORMAT: u8 = 2;
+
+    fn format(&self) -> u8 {
+        format_of(self.entries())
+    }
 
     fn write(&self, w: &mut Writer) {
         write_time(w, self.covered);
@@ -205,10 +247,11 @@ impl Object for Manifest {
         });
         w.list(self.pages.iter(), Entry::write);
         w.list(self.chunks.iter(), Entry::write);
+        write_arrivals(w, self.entries());
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let manifest = Self {
+        let mut manifest = Self {
             covered: read_time(r)?,
             log_start: Offset::new(r.i64()?),
             removal: Offset::new(r.i64()?),
@@ -223,6 +266,7 @@ impl Object for Manifest {
             pages: r.list(Entry::read)?,
             chunks: r.list(Entry::read)?,
         };
+        read_arrivals(r, manifest.pages.iter_mut().chain(&mut manifest.chunks))?;
         check_contiguous(manifest.entries())?;
         Ok(manifest)
     }
@@ -245,6 +289,7 @@ impl Page {
                 .fold(0, |sum, chunk| sum.saturating_add(chunk.bytes)),
             footer_bytes: 0,
             max_timestamp: self.0.iter().map(|chunk| chunk.max_timestamp).max()?,
+            arrived: self.0.iter().filter_map(|chunk| chunk.arrived).max(),
             suffix,
             ..*self.0.last()?
         })
@@ -253,13 +298,20 @@ impl Page {
 
 impl Object for Page {
     const KIND: u8 = 2;
+    const NEWEST_FORMAT: u8 = 2;
+
+    fn format(&self) -> u8 {
+        format_of(self.0.iter())
+    }
 
     fn write(&self, w: &mut Writer) {
         w.list(self.0.iter(), Entry::write);
+        write_arrivals(w, self.0.iter());
     }
 
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let chunks = r.list(Entry::read)?;
+        let mut chunks = r.list(Entry::read)?;
+        read_arrivals(r, chunks.iter_mut())?;
         check_contiguous(chunks.iter()).map(|()| Self(chunks))
     }
 }

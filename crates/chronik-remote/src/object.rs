@@ -26,6 +26,12 @@ pub type PartitionKey = (TopicId, PartitionId);
 pub trait Object: Sized {
     /// The byte in the envelope that identifies the type of the body.
     const KIND: u8;
+    /// The newest format version of this type that can be read.
+    const NEWEST_FORMAT: u8 = FORMAT;
+    /// The lowest format version that can represent this object.
+    fn format(&self) -> u8 {
+        FORMAT
+    }
     /// Appends the body.
     fn write(&self, w: &mut Writer);
     /// Reads what [`Self::write`] wrote.
@@ -42,7 +48,7 @@ pub(crate) fn seal<T: Object>(key: &str, object: &T) -> Bytes {
     let mut w = Writer::default();
     w.bytes.extend(MAGIC);
     w.u8(T::KIND);
-    w.u8(FORMAT);
+    w.u8(object.format());
     object.write(&mut w);
     w.u32(checksum([key.as_bytes(), &w.bytes]));
     w.bytes.into()
@@ -58,11 +64,11 @@ pub(crate) fn unseal<T: Object>(key: &str, bytes: &[u8]) -> Result<T, DecodeErro
         return Err(DecodeError::Invalid { what: "header" });
     }
     let version = r.u8()?;
-    if version != FORMAT {
+    if !(FORMAT..=T::NEWEST_FORMAT).contains(&version) {
         return Err(DecodeError::UnsupportedVersion {
             what: "the object",
             version,
-            newest: FORMAT,
+            newest: T::NEWEST_FORMAT,
         });
     }
     let object = T::read(&mut r)?;

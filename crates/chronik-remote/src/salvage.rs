@@ -27,6 +27,7 @@ fn unreadable(name: Name, end: Offset, last_epoch: LeaderEpoch) -> Entry {
         bytes: 0,
         footer_bytes: 1,
         max_timestamp: Timestamp::from_millis(-1),
+        arrived: None,
         last_epoch,
         suffix: name.suffix,
     }
@@ -55,6 +56,7 @@ fn entry_of(key: &str, name: Name, object: &[u8], next: Option<Offset>) -> Optio
             .iter()
             .map(|block| block.max_timestamp)
             .max()?,
+        arrived: None,
         last_epoch: footer.epochs.last()?.0,
         suffix: name.suffix,
     })

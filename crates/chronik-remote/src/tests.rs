@@ -38,6 +38,7 @@ pub(crate) fn version(sequence: u64, millis: i64) -> Version {
 
 fn entry(base: i64, end: i64) -> Entry {
     Entry {
+        arrived: None,
         base: Offset::new(base),
         end: Offset::new(end),
         bytes: 500,

@@ -10,9 +10,10 @@ pub struct MinIsr(pub usize);
 pub enum Acks {
     /// `acks=0`: there is no response.
     None,
-    /// `acks=1`: the leader's log has the records, with the topic's durability.
+    /// `acks=1`: every in-sync replica has the records, however few these are. With `quorum-memory`, the leader has
+    /// them.
     Leader,
-    /// `acks=all`: every in-sync replica has the records.
+    /// `acks=all`: every in-sync replica has the records, and these are at least `min.insync.replicas`.
     All,
 }
 

@@ -269,6 +269,27 @@ impl Leader {
         self.log.durable_end
     }
 
+    /// Whether a write with `acks=1` waits for the high watermark, as one with `acks=all` does.
+    pub fn commits_acks_one(&self) -> bool {
+        self.settings.durability == Durability::QuorumFsync
+            && self.isr.len() >= self.settings.min_isr.0
+    }
+
+    /// The exclusive end of the records that may be acknowledged with `acks=1`. This is the high watermark, so that a
+    /// failover keeps them (I1). Below `min.insync.replicas` the high watermark stands still, and the remaining in-sync
+    /// replicas suffice. With `quorum-memory` the leader alone suffices, as in Kafka.
+    pub fn acks_one_end(&self) -> Offset {
+        if self.settings.durability == Durability::QuorumMemory
+            || BrokenVariant::AcksOneSkipsFollowers.is_active()
+        {
+            self.log.durable_end
+        } else if self.isr.len() < self.settings.min_isr.0 && self.yields_until.is_none() {
+            self.in_sync_end().max(self.high_watermark)
+        } else {
+            self.high_watermark
+        }
+    }
+
     /// Validates a request's current leader epoch. Clients may omit it; followers always send it.
     pub fn check_epoch(&self, current: Option<LeaderEpoch>) -> Result<(), EpochRefused> {
         match current {
@@ -398,15 +419,9 @@ impl Leader {
         }
     }
 
-    /// Advances the high watermark to the lowest offset among the maximal ISR and the followers that are about to join.
-    /// It does not advance while the ISR is smaller than `min.insync.replicas`, which guarantees that the ELR members
-    /// have all committed records.
-    fn advance(&mut self) -> Option<Offset> {
-        if self.isr.len() < self.settings.min_isr.0 || self.yields_until.is_some() {
-            return None;
-        }
-        let committed = self
-            .followers
+    /// The lowest offset among the maximal ISR and the followers that are about to join.
+    fn in_sync_end(&self) -> Offset {
+        self.followers
             .iter()
             .filter(|f| f.is_awaited || self.may_be_in_sync(f.node))
             .skip(
@@ -415,7 +430,16 @@ impl Leader {
                     .into(),
             )
             .map(|f| f.position(self.settings.durability).unwrap_or(Offset::ZERO))
-            .fold(self.log.durable_end, Offset::min);
+            .fold(self.log.durable_end, Offset::min)
+    }
+
+    /// Advances the high watermark to [`Self::in_sync_end`]. It does not advance while the ISR is smaller than
+    /// `min.insync.replicas`, which guarantees that the ELR members have all committed records.
+    fn advance(&mut self) -> Option<Offset> {
+        if self.isr.len() < self.settings.min_isr.0 || self.yields_until.is_some() {
+            return None;
+        }
+        let committed = self.in_sync_end();
         if committed <= self.high_watermark {
             return None;
         }

@@ -245,8 +245,8 @@ pub(crate) struct Completed<R> {
     /// error codes.
     pub(crate) frame: Option<Result<Rope, EncodeError>>,
     pub(crate) held: Option<Reservation>,
-    /// Whether the response is sent to the client. It is not sent for a Produce with acks=0. If an unsent response has
-    /// an error, the connection is closed.
+    /// Whether the response is sent to the client. It is not sent for a Produce with acks=0, nor for a late request.
+    /// If an unsent response has an error, the connection is closed.
     pub(crate) is_sent: bool,
 }
 
@@ -361,7 +361,8 @@ pub(crate) enum Refused {
     StaleAcls,
     /// This node is cut off from the controller; the client should get its metadata from another broker.
     CutOff,
-    /// A Produce with acks=0 failed. Closing the connection makes the client refresh its metadata.
+    /// A request failed for whose response no client waits: a Produce with acks=0, or a transactional request that its
+    /// client has already repeated. Closing the connection makes a producer refresh its metadata.
     FailedWithoutResponse,
 }
 
@@ -391,7 +392,7 @@ impl fmt::Display for Refused {
                 "cannot authorize an administrative request: the metadata quorum has not confirmed this node's ACLs",
             ),
             Self::CutOff => f.write_str("this node is cut off from the controller"),
-            Self::FailedWithoutResponse => f.write_str("a Produce request with acks=0 failed"),
+            Self::FailedWithoutResponse => f.write_str("a Produce request with acks=0 failed, or a transactional request came late"),
         }
     }
 }

@@ -7,6 +7,7 @@ mod authorization;
 pub(crate) mod budget_usage;
 pub(crate) mod fetch_session;
 pub(crate) mod fetch_set;
+pub(crate) mod late_requests;
 mod log_bounds;
 mod log_ends;
 pub(crate) mod log_tails;
@@ -140,6 +141,8 @@ pub(crate) struct Addresses {
 #[derive(Default)]
 pub(crate) struct Refusals {
     pub(crate) batches: RefusedBatches,
+    /// Recognises the transactional requests that must be refused because they are late.
+    pub(crate) late: late_requests::LateRequests,
     /// Topics that could not be created automatically.
     pub(crate) topics: LogOnce<String>,
 }

@@ -6,6 +6,7 @@
 pub(crate) mod broker_sessions;
 pub(crate) mod change_log;
 pub(crate) mod clock_check;
+pub(crate) mod clock_jumps;
 pub(crate) mod controller_client;
 pub(crate) mod controller_error;
 pub(crate) mod controller_runtime;

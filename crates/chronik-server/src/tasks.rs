@@ -12,6 +12,7 @@ pub(crate) mod liveness_probe;
 pub(crate) mod memory;
 pub(crate) mod metadata_publisher;
 pub(crate) mod moves;
+pub(crate) mod node_settings;
 pub(crate) mod partition_maintenance;
 pub(crate) mod rebuilds;
 pub(crate) mod repair;

@@ -88,10 +88,12 @@ impl<'a> BrokerSettings<'a> {
     }
 
     /// Returns the values of [`Self::given`] that have an effect. The controller and all leaders must agree on the
-    /// settings that govern elections, so for these settings only the cluster-wide value applies.
+    /// settings that govern elections, so for these settings only the cluster-wide value applies. For a setting that
+    /// deletes data, a safer value of another node comes first.
     pub fn used(self, name: &str) -> impl Iterator<Item = Effective<'a>> + use<'a> {
         let is_cluster_wide = matches!(name, MIN_ISR | "unclean.leader.election.enable");
-        let given = self.given(name);
+        let safest = self.overruling(name).map(|(_, safest)| safest);
+        let given = safest.into_iter().chain(self.given(name));
         given.filter(move |found| !is_cluster_wide || found.origin == Origin::Cluster)
     }
 
@@ -143,7 +145,10 @@ impl<'a> BrokerSettings<'a> {
 
     /// Returns the effective value: the explicit value with the highest precedence, or else the default.
     pub fn value(self, name: &str) -> Option<Effective<'a>> {
-        self.given(name).next().or_else(|| self.default(name))
+        let safest = self.overruling(name).map(|(_, safest)| safest);
+        safest
+            .or_else(|| self.given(name).next())
+            .or_else(|| self.default(name))
     }
 
     /// Returns the rates of this node's replication throttles. Invalid values are skipped, because older releases

@@ -28,6 +28,7 @@ mod reader;
 #[cfg(test)]
 mod reference;
 mod restrictions;
+pub mod safest;
 mod session_timing;
 mod setting;
 mod shared_security;

@@ -252,6 +252,29 @@ fn millionths(text: &str) -> Option<u32> {
         .then(|| (ratio * 1_000_000.0).round() as u32)
 }
 
+/// How long the topic keeps its records, in milliseconds, or `None` if they do not expire by age.
+pub fn retention_ms(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> Option<u64> {
+    let read = Reader {
+        image,
+        config,
+        topic,
+    };
+    read.limit("retention.ms")
+        .filter(|_| read.has_policy("delete"))
+}
+
+/// The greatest age of a record that retention has not deleted, in milliseconds. It exceeds the retention, because a
+/// segment is deleted only as a whole.
+pub fn oldest_record_ms(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> u64 {
+    let segment_ms = Reader {
+        image,
+        config,
+        topic,
+    }
+    .size("segment.ms", u64::MAX);
+    retention_ms(image, config, topic).map_or(u64::MAX, |ms| ms.saturating_add(segment_ms))
+}
+
 /// Whether the topic's cleanup policy is `compact` without `delete`, so that only compaction may remove its records.
 pub fn is_compacted_only(image: &MetadataImage, config: &NodeConfig, topic: &TopicName) -> bool {
     let read = Reader {
@@ -286,7 +309,11 @@ pub fn produce_rules(
         table_wait_limit: image
             .table(topic)
             .filter(|_| !image.is_importing(&topic.name))
-            .map(|table| table.interval.saturating_add(config.table_wait_max)),
+            .map(|table| {
+                table
+                    .interval
+                    .saturating_add(BrokerSettings { image, config }.table_wait_max())
+            }),
         tiering: read.tiering(),
         max_message_bytes: usize::try_from(max).unwrap_or(0),
         max_decompressed_record_bytes: read

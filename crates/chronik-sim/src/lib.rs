@@ -48,6 +48,7 @@ mod roster;
 mod run;
 mod scenario;
 mod settings;
+pub mod slips;
 pub mod steered;
 mod target_cluster;
 pub mod variants;

@@ -32,6 +32,8 @@ pub enum Scenario {
     LostTail,
     /// An operator's mistake; each seed is a cell of that matrix.
     Mistakes,
+    /// [`crate::slips`]
+    Slips,
     /// [`liveness`]
     Liveness,
     /// [`liveness::comparison`]
@@ -59,6 +61,7 @@ impl Scenario {
             Self::Damage => "damage",
             Self::LostTail => "lost-tail",
             Self::Mistakes => "mistakes",
+            Self::Slips => "slips",
             Self::Liveness => "liveness",
             Self::Comparison => "comparison",
             Self::Flapping => "flapping",
@@ -82,6 +85,7 @@ impl Scenario {
             Self::Damage => damage::run(seed, level),
             Self::LostTail => damage::lost_tail::run(seed, level),
             Self::Mistakes => damage::mistakes::run(seed, level),
+            Self::Slips => crate::slips::run(seed, level),
             Self::Liveness => liveness::run(seed, level),
             Self::Comparison => liveness::comparison::run(seed, level),
             Self::Flapping => liveness::flapping(seed, level),

@@ -83,11 +83,14 @@ pub enum ChronikVersion {
     HealthReports = 26,
     /// The group configuration `chronik.share.order`.
     KeyOrder = 27,
+    /// The arrival times of records, in replica fetches and in version 2 of manifests and pages. Topics without a
+    /// replication factor grow with the cluster. Nodes that support this level share their settings that delete.
+    SafeDefaults = 28,
 }
 
 impl ChronikVersion {
     /// The feature's name.
     pub const NAME: &str = "chronik.version";
     /// The level at which a new cluster starts.
-    pub const NEWEST: Self = Self::KeyOrder;
+    pub const NEWEST: Self = Self::SafeDefaults;
 }

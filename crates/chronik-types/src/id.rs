@@ -265,7 +265,7 @@ impl fmt::Display for TopicPartition {
 /// What an acknowledgement promises (`chronik.durability`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub enum Durability {
-    /// The records are on stable storage on the leader (acks=1), or on every in-sync replica (acks=all).
+    /// The records are on stable storage on every in-sync replica.
     #[default]
     QuorumFsync,
     /// The records are in the page cache, as in Kafka, and durability comes from replication.

@@ -43,6 +43,20 @@ pub enum BrokenVariant {
     LeaderEpochNotRaised,
     /// A deposed leader acknowledges the appends that are still pending.
     AckAfterLeadershipLost,
+    /// A write with `acks=1` is acknowledged once the leader has synced it.
+    AcksOneSkipsFollowers,
+    /// A node deletes by age at once after its clock has jumped.
+    ClockJumpTrusted,
+    /// A leader applies its own retention settings, whatever the other nodes have.
+    OwnRetentionDecides,
+    /// A record's age counts from its timestamp, even if it arrived later.
+    ArrivalIgnored,
+    /// An EndTxn of the first protocol is served although its client has repeated it on a newer connection.
+    LateEndTxnServed,
+    /// A partition's only replica is elected although its node has started with an empty directory.
+    EmptyReplicaElected,
+    /// A restore ends each partition by itself, so that a transaction can be restored in part.
+    RestoreTearsTransactions,
     /// An offset commit is acknowledged before it is replicated.
     CommitBeforeReplication,
     /// Compaction drops the last record of a key too.

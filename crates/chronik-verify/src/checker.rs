@@ -24,8 +24,8 @@
 //! - Every producer is idempotent or keeps one request in flight, because only then is the order of its sends
 //!   guaranteed.
 //! - Records are deleted only from partitions for which the history records that cleanup is enabled.
-//! - A send with acks=1 to a replicated partition is recorded as unknown, because it is not guaranteed to survive a
-//!   failover.
+//! - A send with acks=1 is recorded as unknown if its partition was below `min.insync.replicas` or is `quorum-memory`,
+//!   because it need not survive a failover then.
 //!
 //! Out of scope: detecting dependency cycles between transactions, I/O and clocks.
 

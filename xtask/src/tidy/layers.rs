@@ -80,6 +80,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "chronik-log",
             "chronik-raft",
             "chronik-tls",
+            VARIANTS,
         ],
     ),
     (

@@ -1,16 +1,22 @@
 //! The user and the systemd unit of an installed node. Both are the same as those of the Debian package.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
+use crate::cluster_folder::node_file::NodeFile;
 use crate::service_user::{DATA_DIR, ServiceUser, USER};
 
 const PACKAGED_UNIT: &str = include_str!("../../../../deploy/debian/chronik.service");
 const PACKAGED_BINARY: &str = "/usr/bin/chronik";
 const UNIT: &str = "chronik.service";
+const DROP_IN: &str = "chronik.service.d/volumes.conf";
+/// Fails unless the service can write to a directory (`$1`), or can create it in its parent (`$2`).
+const WRITABLE_CHECK: &str =
+    "test -w \"$$1\" -o -w \"$$2\" || { echo \"waiting for $$1: mount its volume\"; exit 1; }";
 const UNIT_DIR: &str = "/etc/systemd/system";
 /// How long a started service is watched for a failure. The first nodes of a cluster are not ready by then, because
 /// they wait for the others.
@@ -76,17 +82,67 @@ pub(super) fn missing_unit() -> Result<Option<String>, String> {
     Ok(Some(PACKAGED_UNIT.replace(PACKAGED_BINARY, &text)))
 }
 
-/// Writes `unit` if it is given. Then enables and starts the service, unless it runs already.
-pub(super) fn start(unit: Option<&str>, stays_stopped: bool) -> Result<ServiceState, String> {
+/// Returns a drop-in that makes the service wait for the volumes of its data, its journal and its stores.
+pub(super) fn volumes_drop_in(data_dir: &Path, settings: &NodeFile) -> String {
+    let quoted = |path: &Path| {
+        let text = path
+            .to_string_lossy()
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"");
+        format!("\"{}\"", text.replace('%', "%%"))
+    };
+    let journal = settings.get("chronik.journal.dir").map(PathBuf::from);
+    let stores = ["chronik.remote.url", "chronik.table.url"]
+        .into_iter()
+        .filter_map(|name| {
+            let path = settings.get(name)?.strip_prefix("file://")?;
+            Some(PathBuf::from(
+                &*percent_decode_str(path).decode_utf8_lossy(),
+            ))
+        });
+    let own: Vec<_> = [data_dir.to_owned()].into_iter().chain(journal).collect();
+    let all: Vec<_> = own
+        .iter()
+        .cloned()
+        .chain(stores)
+        .filter(|path| path.is_absolute())
+        .map(|path| quoted(&path))
+        .collect();
+    let mut text = format!(
+        "# Written by chronik node install.\n[Unit]\nRequiresMountsFor={}\n\n[Service]\n\
+         # A volume that systemd does not know is waited for too, because a failed check is repeated.\n",
+        all.join(" ")
+    );
+    for dir in own.iter().filter(|dir| dir.is_absolute()) {
+        let paths = [dir, dir.parent().unwrap_or(dir)]
+            .map(quoted)
+            .join(" ")
+            .replace('$', "$$");
+        text += &format!("ExecStartPre=/bin/sh -c '{WRITABLE_CHECK}' - {paths}\n");
+    }
+    text
+}
+
+/// Writes `unit` if it is given, and the drop-in. Then enables and starts the service, unless it runs already.
+pub(super) fn start(
+    unit: Option<&str>,
+    drop_in: &str,
+    stays_stopped: bool,
+) -> Result<ServiceState, String> {
     if !has_systemd() {
         return Ok(ServiceState::NoSystemd);
     }
-    if let Some(text) = unit {
-        let path = Path::new(UNIT_DIR).join(UNIT);
-        std::fs::write(&path, text)
+    let files = unit
+        .map(|text| (UNIT, text))
+        .into_iter()
+        .chain([(DROP_IN, drop_in)]);
+    for (name, text) in files {
+        let path = Path::new(UNIT_DIR).join(name);
+        super::files::create_public_dir(path.parent().expect("it is below UNIT_DIR"))
+            .and_then(|()| std::fs::write(&path, text))
             .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        run("systemctl", &["daemon-reload"])?;
     }
+    run("systemctl", &["daemon-reload"])?;
     if property("MainPID")? != "0" {
         return Ok(ServiceState::Running);
     }

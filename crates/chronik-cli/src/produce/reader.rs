@@ -1,10 +1,10 @@
 //! Reads standard input or files on a dedicated thread, because these reads block.
 //!
-//! Standard input is converted to UTF-8 if it is text in another encoding. Files are passed on unchanged.
+//! Standard input is converted to UTF-8 if it begins with the byte order mark of UTF-16. Files are passed on unchanged.
 
 use std::io;
 
-use chronik_io::text::{Lines, resembles_utf16};
+use chronik_io::text::Lines;
 use tokio::sync::mpsc;
 
 use super::input::{Input, InputLocation, LineFormat};
@@ -12,8 +12,6 @@ use super::json_objects::{Found, JsonObjects};
 use crate::output::note;
 
 const PIECES_AT_ONCE: usize = 1000;
-/// The number of initial lines that are checked for signs of an unintended format, such as UTF-16.
-const CHECKED_LINES: u64 = 10;
 
 /// Starts the reader thread and returns its channel. Each batch holds as many pieces as the thread could read without
 /// waiting. The thread ends at the end of its input, at the first error, or when the receiver is dropped.
@@ -52,17 +50,14 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
         Ok(lines) => lines,
         Err(error) => return drop(sender.blocking_send(vec![unreadable(1, error)])),
     };
-    let mut has_warned = false;
     let mut pieces = Vec::new();
     for number in 1.. {
         match (lines.next_line(), &mut objects) {
             (Ok(Some(line)), Some(objects)) => objects.push(number, &line, &mut pieces),
             (Ok(Some(line)), None) => {
-                if number <= CHECKED_LINES
-                    && !has_warned
-                    && let Some(warning) = warning(number, &line, lines.has_unused_mark())
+                if number == 1
+                    && let Some(warning) = warning(&line)
                 {
-                    has_warned = true;
                     note(&format!("chronik: warning: {warning}"));
                 }
                 pieces.push((InputLocation::Line(number), Ok(line)));
@@ -85,16 +80,10 @@ fn read_lines(mut objects: Option<JsonObjects>, sender: &mpsc::Sender<Vec<Found>
     let _ = sender.blocking_send(pieces);
 }
 
-/// Returns a warning if the input seems to have a format in which a line is not a record, such as UTF-16 or indented
-/// JSON. The lines are produced anyway.
-fn warning(number: u64, line: &[u8], has_unused_mark: bool) -> Option<&'static str> {
-    if has_unused_mark || resembles_utf16(line) {
-        return Some(
-            "the input resembles UTF-16, but its first line is not recognised as text; the bytes are produced \
-             unchanged. If it is text, save it as UTF-8",
-        );
-    }
-    match str::from_utf8(line).ok().filter(|_| number == 1)?.trim() {
+/// Returns a warning if the input seems to have a format in which a line is not a record, such as indented JSON. The
+/// lines are produced anyway.
+fn warning(first_line: &[u8]) -> Option<&'static str> {
+    match str::from_utf8(first_line).ok()?.trim() {
         "{" | "[" => Some(
             "the input looks like indented JSON, and each line becomes a record; for one record, pass --file PATH",
         ),
@@ -113,14 +102,13 @@ mod tests {
     #[test]
     fn input_in_another_format_gets_a_warning_and_ordinary_lines_get_none() {
         for (line, cause) in [
-            (&b"\0a\0b\0"[..], "UTF-16"),
-            (b" { ", "indented JSON"),
+            (&b" { "[..], "indented JSON"),
             (b"a\rb\r", "carriage return"),
         ] {
-            assert!(warning(1, line, false).unwrap().contains(cause), "{cause}");
+            assert!(warning(line).unwrap().contains(cause), "{cause}");
         }
         for line in [&b""[..], b"{}", b"a\r", b"\0\0\0\x2a", b"\xff\r\xff"] {
-            assert_eq!(warning(1, line, false), None, "{line:?}");
+            assert_eq!(warning(line), None, "{line:?}");
         }
     }
 }

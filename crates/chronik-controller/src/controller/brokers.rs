@@ -147,6 +147,10 @@ fn end_previous_broker_epoch(
     records: &mut Vec<MetadataRecord>,
 ) {
     let same_directory = before.is_some_and(|before| before.directory_id == request.directory_id);
+    if let Some(before) = before.filter(|_| !same_directory) {
+        let directories = [before.directory_id, request.directory_id];
+        crate::missing_directory::on_other_directory(image, request.node, directories, records);
+    }
     // Whether an unregistered broker is returning with its data. The image has no directory id to compare with, so the
     // state that the broker reports decides.
     let returns = before.is_none() && request.directory_state != DirectoryState::Lost;

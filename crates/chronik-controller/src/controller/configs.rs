@@ -86,11 +86,16 @@ fn alter_one(
     if let Some(records) = record_losses::decide(image, alteration) {
         return records;
     }
+    if let Some(record) = crate::node_settings::decide(alteration) {
+        return Ok(vec![record]);
+    }
     if applied_files::is_recording(alteration) {
         return AppliedFiles(image).records(alteration);
     }
     check_resource(image, resource)?;
-    let before = image.configs(resource).cloned().unwrap_or_default();
+    let mut before = image.configs(resource).cloned().unwrap_or_default();
+    // No client sees this mark, so no change of the configurations removes it.
+    before.remove(crate::growth::MARK);
     let mut after = if alteration.replace {
         BTreeMap::new()
     } else {

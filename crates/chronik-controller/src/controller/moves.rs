@@ -300,11 +300,15 @@ fn cancel_where(
     let mut plan = Plan::default();
     let is_active = |node| image.is_active(node);
     for topic in image.topics() {
+        let mut stop_growing = crate::growth::stop(image, topic);
         for (id, state) in topic.partitions() {
             let is_planned = image.planned_move(topic.id, id).is_some();
             let is_running = state.reassignment.is_some();
             if !(is_planned || is_running) || !is_meant(topic, id, state) {
                 continue;
+            }
+            if image.final_replicas(topic.id, id, state).len() > state.former_replicas().len() {
+                records.extend(stop_growing.take());
             }
             if is_running {
                 let rules = election(image, &topic.name, &is_active, None);

@@ -77,6 +77,12 @@ fn decide(
             );
             return Ok(queue(planner, MoveCause::Drain, records));
         }
+        Operation::GrowTopics if image.has_topic_to_grow() => {
+            let mut planner = planner();
+            planner.grow_topics();
+            return Ok(queue(planner, MoveCause::ReplicationFactor, records));
+        }
+        Operation::GrowTopics => {}
         Operation::SetReplicationFactor(topics) => {
             return set_replication_factor(image, planner(), topics, records);
         }
@@ -331,11 +337,14 @@ fn set_replication_factor(
             // A stalled move is replaced instead of causing a rejection, because it may never end and may be impossible
             // to cancel.
             let is_stalled = image.move_stall(topic, id, state).is_some();
-            if image.final_replicas(topic.id, id, state).len() != factor && !is_stalled {
+            // So is a move with which the topic grows by itself, because the operator's choice comes first.
+            let is_replaced = is_stalled || image.grows_with_cluster(topic);
+            if image.final_replicas(topic.id, id, state).len() != factor && !is_replaced {
                 check_settled(image, topic, id, state)?;
             }
         }
         planner.set_replication_factor(topic, factor);
+        records.extend(crate::growth::stop(image, topic));
     }
     planner.spread_successors_of_moves();
     Ok(queue_whole(
@@ -364,6 +373,9 @@ fn reassign(
             check_settled(image, topic, *id, state)?;
         }
         planner.reassign(topic, *id, replicas);
+        if replicas.len() != state.replicas.len() {
+            records.extend(crate::growth::stop(image, topic));
+        }
     }
     Ok(queue_whole(image, planner, MoveCause::Reassign, records))
 }

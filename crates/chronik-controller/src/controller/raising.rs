@@ -5,7 +5,7 @@
 //! ```
 //! Only one partition of a topic grows at a time, so that replication uses only part of the machines' capacity.
 //! An addition does not reduce safety, because min ISR does not count the replica before it is in sync.
-//! Out of scope: user topics, which keep their replication factor.
+//! Out of scope: user topics, which grow through planned moves (`crate::growth`).
 
 use std::collections::BTreeSet;
 

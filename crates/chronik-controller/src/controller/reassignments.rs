@@ -72,6 +72,13 @@ fn alter_one(
     };
     let mut records = Vec::new();
     moves::push_change(topic, id, after, &mut records);
+    if requested
+        .replicas
+        .as_ref()
+        .is_none_or(|target| target.len() != state.replicas.len())
+    {
+        records.extend(crate::growth::stop(image, topic));
+    }
     if image.planned_move(topic.id, id).is_some() {
         moves::push_end(topic, id, &mut records);
     }

@@ -26,7 +26,7 @@ pub(super) fn recreate(
     nodes.dedup();
     for node in &nodes {
         check_known(controller, image, *node)?;
-        if image.is_active(*node) {
+        if image.is_active(*node) && image.partitions_awaiting(*node) == 0 {
             return refuse(format!(
                 "Node {node} is running, so its replicas are not lost; `chronik cluster status` names \
                  the next step."
@@ -39,7 +39,10 @@ pub(super) fn recreate(
     let (mut plan, recreated) = planner.recreate(|topic, state| {
         (ids.is_empty() || ids.binary_search(&topic.id).is_ok())
             && state.leader.is_none()
-            && state.replicas.iter().all(|node| nodes.contains(node))
+            && state.replicas.iter().all(|node| {
+                nodes.contains(node)
+                    && (!image.is_active(*node) || state.awaited_node() == Some(*node))
+            })
     });
     records.extend(recreated);
     refuse_unplaced(&mut plan, image.undrain_advice());

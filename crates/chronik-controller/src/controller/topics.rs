@@ -13,6 +13,7 @@ use super::Controller;
 use super::configs::check_sizes;
 use crate::config_def::CLUSTER_METADATA;
 use crate::error::{ApiError, ItemResult};
+use crate::growth;
 use crate::image::{MetadataImage, TopicImage};
 use crate::placement::{candidates, place};
 use crate::random::Random;
@@ -172,6 +173,22 @@ fn create_one(
         });
     }
     records.extend(registry_topic::first_ownership(image, &created.configs));
+    let has_no_factor = topic.replication_factor == -1
+        && topic.assignments.is_empty()
+        && controller.settings.default_replication_factor.is_none();
+    // The topics of the coordinators and of the schema registry grow in their own way (`raising`).
+    let is_users = !name.is_internal() && !registry_topic::is_owned(&created.configs);
+    if has_no_factor
+        && is_users
+        && replicas[0].len() < growth::DEFAULT_FACTOR
+        && image.has_level(chronik_types::ChronikVersion::SafeDefaults)
+    {
+        records.push(MetadataRecord::ConfigChanged {
+            resource: ConfigResource::Topic(name.clone()),
+            name: growth::MARK.to_owned(),
+            value: Some("1".to_owned()),
+        });
+    }
     let epoch = created.configs.get(crate::topic_import::LEADER_EPOCH);
     let epoch = crate::topic_import::first_epoch(epoch.map(String::as_str));
     let new = new_partitions(image, (id, epoch), PartitionId::new(0), replicas);
@@ -243,7 +260,7 @@ fn placed(
         }
         -1 => match settings.default_replication_factor {
             Some(set) => exactly(set),
-            None => up_to(3),
+            None => known.len().min(growth::DEFAULT_FACTOR),
         },
         set => exactly(set),
     };

@@ -50,6 +50,7 @@ impl Operation {
             Self::CancelMoves(_) => 12,
             Self::RemoveNodeAndShrink(_) => 13,
             Self::RecreatePartitions { .. } => 14,
+            Self::GrowTopics => 15,
         }
     }
 
@@ -71,7 +72,7 @@ impl Operation {
                 w.node(*node);
                 w.bool(*on);
             }
-            Self::ContinueDrains => {}
+            Self::ContinueDrains | Self::GrowTopics => {}
             Self::SetReplicationFactor(topics) => w.list(topics.iter(), |w, (name, factor)| {
                 w.str(name);
                 w.i16(*factor);
@@ -99,6 +100,7 @@ impl Operation {
             6 => Self::Undrain(r.node()?),
             7 => Self::RemoveNode(r.node()?),
             8 => Self::ContinueDrains,
+            15 => Self::GrowTopics,
             9 => Self::SetReplicationFactor(r.list(|r| Ok((r.str()?, r.i16()?)))?),
             10 => Self::Reassign(
                 r.list(|r| Ok((r.str()?, read_partition(r)?, r.list(Reader::node)?)))?,

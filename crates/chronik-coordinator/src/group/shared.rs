@@ -46,6 +46,13 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// See [`ClusterMetadata::offsets_retention`].
+    pub(crate) fn offsets_retention(&self, topic: Option<&str>) -> std::time::Duration {
+        self.cluster
+            .offsets_retention(topic)
+            .max(self.settings.offsets_retention)
+    }
+
     pub(crate) fn new(settings: Settings) -> Self {
         Self {
             charge: Charge::new(settings.memory_budget.clone()),

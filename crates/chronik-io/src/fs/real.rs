@@ -401,6 +401,21 @@ impl File for RealFile {
         Some(Timestamp::from_millis(stat.st_mtime.checked_mul(1000)?))
     }
 
+    fn set_modified(&self, time: Timestamp) {
+        use rustix::fs::{Timespec, Timestamps, UTIME_OMIT};
+        let times = Timestamps {
+            last_access: Timespec {
+                tv_sec: 0,
+                tv_nsec: UTIME_OMIT,
+            },
+            last_modification: Timespec {
+                tv_sec: time.as_millis().div_euclid(1000),
+                tv_nsec: 0,
+            },
+        };
+        let _ = rustix::fs::futimens(&self.fd, &times);
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         Ok(retry_on_intr(|| rustix::fs::ftruncate(&self.fd, len))?)
     }

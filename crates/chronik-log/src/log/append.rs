@@ -9,6 +9,7 @@ use chronik_io::ExitCode;
 use chronik_io::fs::OpenMode;
 use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 
+use super::arrival::{ARRIVAL_TOLERANCE_MS, Arrival};
 use super::compact::shows_compaction;
 use super::segment::Segment;
 use super::{Entry, Gate, OWNER_FILE, PartitionLog, State};
@@ -147,7 +148,13 @@ impl PartitionLog {
             leader_epoch,
             stamp: stamped.then(|| now.as_millis()),
         };
-        self.append_placed(state, Batches::placed(&batch, assignment), now, None)?;
+        self.append_placed(
+            state,
+            Batches::placed(&batch, assignment),
+            now,
+            Arrival::at(now),
+            None,
+        )?;
         Ok(Appended {
             base_offset,
             last_offset: base_offset.plus(i64::from(header.last_offset_delta)),
@@ -165,7 +172,7 @@ impl PartitionLog {
         now: Timestamp,
         batches: Bytes,
     ) -> Result<Offset, AppendError> {
-        self.append_backlog(now, batches, None)
+        self.append_backlog(now, Arrival::at(now), batches, None)
     }
 
     /// [`Self::append_as_follower`] for batches that [`Self::admit_backlog`] may have admitted. The log keeps the
@@ -173,6 +180,7 @@ impl PartitionLog {
     pub fn append_backlog(
         self: &Arc<Self>,
         now: Timestamp,
+        arrival: Arrival,
         batches: Bytes,
         permit: Option<BacklogPermit>,
     ) -> Result<Offset, AppendError> {
@@ -201,7 +209,7 @@ impl PartitionLog {
             return Err(AppendError::Malformed);
         }
         if bytes > 0 {
-            self.append_placed(&mut state, Batches::verbatim(batches), now, permit)?;
+            self.append_placed(&mut state, Batches::verbatim(batches), now, arrival, permit)?;
         }
         Ok(state.log_end)
     }
@@ -222,24 +230,26 @@ impl PartitionLog {
         state: &mut State,
         batches: Batches,
         now: Timestamp,
+        arrival: Arrival,
         backlog: Option<BacklogPermit>,
     ) -> Result<(), AppendError> {
         let segments = state.segments.len();
         self.check_descriptors(state)?;
-        self.write_batches(state, &batches, now).map_err(|error| {
-            self.shared
-                .stats
-                .appends_without_space
-                .fetch_add(error.is_out_of_space().into(), Ordering::Relaxed);
-            if error.is_full() {
-                return AppendError::Storage(error);
-            }
-            self.shared
-                .env
-                .exit
-                .request(ExitCode::Storage, &error.to_string());
-            AppendError::Fatal
-        })?;
+        self.write_batches(state, &batches, now, arrival)
+            .map_err(|error| {
+                self.shared
+                    .stats
+                    .appends_without_space
+                    .fetch_add(error.is_out_of_space().into(), Ordering::Relaxed);
+                if error.is_full() {
+                    return AppendError::Storage(error);
+                }
+                self.shared
+                    .env
+                    .exit
+                    .request(ExitCode::Storage, &error.to_string());
+                AppendError::Fatal
+            })?;
         if state.segments.len() > segments && state.config.cleanup_compact {
             self.shared.cleaner.add_candidate(self.id(), self);
         }
@@ -286,6 +296,7 @@ impl PartitionLog {
         state: &mut State,
         batches: &Batches,
         now: Timestamp,
+        arrival: Arrival,
     ) -> Result<(), FileError> {
         let mut first = None;
         let mut last = None;
@@ -297,7 +308,7 @@ impl PartitionLog {
             return Ok(());
         };
         self.make_dir(state)?;
-        self.roll_if_due(state, &first, &last, batches.len() as u64, now)?;
+        self.roll_if_due(state, &first, &last, batches.len() as u64, arrival)?;
         let shared = &*self.shared;
         let interval = state.config.index_interval_bytes;
         let active = state.active().expect("rolling has made a segment");
@@ -306,6 +317,15 @@ impl PartitionLog {
         let appears = active.size == 0;
         active.write(shared, batches)?;
         active.written_at = now.as_millis();
+        let arrived_at = arrival.time.min(now).as_millis();
+        active.arrived_at = if appears {
+            arrived_at
+        } else {
+            arrived_at.max(active.arrived_at)
+        };
+        if active.arrived_at < now.as_millis() - ARRIVAL_TOLERANCE_MS {
+            active.store_arrival(shared);
+        }
         state.directory.names_dirty |= appears;
         for (header, [head, records]) in batches.iter() {
             let active = state.active().expect("it was checked above");
@@ -435,8 +455,9 @@ impl PartitionLog {
         first: &Header,
         last: &Header,
         bytes: u64,
-        now: Timestamp,
+        arrival: Arrival,
     ) -> Result<(), FileError> {
+        let now = arrival.time;
         let due = match state.segments.back() {
             None => true,
             Some(active) => {
@@ -445,7 +466,9 @@ impl PartitionLog {
                     || !active.can_hold(last.last_offset());
                 let is_due = active.size + bytes > state.config.segment_bytes
                     || index_is_full(active, state.config.segment_index_bytes)
-                    || is_old(active, state, first.max_timestamp, now);
+                    || is_old(active, state, first.max_timestamp, now)
+                    // Otherwise the active segment's records would get the later arrival of the leader's next segment.
+                    || (arrival.starts_segment && now.as_millis() - ARRIVAL_TOLERANCE_MS > active.arrived_at);
                 // Postpone an optional roll while the limit of open files is reached. The roll would need one more
                 // descriptor, because the old segment's file stays open until a checkpoint syncs it.
                 let is_postponed = active.dirty && self.shared.descriptors.is_at_limit();
@@ -527,10 +550,11 @@ fn index_is_full(segment: &Segment, bytes_max: u64) -> bool {
 }
 
 fn is_old(segment: &Segment, state: &State, timestamp: i64, now: Timestamp) -> bool {
-    let age = match segment.first_timestamp {
-        Some(first) if first >= 0 && timestamp >= 0 => timestamp.saturating_sub(first),
-        _ => now.as_millis().saturating_sub(segment.begun),
-    };
+    let first = segment
+        .first_timestamp
+        .filter(|first| *first >= 0 && timestamp >= 0);
+    let by_timestamps = first.map_or(0, |first| timestamp.saturating_sub(first));
+    let age = by_timestamps.max(now.as_millis().saturating_sub(segment.begun));
     let config = &state.config;
     // `max.compaction.lag.ms` also forces a roll, because only closed segments are compacted.
     let lag = config

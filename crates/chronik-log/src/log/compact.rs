@@ -374,7 +374,7 @@ impl PartitionLog {
             .iter()
             .filter(|(epoch, _)| epoch.get() > 0);
         Some(Plan {
-            begun: state.segments.iter().map(|s| s.written_at).collect(),
+            begun: state.segments.iter().map(|s| s.arrived_at).collect(),
             sources: state.segments.iter().map(source).collect(),
             last_batches: state.producers.last_batches(),
             epoch_starts: later_epochs.map(|(_, start)| *start).collect(),
@@ -570,6 +570,7 @@ impl PartitionLog {
             result?;
             return Ok((filter, first.bytes));
         }
+        rewrite.cleaned.store_arrival(&self.shared);
         let bytes = rewrite.cleaned.size;
         self.swap(group, rewrite.cleaned, AbortedRecords::Removed)
             .await?;
@@ -764,7 +765,9 @@ impl State {
                 next: next.base,
                 bytes: segment.size,
                 index_bytes: segment.offsets.bytes().max(segment.times.bytes()),
-                newest: segment.max_timestamp.map(|max| max.0),
+                newest: segment
+                    .max_timestamp
+                    .map(|_| super::retention::newest(segment)),
                 oldest: segment
                     .first_timestamp
                     .filter(|first| *first >= 0)

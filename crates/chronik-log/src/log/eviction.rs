@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_types::{Offset, Timestamp};
 
-use super::retention::newest;
+use super::retention::newest_timestamp;
 use super::segment::Segment;
 use super::{Gate, PartitionLog};
 use crate::error::LogError;
@@ -47,7 +47,7 @@ impl PartitionLog {
                 .get(at + 1)
                 .map_or(state.log_end, |next| next.base);
             let since = |time| u64::try_from(now.as_millis().saturating_sub(time)).unwrap_or(0);
-            let age = since(newest(segment).min(segment.written_at));
+            let age = since(newest_timestamp(segment).min(segment.arrived_at));
             let rest = total.saturating_sub(bytes + segment.size);
             // Without a trusted clock, `now` is 0. The active segment is then treated as closed, and only the size
             // limits apply.

@@ -107,11 +107,7 @@ impl State {
     /// Gives an empty first segment the age of its successor, so that it does not hold up retention.
     pub(super) fn date_stand_in(&mut self) {
         if let Some(next) = self.segments.get(1).filter(|_| self.segments[0].size == 0) {
-            let time = next
-                .first_timestamp
-                .filter(|time| *time >= 0)
-                .unwrap_or(next.written_at);
-            self.segments[0].written_at = self.segments[0].written_at.min(time);
+            self.segments[0].arrived_at = next.arrived_at.min(self.segments[0].arrived_at);
         }
     }
 

@@ -16,6 +16,7 @@ use chronik_types::{
     LeaderEpoch, Offset, Timestamp, TransactionMarker, TransactionResult, TransactionVersion,
 };
 
+use super::arrival::Arrival;
 use super::compact::shows_compaction;
 use super::{Appended, PartitionLog, State};
 use crate::batch::{Assignment, Batches, Header, headers};
@@ -29,6 +30,8 @@ const GAP_MAX: i64 = 1 << 30;
 pub struct AppendImported {
     /// Wall-clock time of the append.
     pub now: Timestamp,
+    /// The source would have deleted the records before this time, if it counted their age from their timestamps.
+    pub expired_before: Timestamp,
     /// Replaces the leader epoch of every batch.
     pub leader_epoch: LeaderEpoch,
     /// The log end offset that the caller expects; `None` accepts any.
@@ -123,8 +126,16 @@ impl PartitionLog {
                 }
                 end = (header.next_offset(), at + header.size);
             }
+            // The records keep their age, which their timestamps show. A source that still has records from before
+            // `expired_before` counts their age from an arrival that is not known here.
+            let newest = run
+                .iter()
+                .map(|(_, header)| Timestamp::from_millis(header.max_timestamp))
+                .max();
+            let arrived = newest.filter(|newest| *newest >= import.expired_before);
+            let arrival = Arrival::at(arrived.map_or(import.now, |time| time.min(import.now)));
             let run = Batches::verbatim(batches.slice(*at..end.1));
-            self.append_placed(state, run, import.now, None)?;
+            self.append_placed(state, run, import.now, arrival, None)?;
             rest = later;
         }
         Ok(())
@@ -166,7 +177,17 @@ impl PartitionLog {
             leader_epoch: import.leader_epoch,
             stamp: None,
         };
-        self.append_placed(state, Batches::placed(batch, place), import.now, None)
+        // A filler or a marker must not make the segment younger.
+        let arrived = state.active().map_or(import.expired_before, |active| {
+            Timestamp::from_millis(active.arrived_at)
+        });
+        self.append_placed(
+            state,
+            Batches::placed(batch, place),
+            import.now,
+            Arrival::at(arrived),
+            None,
+        )
     }
 }
 

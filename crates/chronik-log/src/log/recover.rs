@@ -411,7 +411,11 @@ impl PartitionLog {
             return Ok(());
         }
         let batches = Batches::verbatim(batches);
-        self.write_batches(state, &batches, now)?;
+        // The time that the node was down causes no roll, because a full disk could not take the new files.
+        if let Some(active) = state.active() {
+            active.begun = now.as_millis();
+        }
+        self.write_batches(state, &batches, now, super::arrival::Arrival::at(now))?;
         state.journal.assigned += 1;
         let base_offset = append.base_offset;
         keep(

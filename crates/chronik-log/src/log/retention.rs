@@ -10,10 +10,14 @@ use std::sync::Arc;
 
 use chronik_io::task::blocking;
 use chronik_types::{Offset, Timestamp};
+use chronik_variants::BrokenVariant;
 
 use super::segment::Segment;
 use super::{Gate, PartitionLog, State};
 use crate::error::LogError;
+
+/// An arrival time that is further ahead than this stems from a wrong clock.
+const FUTURE_MS_MAX: i64 = 3_600_000;
 
 /// The result of applying retention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -65,6 +69,7 @@ impl PartitionLog {
                 return Ok(Retained::default());
             }
             state.snapshots.note_committed(upto);
+            self.correct_future_arrivals(&mut state);
             let expired = state.expired(now, upto);
             let mut retained = Retained {
                 freed: expired.freed,
@@ -73,7 +78,11 @@ impl PartitionLog {
             };
             if expired.with_active {
                 let end = state.log_end;
-                match self.roll(&mut state, end, now) {
+                match self.roll(
+                    &mut state,
+                    end,
+                    now.max(self.shared.env.clock.latest_wall()),
+                ) {
                     Ok(()) => {
                         state.snapshots.require_to_cover(end);
                         retained.wants_checkpoint = true;
@@ -104,6 +113,28 @@ impl PartitionLog {
         let log = Arc::clone(self);
         blocking(move || log.remove_snapshots_of_deleted_segments()).await?;
         Ok(retained)
+    }
+
+    /// A segment that was written while the clock was far ahead would hold up retention until that time comes.
+    fn correct_future_arrivals(&self, state: &mut State) {
+        let Some(now) = self
+            .shared
+            .env
+            .clock
+            .trusted_wall()
+            .map(Timestamp::as_millis)
+        else {
+            return;
+        };
+        for segment in &mut state.segments {
+            if segment.arrived_at > now.saturating_add(FUTURE_MS_MAX) {
+                segment.arrived_at = now;
+                segment.begun = segment.begun.min(now);
+                if segment.size > 0 {
+                    segment.store_arrival(&self.shared);
+                }
+            }
+        }
     }
 
     /// Rolls the active segment of a compacted log once it exceeds `bytes_max`, because compaction skips the active
@@ -156,6 +187,27 @@ impl PartitionLog {
             .sum()
     }
 
+    /// For each segment, the time after which `retention.ms` deletes it, and its size. A segment is never deleted before
+    /// those in front of it.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<(Timestamp, u64)> {
+        let state = self.lock();
+        let Some(retention_ms) = state
+            .config
+            .retention_ms
+            .filter(|_| state.config.cleanup_delete)
+        else {
+            return Vec::new();
+        };
+        let expiries = state.segments.iter().scan(i64::MIN, |due, segment| {
+            *due = newest(segment)
+                .saturating_add_unsigned(retention_ms)
+                .max(*due);
+            Some((Timestamp::from_millis(*due), segment.size))
+        });
+        expiries.collect()
+    }
+
     /// The segment that [`Self::apply_retention`] will delete next. Returns `None` if retention never deletes it.
     #[must_use]
     pub fn next_deletion(&self) -> Option<NextDeletion> {
@@ -197,10 +249,18 @@ struct Expired {
     last: Option<DeletedSegment>,
 }
 
-/// The timestamp of a segment's newest record, or the time of its last append if the records have no timestamps.
+/// The time from which a segment's age counts: the timestamp of its newest record, or its arrival if that is later.
 pub(super) fn newest(segment: &Segment) -> i64 {
+    if BrokenVariant::ArrivalIgnored.is_active() {
+        return newest_timestamp(segment);
+    }
+    newest_timestamp(segment).max(segment.arrived_at)
+}
+
+/// The timestamp of a segment's newest record, or its arrival if the records have no timestamps.
+pub(super) fn newest_timestamp(segment: &Segment) -> i64 {
     let max_timestamp = segment.max_timestamp.filter(|max| max.0 >= 0);
-    max_timestamp.map_or(segment.written_at, |max| max.0)
+    max_timestamp.map_or(segment.arrived_at, |max| max.0)
 }
 
 impl State {

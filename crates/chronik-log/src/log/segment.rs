@@ -54,9 +54,12 @@ pub(super) struct Segment {
     /// The segment's creation time, in wall-clock ms. For a recovered segment, this is the modification time that its
     /// file had at startup.
     pub(super) begun: i64,
-    /// The time of the last append, in wall-clock ms. It equals `begun` if nothing was appended since startup. The age
-    /// of records without timestamps is measured from this time.
+    /// The time of the last append on this node, in wall-clock ms. It equals `begun` if nothing was appended since
+    /// startup.
     pub(super) written_at: i64,
+    /// When the newest record reached the cluster, in wall-clock ms. It is earlier than `written_at` if the records were
+    /// replicated or imported later. The file's modification time stores it.
+    pub(super) arrived_at: i64,
     /// Bytes since the last index entry.
     since_index: u64,
     /// The position up to which writeback was started.
@@ -101,6 +104,7 @@ impl Segment {
             first_timestamp: None,
             begun,
             written_at: begun,
+            arrived_at: begun,
             since_index: 0,
             written_back: 0,
             regions_end: 0,
@@ -194,6 +198,13 @@ impl Segment {
             return Err(FileError::new("write", &self.path, error));
         }
         Ok(())
+    }
+
+    /// Stores [`Self::arrived_at`] in the file. Call it after writing records that arrived earlier.
+    pub(super) fn store_arrival(&mut self, shared: &Shared) {
+        if let Ok(file) = self.file_to_read(shared) {
+            file.set_modified(Timestamp::from_millis(self.arrived_at));
+        }
     }
 
     /// Starts writeback once enough pages have accumulated, without waiting for it.
@@ -376,10 +387,9 @@ impl Segment {
             .len()
             .map_err(|e| FileError::new("get the size of", &segment.path, e))?;
         segment.written_back = segment.whole_pages();
-        // Use the file's modification time, because the age of records without timestamps is measured from when they
-        // were written.
         segment.begun = file.modified().map_or(begun, |time| time.as_millis());
         segment.written_at = segment.begun;
+        segment.arrived_at = segment.begun;
         Ok(segment)
     }
 

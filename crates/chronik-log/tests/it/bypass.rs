@@ -155,6 +155,7 @@ async fn a_backlog_is_written_once_and_more_is_admitted_only_after_its_sync() {
     let records = placed(batch(1, &LARGE[..5_000], 0, None), 0, 0);
     let end = behind.append_backlog(
         chronik_types::Timestamp::from_millis(0),
+        chronik_log::Arrival::at(chronik_types::Timestamp::from_millis(0)),
         records,
         Some(permit),
     );

@@ -54,6 +54,7 @@ async fn an_import_aborts_the_transactions_whose_markers_an_emptied_source_has_d
         node.write(1, "a", Abort);
         node.write(2, "b", Abort);
         let import = chronik_log::AppendImported {
+            expired_before: chronik_types::Timestamp::default(),
             now: Default::default(),
             leader_epoch: chronik_types::LeaderEpoch::new(9),
             expected_end: Some(Offset::new(2)),

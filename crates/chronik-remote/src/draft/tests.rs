@@ -6,6 +6,7 @@ const NOW: Timestamp = Timestamp::from_millis(9);
 
 fn chunk(base: i64, end: i64, epoch: i32) -> Entry {
     Entry {
+        arrived: None,
         base: Offset::new(base),
         end: Offset::new(end),
         bytes: 100_000,

@@ -103,6 +103,7 @@ impl Leader {
                 self.suffixes += 1;
                 self.upload.protect(track, self.suffixes);
                 let chunk = Entry {
+                    arrived: None,
                     base: plan.base,
                     end,
                     bytes: (end.get() - plan.from.get()).cast_unsigned() * OFFSET_BYTES,

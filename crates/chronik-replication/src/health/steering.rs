@@ -8,8 +8,8 @@
 //!
 //! | the client | gets |
 //! |---|---|
-//! | writes with `acks=all` to a partition that does not commit | NOT_LEADER_OR_FOLLOWER |
-//! | writes to such a partition with fewer acks | NOT_LEADER_OR_FOLLOWER every 3 s |
+//! | waits for a commit in a partition that does not commit | NOT_LEADER_OR_FOLLOWER |
+//! | writes to such a partition without waiting for a commit | NOT_LEADER_OR_FOLLOWER every 3 s |
 //! | has read all available records | NOT_LEADER_OR_FOLLOWER, at doubling intervals |
 //! | sends a group's heartbeats | NOT_COORDINATOR, at doubling intervals |
 //! | needs the controller | an error after 3 s |
@@ -148,7 +148,7 @@ pub struct Steering {
     need: Need,
     fetches: Intervals,
     heartbeats: Intervals,
-    /// Since when the client has written with `acks=0` or `acks=1` to a partition that does not commit.
+    /// Since when the client has written to a partition that does not commit, without waiting for a commit.
     unserved_since: Option<Instant>,
     /// When a fetch last had records.
     read_at: Option<Instant>,

@@ -104,7 +104,11 @@ async fn delete(
         let topics = topics.iter().cloned();
         topics.map(|topic| (topic, Err(error.clone()))).collect()
     };
-    if !context.node.config.delete_topic {
+    let settings = chronik_settings::broker::BrokerSettings {
+        image: &context.node.image(),
+        config: &context.node.config,
+    };
+    if !settings.may_delete_topics() {
         return failed(ApiError::bare(ErrorCode::TopicDeletionDisabled));
     }
     let image = context.node.image();

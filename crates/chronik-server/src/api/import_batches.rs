@@ -132,9 +132,15 @@ async fn begin(
             .map_err(invalid)?,
     };
     let source_start = Offset::new(requested.log_start_offset.max(0));
+    let oldest_ms =
+        chronik_settings::topic::oldest_record_ms(&node.image(), &node.config, &partition.topic);
+    let expired_before = chronik_types::Timestamp::from_millis(
+        now.as_millis().saturating_sub_unsigned(oldest_ms).max(0),
+    );
     node.cold_reads.note_write(node.env.clock.now());
     let append = partition.append_imported(|leader_epoch| AppendImported {
         now,
+        expired_before,
         leader_epoch,
         expected_end: (expected >= 0).then(|| Offset::new(expected)),
         source_start,

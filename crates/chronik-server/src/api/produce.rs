@@ -40,9 +40,6 @@ use verification::{Batch, Verified};
 /// The index of a topic in the request, and of a partition in that topic.
 type RequestIndex = (usize, usize);
 
-/// A pending write is checked periodically. If a write with `acks=1` is still pending after this many checks, the
-/// node's disk probably hangs. The node may then fail the write, provided that the node is cut off from the controller.
-const SYNC_CHECKS: u32 = 6;
 const CUT_OFF: &str =
     "This broker has no contact with the controller, and cannot commit to this partition.";
 
@@ -155,7 +152,7 @@ async fn wait(
     let check = next_check();
     tokio::pin!(check);
     let mut is_expired = false;
-    let mut checks = 0_u32;
+    let mut has_waited = false;
     for Waiting {
         topic,
         partition,
@@ -167,7 +164,7 @@ async fn wait(
             if is_expired {
                 break committed.try_recv().ok();
             }
-            if (acks == Some(Acks::All) || checks >= SYNC_CHECKS)
+            if (acks == Some(Acks::All) || has_waited)
                 && committed.is_empty()
                 && context.should_reject_write(key, Acks::All)
             {
@@ -179,7 +176,7 @@ async fn wait(
                 () = &mut check => is_expired = clock.now() >= deadline,
             }
             check.set(next_check());
-            checks += 1;
+            has_waited = true;
         };
         let answer = &mut response.responses[topic].partition_responses[partition];
         let code = match outcome {

@@ -56,6 +56,7 @@ impl Context {
         self.steer(|steering, now, _| {
             let partition = self.node.replicas.get(key.0, key.1).ok();
             let is_stalled = partition
+                .as_ref()
                 .and_then(|partition| partition.commit_waits(now))
                 .is_some_and(|waits| {
                     waits.is_under_min_isr
@@ -66,8 +67,15 @@ impl Context {
                 });
             if !is_stalled {
                 steering.on_served_write(now);
+                return false;
             }
-            is_stalled && steering.on_stalled_write(now, acks)
+            let acks = match acks {
+                Acks::Leader if partition.is_some_and(|partition| partition.commits_acks_one()) => {
+                    Acks::All
+                }
+                acks => acks,
+            };
+            steering.on_stalled_write(now, acks)
         })
     }
 

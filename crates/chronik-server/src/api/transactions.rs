@@ -14,9 +14,10 @@ use chronik_controller::Capability;
 use chronik_controller::acl::{AclOperation, Resource, ResourceType};
 use chronik_coordinator::transaction::{Operation, Owner, Producer, ProducerRequest};
 use chronik_protocol::Str;
-use chronik_types::{ChronikVersion, ErrorCode, ProducerEpoch, ProducerId};
+use chronik_types::{ChronikVersion, ErrorCode, Instant, ProducerEpoch, ProducerId};
 
 use super::Context;
+use crate::broker::late_requests::Sender;
 
 pub(super) fn resource(transactional_id: &str) -> Resource<'_> {
     Resource::new(ResourceType::TransactionalId, transactional_id)
@@ -27,6 +28,44 @@ async fn admit(context: &Context, transactional_id: &str) -> Result<(), ErrorCod
     context.authorize(AclOperation::Write, resource(transactional_id))?;
     let level = context.node.wait_for_level(Capability::Transactions).await;
     level.map_err(|error| error.code)
+}
+
+/// A request of the first transaction protocol, which may be [late](crate::broker::late_requests).
+pub(super) struct Repeatable<'a> {
+    context: &'a Context,
+    /// The sender, and when its connection was opened. `None` if the request cannot be late.
+    origin: Option<(Sender, Instant)>,
+}
+
+impl<'a> Repeatable<'a> {
+    /// From version 5 on, EndTxn and TxnOffsetCommit belong to the second protocol, whose epochs reveal a late request.
+    pub(super) fn new(context: &'a Context, sender: Sender) -> Self {
+        let activity = context
+            .connection
+            .activity
+            .as_ref()
+            .filter(|_| context.version < 5);
+        let origin = activity.map(|activity| (sender, activity.connected_at()));
+        Self { context, origin }
+    }
+
+    /// If this returns true, the handler must close the connection. No client waits for the response, and one that does
+    /// after all repeats the request on a new connection.
+    pub(super) fn is_late(&self) -> bool {
+        let late = &self.context.node.refusals.late;
+        self.origin
+            .is_some_and(|(sender, connected_at)| late.is_late(sender, connected_at))
+    }
+
+    pub(super) fn note_served(&self) {
+        if let Some((sender, connected_at)) = self.origin {
+            self.context
+                .node
+                .refusals
+                .late
+                .note_served(sender, connected_at);
+        }
+    }
 }
 
 pub(super) const fn producer(id: i64, epoch: i16) -> Producer {

@@ -5,6 +5,7 @@
 mod backup;
 mod cluster_view;
 mod commits;
+mod eviction;
 mod lag;
 mod report;
 mod samples;
@@ -49,6 +50,8 @@ pub(crate) struct GroupCoordinator {
     cluster: Mutex<Arc<ClusterView>>,
     /// Held while a regular expression is matched.
     matcher: Arc<tokio::sync::Mutex<()>>,
+    /// The earliest time of the next eviction round. Held during a round.
+    next_eviction: tokio::sync::Mutex<chronik_types::Instant>,
 }
 
 impl GroupCoordinator {
@@ -95,6 +98,7 @@ impl GroupCoordinator {
                 config: Arc::clone(config),
             })),
             matcher: Arc::default(),
+            next_eviction: tokio::sync::Mutex::default(),
         }
     }
 
@@ -108,6 +112,7 @@ impl GroupCoordinator {
         memory: Option<RequestReservation>,
     ) -> Result<Reply, ErrorCode> {
         let shard = self.partition_for(image, group)?;
+        self.evict_if_nearly_full().await;
         self.runtime.submit(shard, request, memory).await
     }
 
@@ -152,6 +157,7 @@ impl GroupCoordinator {
         commit: TxnOffsetCommit,
         guard: Option<VerificationGuard>,
     ) -> Result<Reply, ErrorCode> {
+        self.evict_if_nearly_full().await;
         let request = Request::TxnOffsetCommit(commit);
         self.runtime
             .submit_verified(shard, request, None, guard)
@@ -275,7 +281,7 @@ impl ServedShard for GroupShard {
                         event = "offsets_expired",
                         group = cut(&group, NAME_CHARS_MAX),
                         count,
-                        "committed offsets expired after offsets.retention.minutes"
+                        "committed offsets expired"
                     );
                 }
             }

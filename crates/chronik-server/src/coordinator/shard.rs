@@ -359,7 +359,7 @@ impl<S: ServedShard> Serving<S> {
         write: impl FnOnce(&Arc<PartitionLog>, LeaderEpoch) -> Result<Appended, AppendError>,
     ) -> Result<Option<Committed>, AppendFailed> {
         let is_early = BrokenVariant::CommitBeforeReplication.is_active();
-        let acks = if is_early { Acks::Leader } else { Acks::All };
+        let acks = if is_early { Acks::None } else { Acks::All };
         let append = self.partition.append(acks, |log, leadership| {
             if leadership.since != self.since {
                 return Err(AppendError::Closed);

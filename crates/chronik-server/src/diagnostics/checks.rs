@@ -43,6 +43,14 @@ impl Diagnostics {
         );
         findings.extend(self.receivers.finding(now, me));
         findings.extend(self.crashes());
+        let jump_ms = self.node.env.clock.jump_ms();
+        findings.extend(jump_ms.map(|ahead_ms| nodes::clock_jump(me, ahead_ms)));
+        let config = &*self.node.config;
+        let overruled =
+            chronik_settings::broker::BrokerSettings { image, config }.first_overruled();
+        findings.extend(
+            overruled.map(|(name, other, value)| nodes::overruled_setting(me, name, other, value)),
+        );
         for first in self.security.certificates() {
             let finding =
                 nodes::certificate(now, me, first.listener, &first.subject, first.validity_ms);

@@ -22,6 +22,7 @@ use chronik_raft::RaftNode;
 use chronik_types::codec::{Reader, Writer};
 use chronik_types::{ChronikVersion, CollectBTree, NodeId, Timestamp};
 
+use super::clock_jumps::ClockJumps;
 use super::quorum::address_of;
 use crate::peer::{Channel, PeerApiKey, Peers};
 
@@ -42,11 +43,12 @@ enum Reading {
     Offset(i64),
 }
 
-/// The response to another node.
+/// The response to another node. It ignores a jump that this node has not accepted yet, so that nodes whose clocks have
+/// jumped together do not confirm each other.
 pub(crate) fn respond(clock: &Clock) -> Bytes {
     let mut w = Writer::default();
     w.u8(VERSION);
-    w.i64(clock.wall().as_millis());
+    w.i64(clock.steady_wall().as_millis());
     w.bytes.into()
 }
 
@@ -62,6 +64,7 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     let me = raft.member().node_id;
     let mut readings = BTreeMap::from([(me, Reading::Agrees)]);
     let mut was_skewed = false;
+    let mut jumps = ClockJumps::default();
     loop {
         let members = raft.metrics().members;
         let voters = members.iter().filter(|member| member.voter);
@@ -107,6 +110,7 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
         if !voters.is_empty() {
             clock.set_reference(reference(voters.len(), &known));
         }
+        jumps.check(&clock, offsets(&known));
         was_skewed = log_change(&clock, was_skewed);
         let is_settled = clock.trusted_wall().is_some() || known.len() == voters.len();
         let pause = if is_settled && !voters.is_empty() {
@@ -118,15 +122,18 @@ pub(crate) async fn run(clock: Clock, raft: RaftNode, peers: Arc<Peers>) {
     }
 }
 
+fn offsets(readings: &[Reading]) -> impl Iterator<Item = i64> {
+    readings.iter().filter_map(|reading| match reading {
+        Reading::Offset(offset) => Some(*offset),
+        Reading::Agrees => None,
+    })
+}
+
 /// Computes bounds on the median of the voters' clocks. Some voters may have no reading, and the bounds hold for any
 /// value of their clocks. A majority of all voters' clocks is at or below `min_ms`, and a majority is at or above
 /// `max_ms`.
 fn reference(voters: usize, readings: &[Reading]) -> WallReference {
-    let offsets = readings.iter().filter_map(|reading| match reading {
-        Reading::Offset(offset) => Some(*offset),
-        Reading::Agrees => None,
-    });
-    let mut offsets: Vec<_> = offsets.collect();
+    let mut offsets: Vec<_> = offsets(readings).collect();
     offsets.sort_unstable();
     let agreeing = readings.len() - offsets.len();
     match (voters / 2 + 1).saturating_sub(agreeing) {

@@ -10,7 +10,7 @@ use chronik_raft::RaftNode;
 use crate::listener::internal_client::InternalClient;
 use crate::metadata::broker_sessions::BrokerSessions;
 use crate::metadata::successor::Successors;
-use crate::metadata::{clock_check, lost_voters, membership};
+use crate::metadata::{clock_check, clock_jumps, lost_voters, membership};
 use crate::services::Services;
 use crate::tasks::lifecycle::{self, PreviousRun};
 use crate::tasks::{
@@ -70,6 +70,8 @@ pub(super) fn spawn_cluster_tasks(
     tasks.spawn("lost voters", watch);
     let check = clock_check::run(env.clock.clone(), raft.clone(), Arc::clone(&broker.peers));
     tasks.spawn("clock check", check);
+    let store = clock_jumps::keep_storing(env.clone(), broker.data_dir.path.clone());
+    tasks.spawn("clock file", store);
 }
 
 /// Spawns the tasks that need only the broker and its services.
@@ -89,6 +91,10 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     if !broker.security.tls.listeners().is_empty() {
         tasks.spawn("tls reload", tls_renewal::run(Arc::clone(broker)));
     }
+    tasks.spawn(
+        "node settings",
+        crate::tasks::node_settings::share(Arc::clone(broker)),
+    );
     tasks.spawn("vote offer", vote_offer::run(Arc::clone(broker)));
     tasks.spawn("credentials", credentials::run(Arc::clone(broker)));
     if broker.security.oidc.is_some() {
@@ -137,6 +143,7 @@ pub(super) fn spawn_local_tasks(services: &Arc<Services>, tasks: &mut Owners) {
     tasks.spawn("stalls", stalls::log(broker.env.clone()));
     let node = Arc::clone(broker);
     tasks.spawn("retention", async move { retention::run(&node).await });
+    tasks.spawn("disk room", retention::make_room(Arc::clone(broker)));
     let node = Arc::clone(broker);
     tasks.spawn("producer expiry", async move {
         retention::expire_producers(&node).await

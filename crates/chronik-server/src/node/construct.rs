@@ -289,6 +289,7 @@ impl Storage {
         let data_dir = Arc::new(storage::open(env, config, is_alone(config)).await?);
         lost_voters::check_mark(env, &data_dir.path).await;
 
+        crate::metadata::clock_jumps::load(env, &data_dir.path);
         if !is_alone(config) {
             env.clock.set_reference(WallReference::Unknown);
         }

@@ -176,6 +176,10 @@ impl ReplicaManager {
         if image.has_level(ChronikVersion::ReplicationWindow) {
             self.fetchers.enable_windows(|| self.config.memory_budget());
         }
+        let has_arrivals = image.has_level(ChronikVersion::SafeDefaults);
+        self.replication
+            .sends_arrivals
+            .store(has_arrivals, Ordering::Relaxed);
         let mut gone = Vec::new();
         for (id, _) in delta.topics.iter().filter(|(_, change)| change.deleted) {
             gone.extend(self.retire_topic(*id).await);
@@ -229,25 +233,27 @@ impl ReplicaManager {
                 partition.check_followers();
             }
         }
-        if is_first_of_broker_epoch {
+        // The safest settings of all nodes apply, so a change or the removal of any node affects every topic.
+        let affects_all = |resource: &ConfigResource| {
+            matches!(
+                resource,
+                ConfigResource::ClusterDefault | ConfigResource::Broker(_)
+            ) || chronik_controller::node_settings::are_stored_in(resource)
+        };
+        let has_lost_node = delta
+            .brokers
+            .iter()
+            .any(|node| image.broker(*node).is_none());
+        if is_first_of_broker_epoch || has_lost_node || delta.configs.iter().any(affects_all) {
             // After registering, apply all configurations, not only those in the delta. A log may have stored a
             // durability from a configuration that was removed later, and no delta mentions such a configuration.
             return self.apply_configs(image).await;
         }
         for resource in &delta.configs {
-            match resource {
-                ConfigResource::Topic(name) => {
-                    if let Some(topic) = image.topic(name.as_str()) {
-                        self.apply_config(image, topic).await;
-                    }
-                }
-                ConfigResource::ClusterDefault => self.apply_configs(image).await,
-                ConfigResource::Broker(node) if *node == self.node => {
-                    self.apply_configs(image).await;
-                }
-                ConfigResource::Broker(_)
-                | ConfigResource::Group(_)
-                | ConfigResource::ClientMetrics(_) => {}
+            if let ConfigResource::Topic(name) = resource
+                && let Some(topic) = image.topic(name.as_str())
+            {
+                self.apply_config(image, topic).await;
             }
         }
     }

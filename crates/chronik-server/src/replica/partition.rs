@@ -213,8 +213,8 @@ struct State {
     /// succeeds.
     pending_durability: Option<Durability>,
     next_waiter: u64,
-    /// Waiting appends with `acks=1`, by end offset.
-    awaiting_sync: BTreeMap<(Offset, u64), Reply>,
+    /// Waiting appends with `acks=1`, by end offset. See [`Leader::acks_one_end`].
+    awaiting_isr: BTreeMap<(Offset, u64), Reply>,
     /// Waiting appends with `acks=all`, by end offset.
     awaiting_commit: BTreeMap<(Offset, u64), Reply>,
     /// The parked fetches, by ticket. Each entry also has the index of this partition within the fetch.
@@ -298,7 +298,7 @@ impl Partition {
                 rules,
                 pending_durability: None,
                 next_waiter: 0,
-                awaiting_sync: BTreeMap::new(),
+                awaiting_isr: BTreeMap::new(),
                 awaiting_commit: BTreeMap::new(),
                 fetches: BTreeMap::new(),
                 deletions: Arc::default(),
@@ -404,7 +404,7 @@ impl Partition {
         };
         let node = self.replication.node;
         let leader = Leader::new(now, node, registration, known, log, settings);
-        release(&mut state.awaiting_sync, leader.local_durable());
+        release(&mut state.awaiting_isr, leader.acks_one_end());
         release(&mut state.awaiting_commit, leader.high_watermark());
         state.role = Role::Leader(leader);
         self.schedule_isr_check(&mut state);
@@ -471,6 +471,7 @@ impl Partition {
         {
             state.release_committed(high_watermark);
         }
+        state.release_acks_one();
         state.check_invariants();
     }
 
@@ -566,7 +567,7 @@ impl Partition {
                     committed: None,
                 });
             }
-            Acks::Leader => leader.local_durable(),
+            Acks::Leader => leader.acks_one_end(),
             Acks::All => leader.high_watermark(),
         };
         if target <= reached {
@@ -578,7 +579,7 @@ impl Partition {
         let (reply, committed) = oneshot::channel();
         let id = state.next_waiter();
         let waiting = match acks {
-            Acks::Leader => &mut state.awaiting_sync,
+            Acks::Leader => &mut state.awaiting_isr,
             Acks::None | Acks::All => &mut state.awaiting_commit,
         };
         waiting.insert((target, id), reply);
@@ -669,7 +670,7 @@ impl State {
         );
         let Role::Leader(leader) = &self.role else {
             assert!(
-                self.awaiting_sync.is_empty() && self.awaiting_commit.is_empty(),
+                self.awaiting_isr.is_empty() && self.awaiting_commit.is_empty(),
                 "I12: appends wait on a replica that is not the leader"
             );
             assert!(
@@ -685,7 +686,7 @@ impl State {
             leader.epoch()
         );
         for (waiting, reached) in [
-            (&self.awaiting_sync, leader.local_durable()),
+            (&self.awaiting_isr, leader.acks_one_end()),
             (&self.awaiting_commit, leader.high_watermark()),
         ] {
             if let Some(((target, _), _)) = waiting.first_key_value() {
@@ -744,13 +745,19 @@ impl State {
     /// On the leader, records the durable end and completes the appends that waited for it.
     fn advance(&mut self, end: Offset) {
         let Ok(leader) = self.leader() else { return };
-        let moved = leader.on_local_durable(end);
-        let durable = leader.local_durable();
-        if let Some(high_watermark) = moved {
+        if let Some(high_watermark) = leader.on_local_durable(end) {
             self.release_committed(high_watermark);
         }
-        release(&mut self.awaiting_sync, durable);
+        self.release_acks_one();
         self.check_invariants();
+    }
+
+    /// Completes the appends with `acks=1` that have waited long enough. Any event of the leader can do that, also one
+    /// that leaves the high watermark where it is.
+    fn release_acks_one(&mut self) {
+        if let Role::Leader(leader) = &self.role {
+            release(&mut self.awaiting_isr, leader.acks_one_end());
+        }
     }
 
     fn release_committed(&mut self, high_watermark: Offset) {
@@ -772,7 +779,7 @@ impl State {
         if BrokenVariant::AckAfterLeadershipLost.is_active() {
             release(&mut self.awaiting_commit, Offset::new(i64::MAX));
         }
-        let waiting = std::mem::take(&mut self.awaiting_sync);
+        let waiting = std::mem::take(&mut self.awaiting_isr);
         let uncommitted = std::mem::take(&mut self.awaiting_commit);
         for reply in waiting.into_values().chain(uncommitted.into_values()) {
             // A send error is ignored, because the request may have timed out.

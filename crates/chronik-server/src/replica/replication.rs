@@ -93,6 +93,8 @@ pub(crate) struct Replication {
     /// The number of requests and responses on the connections to followers.
     pub(crate) messages: AtomicU64,
     coordinates_cleanup: AtomicBool,
+    /// Whether the feature level allows arrival times in replica fetches.
+    pub(super) sends_arrivals: AtomicBool,
 }
 
 impl Replication {
@@ -127,6 +129,7 @@ impl Replication {
             rebuild_shortage: RwLock::default(),
             messages: AtomicU64::new(0),
             coordinates_cleanup: AtomicBool::new(false),
+            sends_arrivals: AtomicBool::new(false),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Drives cluster operations on the active controller. It requests the next step of the planned replica moves whenever
-//! the metadata changes. It also plans moves for replicas that remain on draining nodes, and starts automatic
-//! rebalances. No timer runs while there is nothing to do.
+//! the metadata changes. It also plans moves for replicas that remain on draining nodes, grows topics with the
+//! cluster, and starts automatic rebalances. No timer runs while there is nothing to do.
 
 mod auto_rebalance;
 
@@ -20,6 +20,10 @@ use crate::broker::Broker;
 const STEP_RETRY: Duration = Duration::from_millis(250);
 /// The pause between two attempts to plan moves.
 const PLAN_RETRY: Duration = Duration::from_secs(2);
+/// How long topics wait before they grow, so that one plan covers the nodes that join together.
+const GROWTH_DELAY: Duration = Duration::from_secs(3);
+/// The pause after a plan that has left replicas out, for example because a disk has no room.
+const GROWTH_RETRY: Duration = Duration::from_secs(60);
 /// The timeout of an operation that this task submits.
 const OPERATION_TIMEOUT_MS: i32 = 10_000;
 
@@ -29,7 +33,8 @@ pub(crate) async fn run(node: Arc<Broker>, raft: RaftNode) {
     tokio::join!(
         advance(watch()),
         continue_drains(watch()),
-        rebalance(watch())
+        rebalance(watch()),
+        grow_topics(watch())
     );
 }
 
@@ -123,6 +128,37 @@ async fn continue_drains(mut watch: Watch<'_>) {
                 .await;
         }
         clock.sleep_until(clock.now() + PLAN_RETRY).await;
+    }
+}
+
+async fn grow_topics(mut watch: Watch<'_>) {
+    let node = watch.node;
+    let clock = &node.env.clock;
+    loop {
+        watch.changed(None).await;
+        clock.sleep_until(clock.now() + GROWTH_DELAY).await;
+        while watch
+            .controlled()
+            .is_some_and(|image| image.has_topic_to_grow())
+        {
+            let plan = node
+                .operate(Operation::GrowTopics, false, OPERATION_TIMEOUT_MS)
+                .await;
+            if plan.refusal.is_none() && !plan.moves.is_empty() {
+                tracing::info!(
+                    event = "topics_growing",
+                    moves = plan.moves.len(),
+                    unplaced = plan.unplaced.len(),
+                    "adding replicas to the topics that were created without a replication factor"
+                );
+            }
+            let pause = if plan.unplaced.is_empty() {
+                PLAN_RETRY
+            } else {
+                GROWTH_RETRY
+            };
+            clock.sleep_until(clock.now() + pause).await;
+        }
     }
 }
 

@@ -7,9 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_controller::MetadataImage;
+use chronik_types::{NodeId, Timestamp};
 
 use crate::broker::Broker;
+use crate::broker::node_reports::Scope;
 use crate::replica::partition::Partition;
+use crate::resources::disk_space::filling_margin;
+
+/// How often the disks are checked after a jump of the clock.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The longest delay before the first check. As in Kafka, the first check is delayed so that it does not compete with
 /// more urgent work at start-up.
@@ -50,7 +56,10 @@ pub(crate) async fn run(node: &Broker) {
             _ = ticks.tick() => false,
             () = node.disk_space.shortage() => true,
         };
-        apply_all(node, node.replicas.all()).await;
+        // If the wall clock is not trusted, use time zero so that no record expires by age. Retention by size still
+        // applies.
+        let now = node.env.clock.trusted_wall().unwrap_or_default();
+        apply_all(node, node.replicas.all(), now).await;
         if is_short {
             tokio::time::sleep(SHORTAGE_PAUSE).await;
         }
@@ -71,14 +80,70 @@ pub(crate) async fn free_evicted(node: Arc<Broker>) {
         tokio::time::sleep(pause).await;
         let mut tiered = node.replicas.all();
         tiered.retain(|partition| partition.store().is_some());
-        apply_all(&node, tiered).await;
+        apply_all(&node, tiered, Timestamp::default()).await;
     }
 }
 
-async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
+/// After a jump of the clock, deletes expired segments only for a disk that is nearly full, the oldest first.
+/// Only leaders delete, so each leader also watches the disks of its followers.
+pub(crate) async fn make_room(node: Arc<Broker>) {
+    loop {
+        tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+        let clock = &node.env.clock;
+        if clock.jump_ms().is_none() {
+            continue;
+        }
+        node.disk_space.refresh();
+        let image = node.image();
+        let reports = node
+            .node_reports(&image, Scope::None, ROOM_CHECK_INTERVAL)
+            .await;
+        for (short, disk) in reports.into_values().flat_map(|report| report.usage.disks) {
+            let wanted = (filling_margin(disk.total) / 2).saturating_sub(disk.usable);
+            if wanted > 0 {
+                delete_oldest(&node, &image, short, wanted).await;
+            }
+        }
+    }
+}
+
+/// Deletes this leader's part of the oldest expired segments that node `short` has, until that node has freed `wanted`
+/// bytes.
+async fn delete_oldest(node: &Broker, image: &MetadataImage, short: NodeId, wanted: u64) {
+    let is_on_node = |partition: &Arc<Partition>| {
+        let (topic, id) = partition.key();
+        let state = image
+            .topic_by_id(topic)
+            .and_then(|topic| topic.partition(id));
+        state.is_some_and(|state| state.replicas.contains(&short))
+    };
+    let mut partitions = node.replicas.all();
+    partitions.retain(is_on_node);
+    // The segments of followed partitions count too, because their leaders delete them in the same way.
+    let mut segments: Vec<_> = partitions
+        .iter()
+        .flat_map(|partition| partition.expiries())
+        .collect();
+    segments.sort_unstable();
+    let mut freed = 0;
+    let needed = segments.into_iter().take_while(|(due, bytes)| {
+        freed += bytes;
+        *due < node.env.clock.wall() && freed - bytes < wanted
+    });
+    if let Some((last_due, _)) = needed.last() {
+        apply_all(
+            node,
+            partitions,
+            Timestamp::from_millis(last_due.as_millis() + 1),
+        )
+        .await;
+    }
+}
+
+async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>, now: Timestamp) {
     let mut waiting = Vec::new();
     for partition in partitions {
-        if apply(node, &partition).await {
+        if apply(&partition, now).await {
             waiting.push(partition);
         }
         tokio::task::coop::consume_budget().await;
@@ -87,16 +152,13 @@ async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>) {
     // Without this checkpoint, a partition that gets no more writes would keep its segments for ever.
     if !waiting.is_empty() && node.replicas.checkpoint(&waiting).await.is_ok() {
         for partition in waiting {
-            apply(node, &partition).await;
+            apply(&partition, now).await;
         }
     }
 }
 
 /// Applies retention to a partition. Returns whether more can be deleted after a checkpoint.
-async fn apply(node: &Broker, partition: &Partition) -> bool {
-    // If the wall clock is not trusted, use time zero so that no record expires by age. Retention by size still
-    // applies.
-    let now = node.env.clock.trusted_wall().unwrap_or_default();
+async fn apply(partition: &Partition, now: Timestamp) -> bool {
     let has_rolled = partition.roll_if_in_reserve().unwrap_or_else(|error| {
         tracing::warn!(
             event = "segment_not_closed",

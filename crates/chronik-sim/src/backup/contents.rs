@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chronik_log::PartitionLog;
+use chronik_log::{LogRead, PartitionLog};
 use chronik_protocol::{BatchIter, RecordIter};
 use chronik_remote::{Aborted, Manifest};
 use chronik_server::Replica;
@@ -58,16 +58,24 @@ pub(super) fn read(log: &PartitionLog, from: Offset, upto: Offset) -> (Vec<Row>,
     let mut all = Vec::new();
     let mut from = from.max(log.offsets().log_start);
     while from < upto
-        && let Ok(read) = log.read(from, 1 << 20, upto, true)
-        // Stop at a batch that looks damaged, because no CRC covers a batch's leader epoch. The checker would otherwise
-        // remember a corrupted epoch even after the replica is repaired.
-        && log.looks_intact(from, &read)
+        && let Some(read) = read_intact(log, from, upto)
         && let (rows, Some(end)) = rows(&read.batches)
     {
         all.extend(rows);
         from = end;
     }
     (all, from)
+}
+
+/// Reads batches as a node does for a consumer: those that look damaged are verified. No CRC covers a batch's leader
+/// epoch, so the checker would otherwise remember a corrupted epoch even after the replica is repaired.
+fn read_intact(log: &PartitionLog, from: Offset, upto: Offset) -> Option<LogRead> {
+    const BYTES_MAX: usize = 1 << 20;
+    let read = log.read(from, BYTES_MAX, upto, true).ok()?;
+    if log.looks_intact(from, &read) {
+        return Some(read);
+    }
+    log.read_verified(from, BYTES_MAX, upto).ok()
 }
 
 /// Returns the rows that a `read_committed` consumer gets. If a transaction has no marker in `rows`, `is_aborted` is

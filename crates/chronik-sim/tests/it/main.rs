@@ -88,6 +88,13 @@ fn a_node_keeps_its_invariants_through_crashes_and_failing_disks_seeds_11_to_20(
     assert_nodes_clean(seeds(2, 11..=20));
 }
 
+#[test]
+fn one_slip_under_default_settings_costs_no_record_seeds_1_to_20() {
+    for seed in seeds(5, 1..=20) {
+        assert_clean("slips", seed, &chronik_sim::slips::run(seed, Level::INFO));
+    }
+}
+
 /// Asserts that the first two seeds pass. A full run checks all the given seeds, and then continues with further seeds
 /// until each of the rare events listed below has occurred. A fixed list of seeds would not do, because any timing
 /// change affects which seeds produce these events.

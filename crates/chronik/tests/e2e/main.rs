@@ -49,6 +49,7 @@ mod schema_commands;
 mod secured_commands;
 mod share_commands;
 mod shortages;
+mod slips;
 mod small_volumes;
 mod stalls;
 mod stop;

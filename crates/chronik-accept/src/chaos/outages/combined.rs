@@ -310,7 +310,7 @@ fn disk_and_port(
 fn zone(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
     const LINES_PER_SECOND: u64 = 20;
     const LINES: u64 = 22 * LINES_PER_SECOND;
-    for topic in [TOPIC, "unsafe"] {
+    for topic in [TOPIC, "acks-1"] {
         create(testbed, topic, &[&nodes[1..4]])?;
     }
     let mut traffic = start_traffic(testbed, nodes[1], 1)?;
@@ -324,7 +324,7 @@ fn zone(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
         "sh",
         &[
             "-c",
-            &format!("{lines} | kcat -b {address} -P -t unsafe -X acks=1"),
+            &format!("{lines} | kcat -b {address} -P -t acks-1 -X acks=1"),
         ],
     )?;
     traffic.run_for(Duration::from_secs(2))?;
@@ -334,14 +334,11 @@ fn zone(testbed: &Testbed<'_>, nodes: &[usize]) -> Result<String, Failure> {
     let status = producer.child.wait().map_err(Failure::io("kcat"))?;
     let address = testbed.cluster.addresses.kafka_of(nodes[2]);
     let kept = shell(&format!(
-        "kcat -b {address} -Ceq -t unsafe | sort -u | wc -l"
+        "kcat -b {address} -Ceq -t acks-1 | sort -u | wc -l"
     ))?;
     let lost = LINES - kept.parse().unwrap_or(0);
     let summary = format!("{summary}; with acks=1, {lost} of {LINES} records were lost");
-    require(
-        status.success() && lost <= HANDOVER.as_secs() * LINES_PER_SECOND,
-        summary.clone(),
-    )?;
+    require(status.success() && lost == 0, summary.clone())?;
     Ok(summary)
 }
 

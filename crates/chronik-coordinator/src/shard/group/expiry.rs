@@ -1,6 +1,8 @@
 //! Retention (KIP-211): when offsets expire, and when the group itself is deleted.
 //!
-//! The offsets of a group without members expire `offsets.retention.minutes` after the group became empty. In a stable
+//! An offset is kept for `offsets.retention.minutes`, or for its topic's retention if the cluster says so.
+//!
+//! The offsets of a group without members expire that long after the group became empty. In a stable
 //! group of consumers, and in a group that only stores offsets, the retention counts from the commit. Offsets of
 //! subscribed topics never expire. Retention uses the wall clock, which can jump, so a group with offsets is checked
 //! once per `offsets.retention.check.interval.ms`, as in Kafka. While a transaction is open, neither its group nor the
@@ -111,19 +113,40 @@ impl Group {
     /// Returns the time at which the group's last offset expires. Returns `None` if the group has members or nothing
     /// that can expire.
     pub(crate) fn expires_at(&self, shared: &Shared) -> Option<Timestamp> {
+        self.ends_after(|topic| shared.offsets_retention(Some(topic)), shared)
+            .filter(|at| at.as_millis() < i64::MAX)
+    }
+
+    /// Returns the time from which the group is kept only for its topics' retention, and may be deleted to free memory.
+    pub(crate) fn evictable_at(&self, shared: &Shared) -> Option<Timestamp> {
+        let least = shared.offsets_retention(None);
+        self.ends_after(|_| least, shared)
+            .filter(|_| !shared.pending_offsets.has_group(&self.id))
+    }
+
+    /// The time at which the last position of a group without members ends, if each is kept for its `retention`.
+    fn ends_after(
+        &self,
+        retention: impl Fn(&str) -> Duration,
+        shared: &Shared,
+    ) -> Option<Timestamp> {
         let base = self.base();
-        let retention = shared.settings.offsets_retention;
         match &self.kind {
             _ if self.members() > 0 || matches!(base, RetentionStart::Never) => None,
-            GroupKind::Share(group) => group
-                .last_use()
-                .filter(|_| group.has_state())
-                .map(|at| after(at, retention)),
-            _ => self
-                .offsets
-                .iter()
-                .map(|(_, _, committed)| expires(&committed, &base, retention))
-                .max(),
+            GroupKind::Share(group) => Some(after(
+                group.last_use()?,
+                group.longest_retention(shared, retention)?,
+            )),
+            _ => {
+                let last_of = |topic| {
+                    let retention = retention(topic);
+                    self.offsets
+                        .of(topic)
+                        .map(|(_, committed)| expires(&committed, &base, retention))
+                        .max()
+                };
+                self.offsets.topics().filter_map(last_of).max()
+            }
         }
     }
 
@@ -135,8 +158,9 @@ impl Group {
             if matches!(base, RetentionStart::Never) || self.is_subscribed_to(topic) {
                 continue;
             }
+            let retention = shared.offsets_retention(Some(topic));
             for (partition, committed) in self.offsets.of(topic) {
-                let expires = expires(&committed, &base, shared.settings.offsets_retention);
+                let expires = expires(&committed, &base, retention);
                 if expires <= now.wall && !shared.pending_offsets.has(&self.id, topic, partition) {
                     expired.push((topic.to_owned(), partition));
                 }

@@ -94,7 +94,7 @@ impl PartitionLog {
         let rewrite = Rewrite {
             shared: Arc::clone(&self.shared),
             walk: Walk::new(&self.shared.env.disk, Vec::new()),
-            cleaned: Segment::new_cleaned(&self.dir, facts.base, state.segments[at].written_at),
+            cleaned: Segment::new_cleaned(&self.dir, facts.base, state.segments[at].arrived_at),
             index_interval: state.config.index_interval_bytes,
         };
         Ok((facts, source.ok_or(LogError::Busy)?, rewrite))
@@ -121,6 +121,7 @@ fn copy(
         }
     }
     cleaned.set_indexes(shared, indexes)?;
+    cleaned.store_arrival(shared);
     cleaned.finish(shared)
 }
 

@@ -43,7 +43,7 @@ impl PartitionLog {
             .min(shared.options.segment_bytes_max);
         if segment.size > 0 && segment.size + intact.batches.len() as u64 > bytes_max {
             self.remove_segment_files(damage.after)?;
-            let mut next = Segment::new(&self.dir, damage.after, segment.written_at);
+            let mut next = Segment::new(&self.dir, damage.after, segment.arrived_at);
             next.file_to_write(shared)?;
             at += 1;
             state.segments.insert(at, next);

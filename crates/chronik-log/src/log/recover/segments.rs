@@ -146,7 +146,19 @@ impl PartitionLog {
                 "snapshot" => base > found.cut || last.is_none(),
                 _ => entry.name.ends_with(".deleted") || entry.name.ends_with(".tmp"),
             };
-            if stale {
+            // The replay begins a new segment with these names. A full XFS volume creates no file, not even right after
+            // one was deleted, so the files are emptied and used again.
+            let is_rewritten = last.is_none()
+                && base == found.cut
+                && matches!(suffix, "log" | "index" | "timeindex")
+                && !found.appends.is_empty();
+            if stale && is_rewritten {
+                let path = self.dir.join(&entry.name);
+                let file = self.shared.env.disk.open(&path, OpenMode::CreateOrOpen);
+                // Sockets of the previous process may still be sending the file's pages.
+                file.and_then(|file| file.truncate_preserving_sent(0))
+                    .map_err(|e| FileError::new("truncate", &path, e))?;
+            } else if stale {
                 let removed = self.remove_if_exists(&entry.name);
                 // A file at or beyond the truncation offset must be removed, or it would later be mistaken for a part
                 // of the log. For other files, a failed deletion is tolerated.

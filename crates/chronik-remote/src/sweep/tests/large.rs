@@ -20,6 +20,7 @@ const MANIFESTS: u64 = 8;
 
 fn chunk(number: i64) -> Entry {
     Entry {
+        arrived: None,
         base: Offset::new(number),
         end: Offset::new(number + 1),
         bytes: 16 << 20,

@@ -31,9 +31,10 @@ use chronik_types::{
     TransactionVersion,
 };
 
-use super::super::{Access, Context, Handled, Handler, transactions};
+use super::super::{Access, Completed, Context, Handled, Handler, transactions};
 use super::expect_reply;
 use super::offset_commit::{failed, resolve};
+use crate::broker::late_requests::Sender;
 
 pub(in crate::api) struct TxnOffsetCommit;
 
@@ -62,8 +63,20 @@ impl Handler for TxnOffsetCommit {
             context.version >= 6,
             requested.map(read_topic).collect(),
         );
-        if !known.is_empty() {
-            match commit(&context, request, known.clone()).await {
+        let sender = Sender::TxnOffsetCommit(request.producer_id, request.producer_epoch);
+        let repeatable = transactions::Repeatable::new(&context, sender);
+        let is_late = !known.is_empty() && repeatable.is_late();
+        if is_late {
+            topics.extend(
+                known
+                    .iter()
+                    .map(|topic| failed(topic, ErrorCode::NetworkException)),
+            );
+        } else if !known.is_empty() {
+            match commit(&context, request, known.clone())
+                .await
+                .inspect(|_| repeatable.note_served())
+            {
                 Ok(reply) => topics.extend(expect_reply!(reply, OffsetCommit).topics),
                 Err(code) => {
                     let code = for_version(code, context.version);
@@ -71,11 +84,14 @@ impl Handler for TxnOffsetCommit {
                 }
             }
         }
-        TxnOffsetCommitResponse {
+        let response = TxnOffsetCommitResponse {
             topics: topics.into_iter().map(write_topic).collect(),
             ..TxnOffsetCommitResponse::default()
-        }
-        .into()
+        };
+        Handled::Now(Completed {
+            is_sent: !is_late,
+            ..response.into()
+        })
     }
 }
 

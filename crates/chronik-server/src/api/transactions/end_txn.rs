@@ -8,10 +8,11 @@ use std::ops::RangeInclusive;
 
 use chronik_coordinator::transaction::Operation;
 use chronik_protocol::generated::{EndTxnRequest, EndTxnResponse};
-use chronik_types::{TransactionResult, TransactionVersion};
+use chronik_types::{ErrorCode, TransactionResult, TransactionVersion};
 
-use super::super::{Access, Context, Handled, Handler};
-use super::{admit, producer, update_producer, wire_code};
+use super::super::{Access, Completed, Context, Handled, Handler};
+use super::{Repeatable, admit, producer, update_producer, wire_code};
+use crate::broker::late_requests::Sender;
 
 pub(in crate::api) struct EndTxn;
 
@@ -29,11 +30,18 @@ impl Handler for EndTxn {
                 _ => TransactionVersion::V2,
             },
         };
-        let ended = match admit(&context, &request.transactional_id).await {
+        let admitted = admit(&context, &request.transactional_id).await;
+        let repeatable = Repeatable::new(
+            &context,
+            Sender::EndTxn(request.producer_id, request.producer_epoch),
+        );
+        let is_late = admitted.is_ok() && repeatable.is_late();
+        let ended = match admitted {
+            Ok(()) if is_late => Err(ErrorCode::NetworkException),
             Ok(()) => update_producer(&context, request.transactional_id, end).await,
             Err(code) => Err(code),
         };
-        match ended {
+        let response = match ended.inspect(|_| repeatable.note_served()) {
             Ok(producer) => EndTxnResponse {
                 producer_id: producer.id.get(),
                 producer_epoch: producer.epoch.get(),
@@ -43,7 +51,10 @@ impl Handler for EndTxn {
                 error_code: wire_code(&context, code, 2),
                 ..EndTxnResponse::default()
             },
-        }
-        .into()
+        };
+        Handled::Now(Completed {
+            is_sent: !is_late,
+            ..response.into()
+        })
     }
 }

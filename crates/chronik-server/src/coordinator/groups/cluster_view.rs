@@ -1,10 +1,13 @@
 //! The group coordinator's view of the metadata image, and the check for changes that affect groups.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_controller::topic_config::list;
-use chronik_controller::{ConfigResource, MetadataDelta, MetadataImage, TopicImage};
+use chronik_controller::{MetadataDelta, MetadataImage, TopicImage};
 use chronik_coordinator::{ClusterMetadata, GroupTiming, StreamsConfig};
+use chronik_settings::broker::BrokerSettings;
+use chronik_settings::topic::retention_ms;
 use chronik_settings::{GroupSettingsLookup, NodeConfig};
 use chronik_types::{ChronikVersion, GroupProtocol, LogIndex, TopicId};
 
@@ -21,10 +24,11 @@ impl ClusterView {
             |image: &MetadataImage, id| image.topic_by_id(id).map(TopicImage::partition_count);
         !Arc::ptr_eq(self.image.acls(), image.acls())
             || self.image.feature(ChronikVersion::NAME) != image.feature(ChronikVersion::NAME)
+            || !delta.configs.is_empty()
             || delta
-                .configs
+                .brokers
                 .iter()
-                .any(|resource| !matches!(resource, ConfigResource::Topic(_)))
+                .any(|node| image.broker(*node).is_none())
             || delta
                 .topics
                 .keys()
@@ -67,6 +71,19 @@ impl ClusterMetadata for ClusterView {
             },
             assignment_interval: value("assignment.interval.ms"),
         }
+    }
+
+    fn offsets_retention(&self, topic: Option<&str>) -> Duration {
+        let Self { image, config } = self;
+        let settings = BrokerSettings { image, config };
+        let topic = topic
+            .and_then(|name| image.topic(name))
+            .filter(|_| settings.offsets_follow_topics());
+        let of_topic =
+            topic.map(|topic| retention_ms(image, config, &topic.name).unwrap_or(u64::MAX));
+        settings
+            .offsets_retention()
+            .max(Duration::from_millis(of_topic.unwrap_or(0)))
     }
 
     fn streams_config(&self, group: &str) -> StreamsConfig {

@@ -1,9 +1,11 @@
 //! Stores chunks: new ones from the log, and merged ones from the store.
 
+use chronik_log::ARRIVAL_TOLERANCE_MS;
 use chronik_log::ReadError;
 use chronik_remote::{
     Aborted, Cause, ChunkBuilder, ChunkPlan, Entry, Failure, Outcome, Sample, StoredChunks,
 };
+use chronik_types::ChronikVersion;
 use chronik_types::Offset;
 use futures_util::{StreamExt, stream};
 use tokio::sync::SemaphorePermit;
@@ -181,12 +183,25 @@ impl<'a> Job<'a> {
 
     async fn put(self, read: Result<Read, Failure>) -> Result<(Option<Entry>, Offset), Failure> {
         let Read {
-            chunk,
+            mut chunk,
             position,
             mut slot,
         } = read?;
         if chunk.bytes() == 0 {
             return Ok((None, position));
+        }
+        if self
+            .context
+            .node
+            .image()
+            .has_level(ChronikVersion::SafeDefaults)
+        {
+            let arrived = self.led.partition.arrived_by(chunk.end());
+            let limit_ms = chunk
+                .max_timestamp()
+                .as_millis()
+                .saturating_add(ARRIVAL_TOLERANCE_MS);
+            chunk.set_arrived(arrived.filter(|time| time.as_millis() > limit_ms));
         }
         slot.shrink_to(self.context.weight(chunk.bytes()));
         let entry = slot.hold(self.put_chunk(chunk)).await?;
@@ -230,7 +245,10 @@ impl<'a> Job<'a> {
                     .archive
                     .merge(self.led.partition_key(), &run, start, context.suffix());
             match merged.await {
-                Ok(chunk) => self.put_chunk(chunk).await.map(Outcome::Stored),
+                Ok(mut chunk) => {
+                    chunk.set_arrived(run.iter().filter_map(|part| part.arrived).max());
+                    self.put_chunk(chunk).await.map(Outcome::Stored)
+                }
                 Err((chunk, error)) => Err(match error.cause {
                     Cause::Missing | Cause::Corrupt(_) => Failure::Damaged(chunk),
                     Cause::Newer(_) | Cause::Store(_) => failed(error),

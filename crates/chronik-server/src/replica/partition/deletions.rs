@@ -105,10 +105,7 @@ impl Partition {
     fn expiry(&self, now: Now, offset: Offset) -> Option<Expiry> {
         let stored = self.manifest().and_then(|manifest| {
             let mut later = manifest.entries().skip_while(|entry| entry.end <= offset);
-            Some((
-                later.next()?.max_timestamp,
-                later.map(|entry| entry.bytes).sum(),
-            ))
+            Some((later.next()?.newest(), later.map(|entry| entry.bytes).sum()))
         });
         let (newest, later_bytes) = stored.or_else(|| self.log.age_at(offset))?;
         Expiry::of(now.since(newest.as_millis()), later_bytes, self.retention())

@@ -281,7 +281,7 @@ impl Partition {
                 // A follower outside the ISR uses the disk reserve only for records that let it join the ISR.
                 let may_use_reserve = || is_needed && (is_in_isr || reaches_high_watermark(part));
                 let appended = if self.has_disk_space(&records, is_compacted, may_use_reserve) {
-                    self.append_replicated(records, permit)
+                    self.append_replicated(records, part.arrival, permit)
                 } else {
                     Err(NotAppended::NoSpace)
                 };
@@ -329,10 +329,14 @@ impl Partition {
     fn append_replicated(
         &self,
         records: Bytes,
+        arrival: Option<chronik_log::Arrival>,
         permit: Option<&BacklogPermit>,
     ) -> Result<(), NotAppended> {
         let wall = self.replication.clock.latest_wall();
-        let appended = self.log.append_backlog(wall, records, permit.cloned());
+        let arrival = arrival.unwrap_or_else(|| chronik_log::Arrival::at(wall));
+        let appended = self
+            .log
+            .append_backlog(wall, arrival, records, permit.cloned());
         appended.map(drop).map_err(|error| {
             tracing::warn!(
                 event = "copy_not_appended",

@@ -1,9 +1,10 @@
 //! A partition as leader: serves its followers, and proposes ISR changes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use chronik_controller::PartitionRegistration;
-use chronik_log::ReadError;
+use chronik_log::{ARRIVAL_TOLERANCE_MS, Arrival, ReadError};
 use chronik_protocol::BatchIter;
 use chronik_replication::{
     Diverging, EpochRefused, FetchRefused, FollowerFetch, IsrProposal, Leader, LeaderEffects,
@@ -148,6 +149,13 @@ impl Partition {
         Ok(())
     }
 
+    /// See [`Leader::commits_acks_one`].
+    pub(crate) fn commits_acks_one(&self) -> bool {
+        self.lock()
+            .leader()
+            .is_ok_and(|leader| leader.commits_acks_one())
+    }
+
     /// See [`Leader::wait_for`]. Does nothing for a throttled partition, whose followers are meant to lag.
     pub(crate) fn wait_for_follower(&self, node: NodeId) {
         let mut state = self.lock();
@@ -198,6 +206,14 @@ impl Partition {
         first.map_or(log_start, |(_, header)| {
             Offset::new(header.base_offset).min(log_start)
         })
+    }
+
+    /// The arrival of the records in `from..end`, unless the follower can assume that they have just arrived.
+    pub(crate) fn arrival_for_follower(&self, from: Offset, end: Offset) -> Option<Arrival> {
+        let is_enabled = self.replication.sends_arrivals.load(Ordering::Relaxed);
+        let arrival = self.log.arrival(from, end).filter(|_| is_enabled)?;
+        let age_ms = self.replication.clock.wall().as_millis() - arrival.time.as_millis();
+        (arrival.starts_segment || age_ms > ARRIVAL_TOLERANCE_MS).then_some(arrival)
     }
 
     /// Handles the offsets that a follower reports on an open stream.
@@ -392,6 +408,7 @@ impl Partition {
         if let Some(high_watermark) = effects.high_watermark {
             state.release_committed(high_watermark);
         }
+        state.release_acks_one();
         if let Some(proposal) = effects.proposal {
             self.replication.proposals.add(self.key(), proposal);
         }

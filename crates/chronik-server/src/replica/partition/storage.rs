@@ -55,6 +55,15 @@ impl Partition {
         }
     }
 
+    /// See [`PartitionLog::expiries`](chronik_log::PartitionLog::expiries). A tiered partition has none, because it evicts
+    /// instead.
+    pub(crate) fn expiries(&self) -> Vec<(Timestamp, u64)> {
+        match self.store() {
+            Some(_) => Vec::new(),
+            None => self.log.expiries(),
+        }
+    }
+
     /// Returns the number of compactions since the node started, or `None` while one is running.
     pub(crate) fn ended_compactions(&self) -> Option<u64> {
         self.log.ended_compactions()
@@ -63,6 +72,11 @@ impl Partition {
     /// Estimates the size on disk of the records with these offsets.
     pub(crate) fn bytes_within(&self, offsets: Range<Offset>) -> u64 {
         self.log.bytes_within(offsets)
+    }
+
+    /// The time by which the records below `end` had reached the cluster.
+    pub(crate) fn arrived_by(&self, end: Offset) -> Option<Timestamp> {
+        self.log.arrival(end, end).map(|arrival| arrival.time)
     }
 
     /// The total size of this replica's segments.

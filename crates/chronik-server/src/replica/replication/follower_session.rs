@@ -302,6 +302,7 @@ impl Session {
             answer: refused.answer(),
             records: Bytes::new(),
             cleanup: None,
+            arrival: None,
         });
         self.records.mark(index);
     }
@@ -393,6 +394,7 @@ impl Session {
                     answer: answer(positions.high_watermark, positions.log_start),
                     records: Bytes::new(),
                     cleanup,
+                    arrival: None,
                 });
             }
         }
@@ -458,6 +460,7 @@ impl Stream {
                 has_records: true,
                 ..answer(positions.high_watermark, positions.log_start)
             },
+            arrival: self.partition.arrival_for_follower(from, read.next_offset),
             records: read.batches,
             cleanup,
         };

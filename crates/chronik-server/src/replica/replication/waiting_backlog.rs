@@ -131,6 +131,7 @@ mod tests {
     /// Adds a response with one part of ten bytes, and returns whether the part may be applied at once.
     fn add(waiting: &mut WaitingBacklog<usize>, number: u32, index: u32, is_backlog: bool) -> bool {
         let part = ReplicaFetchPartition {
+            arrival: None,
             index,
             number,
             answer: LeaderFetchResponse {

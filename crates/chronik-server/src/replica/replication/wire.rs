@@ -9,14 +9,16 @@
 //!   grant:    follower bytes u32, move bytes u32; absent below feature level 2
 //!   report:   index u32, cleaned offset i64, rebuilding u8; the list is absent if it is empty and last
 //!   window:   received bytes u64, bytes u32; absent below feature level 24
-//! response: [part], the records of all parts in their order, [notice]
+//! response: [part], the records of all parts in their order, [notice], [arrival]
 //!   part:     index u32, number u32, error i16, diverging option (epoch i32, end i64),
 //!             high watermark option i64, log start option i64, bytes of records u32
 //!   notice:   position of its part u32, cleaned offset i64, removal offset i64, join offset i64,
-//!             stale u8; the list is absent if it is empty
+//!             stale u8; the list is absent if it is empty and last
+//!   arrival:  position of its part u32, time i64, starts segment u8; the list is absent if it is empty
 //! ```
 //!
-//! The `report` and `notice` entries need feature level 6, and are sent only for logs that were compacted.
+//! The `report` and `notice` entries need feature level 6, and are sent only for logs that were compacted. The
+//! `arrival` entries need level 28. A part without one has records that have just arrived.
 //!
 //! A partition keeps its index for the whole connection. The follower opens a stream at its log end offset, and the
 //! leader then sends each new batch in the response to any parked request. After an error the follower opens a new
@@ -26,12 +28,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use chronik_log::Arrival;
 use chronik_protocol::BatchIter;
 use chronik_replication::{
     CleanupNotice, CleanupReport, Compacted, Diverging, FetchPosition, LeaderFetchResponse,
 };
 use chronik_types::codec::{DecodeError, Reader, Writer};
-use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, TopicId};
+use chronik_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
 /// A follower's fetch: only the changes since its previous one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -128,6 +131,7 @@ pub(crate) struct ReplicaFetchPartition {
     pub(crate) answer: LeaderFetchResponse,
     pub(crate) records: Bytes,
     pub(crate) cleanup: Option<CleanupNotice>,
+    pub(crate) arrival: Option<Arrival>,
 }
 
 impl ReplicaFetchRequest {
@@ -330,7 +334,11 @@ fn encode_notices(parts: &[ReplicaFetchPartition]) -> Bytes {
         .enumerate()
         .filter_map(|(at, part)| Some((at, part.cleanup?)))
         .collect();
-    if notices.is_empty() {
+    let arrivals = parts.iter().enumerate();
+    let arrivals: Vec<_> = arrivals
+        .filter_map(|(at, part)| Some((at, part.arrival?)))
+        .collect();
+    if notices.is_empty() && arrivals.is_empty() {
         return Bytes::new();
     }
     let mut w = Writer::default();
@@ -341,26 +349,47 @@ fn encode_notices(parts: &[ReplicaFetchPartition]) -> Bytes {
         w.i64(notice.join_offset.get());
         w.bool(notice.is_stale);
     });
+    if !arrivals.is_empty() {
+        w.list(arrivals.iter(), |w, (at, arrival)| {
+            w.count(*at);
+            w.i64(arrival.time.as_millis());
+            w.bool(arrival.starts_segment);
+        });
+    }
     w.bytes.into()
 }
 
-/// Decodes the notices, each with the position of its part in the response.
-fn decode_notices(bytes: &[u8]) -> Result<Vec<(usize, CleanupNotice)>, DecodeError> {
-    if bytes.is_empty() {
-        return Ok(Vec::new());
+/// Decodes the notices and arrivals into their parts.
+fn decode_notices(bytes: &[u8], parts: &mut [ReplicaFetchPartition]) -> Result<(), DecodeError> {
+    const NO_PART: DecodeError = DecodeError::Invalid {
+        what: "position of a part",
+    };
+    let mut r = Reader::new(bytes);
+    if !r.is_empty() {
+        r.list(|r| {
+            let part = parts.get_mut(r.u32()? as usize).ok_or(NO_PART)?;
+            part.cleanup = Some(CleanupNotice {
+                leader: Compacted {
+                    cleaned: offset(r)?,
+                    removal: offset(r)?,
+                },
+                join_offset: offset(r)?,
+                is_stale: r.bool()?,
+            });
+            Ok(())
+        })?;
     }
-    Reader::new(bytes).list(|r| {
-        let at = r.u32()? as usize;
-        let notice = CleanupNotice {
-            leader: Compacted {
-                cleaned: offset(r)?,
-                removal: offset(r)?,
-            },
-            join_offset: offset(r)?,
-            is_stale: r.bool()?,
-        };
-        Ok((at, notice))
-    })
+    if !r.is_empty() {
+        r.list(|r| {
+            let part = parts.get_mut(r.u32()? as usize).ok_or(NO_PART)?;
+            part.arrival = Some(Arrival {
+                time: Timestamp::from_millis(r.i64()?),
+                starts_segment: r.bool()?,
+            });
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Decodes a response without copying its records.
@@ -393,6 +422,7 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
             answer,
             records: Bytes::new(),
             cleanup: None,
+            arrival: None,
         };
         Ok((part, len))
     })?;
@@ -405,12 +435,9 @@ pub(crate) fn decode_parts(bytes: &Bytes) -> Result<Vec<ReplicaFetchPartition>, 
         part.records = bytes.slice(at..end);
         at = end;
     }
-    for (position, notice) in decode_notices(&bytes[at..])? {
-        let part = parts.get_mut(position);
-        let (part, _) = part.ok_or(DecodeError::Invalid { what: "notice" })?;
-        part.cleanup = Some(notice);
-    }
-    Ok(parts.into_iter().map(|(part, _)| part).collect())
+    let mut parts: Vec<_> = parts.into_iter().map(|(part, _)| part).collect();
+    decode_notices(&bytes[at..], &mut parts)?;
+    Ok(parts)
 }
 
 #[cfg(test)]
@@ -513,6 +540,7 @@ mod tests {
             },
             records: Bytes::from_static(b"records"),
             cleanup: None,
+            arrival: None,
         };
         let notice =
             b"\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x09\x01";
@@ -546,6 +574,7 @@ mod tests {
             },
             records: Bytes::from_static(records),
             cleanup: None,
+            arrival: None,
         };
         let parts = vec![part(1, b"first"), part(2, b""), part(3, b"third")];
         let bytes = Bytes::from(encode_parts(parts.clone()).concat());

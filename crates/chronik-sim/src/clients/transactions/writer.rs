@@ -1,7 +1,4 @@
 //! A writer of transactions that misbehaves in every way that a broker has to survive.
-//!
-//! Out of scope: a late request with the producer's current epoch in protocol 1. Such a request would end or join the
-//! next transaction, in Kafka too (KAFKA-17754).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -121,9 +118,13 @@ impl TransactionWriter {
         let (identity, protocol) = sender_of(&mut first);
         first.end(result).await.filter(|ended| *ended == result)?;
         if protocol == TransactionVersion::V1 {
-            let id = self.producer.transactional_id().to_owned();
-            self.producer.switch_to(id, TRANSACTION_TIMEOUT);
+            // The repetition, with which a client continues after it has given up the old connection.
+            let new = self.connect_to_coordinator().await?;
+            new.end(identity, protocol, result).await.then_some(())?;
+            (new.address == old.address).then_some(())?;
         }
+        let topics = &self.topics;
+        let rng = &self.rng;
         let mut second = self.producer.begin().await?;
         second.send_some(topics, rng, Duration::ZERO).await;
         second.flush().await;
@@ -221,13 +222,15 @@ impl TransactionWriter {
                 .ok()??
                 .coordinator;
             let options = self.client.options().connection.clone();
-            Connection::connect_with(&address, options).await.ok()
+            let connection = Connection::connect_with(&address, options).await.ok()?;
+            Some((address, connection))
         };
-        let Some(connection) = connected.await else {
+        let Some((address, connection)) = connected.await else {
             sleep(Duration::from_millis(100)).await;
             return None;
         };
         Some(SideConnection {
+            address,
             connection,
             transactional_id: id,
             recorder: self.shared.clients.recorder.clone(),
@@ -242,18 +245,20 @@ fn sender_of(transaction: &mut OpenTransaction<'_>) -> (ProducerIdentity, Transa
 
 /// A second connection to a producer's coordinator, for requests that bypass the producer.
 struct SideConnection {
+    address: String,
     connection: Connection,
     transactional_id: String,
     recorder: Recorder,
 }
 
 impl SideConnection {
+    /// Returns whether the request has succeeded.
     async fn end(
         &self,
         identity: ProducerIdentity,
         protocol: TransactionVersion,
         result: TransactionResult,
-    ) {
+    ) -> bool {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id.as_str().into(),
             producer_id: identity.id.get(),
@@ -270,5 +275,6 @@ impl SideConnection {
             "{}: {result:?} of {}/{} on another connection: {code:?}",
             self.transactional_id, identity.id, identity.epoch
         ));
+        matches!(code, Ok(Some(ErrorCode::None)))
     }
 }

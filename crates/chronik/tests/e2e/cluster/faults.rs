@@ -25,6 +25,7 @@ mod power;
 mod processes;
 mod recovery;
 mod rot;
+mod slips;
 mod unauthenticated;
 
 use super::load::{Load, TOPIC};

@@ -18,6 +18,7 @@ fn diverging_at_offset_one() -> ReplicaFetchPartition {
         end_offset: Offset::new(1),
     });
     ReplicaFetchPartition {
+        arrival: None,
         index: 0,
         number: 0,
         answer: diverges.answer(),
@@ -194,6 +195,7 @@ async fn a_response_from_an_older_leader_epoch_does_not_stop_a_follower() {
     };
     apply_records(&manager, &mut image, vec![led_again]).await;
     let fenced = ReplicaFetchPartition {
+        arrival: None,
         index: 0,
         number: 0,
         answer: ReplicaFetchError::Code(ErrorCode::FencedLeaderEpoch).answer(),
@@ -286,6 +288,7 @@ async fn a_follower_with_a_full_disk_still_advances_its_log_start() {
     let mut third = batch().batch.to_vec();
     third[..8].copy_from_slice(&2_i64.to_be_bytes());
     let part = ReplicaFetchPartition {
+        arrival: None,
         index: 0,
         number: 0,
         answer: LeaderFetchResponse {

@@ -90,6 +90,7 @@ async fn a_log_ahead_of_its_leader_is_kept_as_a_stray_when_its_partition_is_reas
             end_offset: Offset::new(end),
         });
         let part = ReplicaFetchPartition {
+            arrival: None,
             index: 0,
             number: 0,
             answer: diverges.answer(),

@@ -236,3 +236,46 @@ async fn automatic_rebalancing_fills_a_new_node_and_replaces_a_dead_one() {
     fleet.take(2).kill();
     until_balanced(&fleet, "no replicas on the dead node").await;
 }
+
+#[test]
+fn only_a_topic_without_a_chosen_replication_factor_grows_with_the_cluster() {
+    let mut fleet = Fleet::start(1);
+    fleet.ok("topic create default --partitions 2");
+    fleet.ok("topic create chosen --partitions 2 --replication-factor 1");
+    fleet.ok("topic create changed --partitions 2");
+    fleet.ok("topic alter changed --replication-factor 1");
+    fleet.ok("topic alter default -c retention.ms=30d");
+    let replicas = |fleet: &Fleet, topic: &str| {
+        let described: serde_json::Value =
+            serde_json::from_str(&fleet.ok(&format!("topic describe {topic} --json"))).unwrap();
+        assert!(
+            !described.to_string().contains("follow.cluster"),
+            "{described}"
+        );
+        let partitions = described["partitions"].as_array().unwrap().iter();
+        partitions
+            .map(|partition| partition["isr"].as_array().unwrap().len())
+            .min()
+            .unwrap()
+    };
+    let until_replicas = |fleet: &Fleet, count: usize| {
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        while replicas(fleet, "default") != count {
+            assert!(std::time::Instant::now() < deadline, "no {count} replicas");
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        fleet.ok("cluster moves --wait");
+    };
+    fleet.join(2);
+    until_replicas(&fleet, 2);
+    // A node that was only tried out can leave again.
+    fleet.ok("cluster remove-node 2 --yes --wait");
+    until_replicas(&fleet, 1);
+    fleet.join(3);
+    fleet.join(4);
+    until_replicas(&fleet, 3);
+    assert_eq!(
+        [replicas(&fleet, "chosen"), replicas(&fleet, "changed")],
+        [1, 1]
+    );
+}

@@ -1,0 +1,93 @@
+//! The settings that delete data, as each node has them in its own configuration. The nodes share them, so that every
+//! node can apply the safest value (I25). They are stored as configurations of the metadata log, which no client can
+//! read:
+//!
+//! ```text
+//! chronik.node.NODE_ID = 1;NAME=VALUE;...
+//! ```
+//! The first field is the format version. Out of scope: which settings these are, and which value is the safest
+//! (`chronik-settings`).
+
+use chronik_types::NodeId;
+
+use crate::image::MetadataImage;
+use crate::record::{ConfigResource, MetadataRecord};
+use crate::registry_topic::metadata_log;
+use crate::request::{AlterConfigOp, ConfigAlteration};
+
+const PREFIX: &str = "chronik.node.";
+
+/// The values that one node has shared.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NodeSettings<'a>(&'a str);
+
+impl<'a> NodeSettings<'a> {
+    /// The node's value, or `None` if its configuration does not set one.
+    #[must_use]
+    pub fn get(self, name: &str) -> Option<&'a str> {
+        let mut values = self.0.split(';');
+        values.find_map(|value| value.strip_prefix(name)?.strip_prefix('='))
+    }
+}
+
+impl MetadataImage {
+    /// The settings of each registered node that has shared them. A node that is down counts until it is removed.
+    pub fn node_settings(&self) -> impl Iterator<Item = (NodeId, NodeSettings<'_>)> {
+        let configs = self.configs(&metadata_log());
+        self.brokers().filter_map(move |broker| {
+            let text = configs?.get(&format!("{PREFIX}{}", broker.node))?;
+            Some((broker.node, NodeSettings(text.strip_prefix("1;")?)))
+        })
+    }
+
+    /// Returns the change with which `node` shares its values, or `None` if this image has them already.
+    pub fn share_node_settings<'a>(
+        &self,
+        node: NodeId,
+        values: impl Iterator<Item = (&'a str, &'a str)>,
+    ) -> Option<ConfigAlteration> {
+        let values: Vec<_> = values
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        let name = format!("{PREFIX}{node}");
+        let text = format!("1;{}", values.join(";"));
+        (self.config(&metadata_log(), &name) != Some(&text)).then(|| ConfigAlteration {
+            resource: metadata_log(),
+            ops: vec![(name, AlterConfigOp::Set(Some(text)))],
+            replace: false,
+        })
+    }
+}
+
+/// Whether a change of this resource can change the result of [`MetadataImage::node_settings`].
+#[must_use]
+pub fn are_stored_in(resource: &ConfigResource) -> bool {
+    *resource == metadata_log()
+}
+
+/// Returns the record for a change built by [`MetadataImage::share_node_settings`], or `None` for any other change.
+pub(crate) fn decide(alteration: &ConfigAlteration) -> Option<MetadataRecord> {
+    let [(name, AlterConfigOp::Set(value))] = &alteration.ops[..] else {
+        return None;
+    };
+    (are_stored_in(&alteration.resource) && name.starts_with(PREFIX)).then(|| {
+        MetadataRecord::ConfigChanged {
+            resource: metadata_log(),
+            name: name.clone(),
+            value: value.clone(),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_settings_of_version_1_are_read() {
+        let stored = NodeSettings("log.cleanup.policy=compact,delete;log.retention.ms=-1");
+        assert_eq!(stored.get("log.retention.ms"), Some("-1"));
+        assert_eq!(stored.get("log.cleanup.policy"), Some("compact,delete"));
+        assert_eq!(stored.get("log.retention"), None);
+    }
+}
