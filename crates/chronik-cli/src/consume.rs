@@ -5,7 +5,6 @@
 //! printed: `--count` records, or all records up to the end. Out of scope: order between partitions, except with
 //! `--last`.
 
-mod key;
 pub(crate) mod last;
 mod member;
 mod printer;
@@ -153,7 +152,7 @@ pub(crate) fn command() -> Command {
                         _ => IsolationLevel::ReadUncommitted,
                     },
                 ))
-                .default_value("read_uncommitted")
+                .default_value("read_committed")
                 .help("read_committed skips aborted transactions, and a partition ends at its first open transaction"),
         )
         .arg(
@@ -426,22 +425,11 @@ async fn read(
         ..ClientOptions::default()
     };
     let client = cluster::connect_to(&target, options).await?;
+    client.pin_topics();
     Box::pin(printer.selection.connect(args, target)).await?;
     let mut selected = Vec::new();
     for topic in &topics {
-        let mut ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
-        if let Some(key) = args
-            .get_one::<String>("key")
-            .filter(|_| ids.len() > 1 && !args.contains_id("partition"))
-        {
-            ids = key::partitions(key.as_bytes(), ids.len());
-            let names: Vec<_> = ids.iter().map(|id| format!("{topic}-{id}")).collect();
-            output::note(&format!(
-                "note: reading only {}, where the clients' default partitioners put this key; if the topic has grown \
-                 or has another partitioner, search it all with --filter '$key = ...'",
-                names.join(", ")
-            ));
-        }
+        let ids = partitions::select(&client, topic, &partitions::chosen(args)).await?;
         selected.push((topic.clone(), ids));
     }
     let options = FetcherOptions {
@@ -461,6 +449,9 @@ async fn read(
             () = signals.wait_for(1) => Ok(INTERRUPTED),
             read = member.read(printer) => read.map(|()| END),
         };
+    }
+    if options.isolation == IsolationLevel::ReadCommitted {
+        Box::pin(note_open_transactions(&client, &selected)).await;
     }
     let ranges = ranges(&client, selected, plan, &options, printer).await?;
     let fetcher = Fetcher::open(client, &ranges, options).await;
@@ -488,6 +479,39 @@ fn warn_of_storage_error(error: &ClientError) {
         output::note(&format!(
             "chronik: warning: cannot read {subject}: KAFKA_STORAGE_ERROR; retrying. `chronik cluster status` shows \
              the cause"
+        ));
+    }
+}
+
+/// Names the partitions whose newest records are hidden behind an open transaction. Reading reports any errors.
+async fn note_open_transactions(client: &Client, selected: &[(String, Vec<PartitionId>)]) {
+    let mut open = Vec::new();
+    for (topic, ids) in selected {
+        let ends = |isolation| {
+            partitions::offsets(
+                client,
+                topic,
+                ids,
+                chronik_client::OffsetSpec::Latest,
+                isolation,
+            )
+        };
+        // The last stable offsets are read second, because records may be committed between the two requests.
+        let Ok(written) = ends(IsolationLevel::ReadUncommitted).await else {
+            return;
+        };
+        let stable = ends(IsolationLevel::ReadCommitted)
+            .await
+            .unwrap_or_default();
+        let behind = stable
+            .into_iter()
+            .filter(|(id, stable)| written.get(id).is_some_and(|end| end > stable));
+        open.extend(behind.map(|(id, stable)| format!("{topic}-{id} from offset {stable}")));
+    }
+    if !open.is_empty() {
+        output::note(&format!(
+            "note: an open transaction hides the records of {}; --isolation-level read_uncommitted shows them",
+            chronik_types::words::some_of(open)
         ));
     }
 }

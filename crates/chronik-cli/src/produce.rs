@@ -7,6 +7,7 @@ mod encoding;
 mod input;
 mod json_objects;
 mod pitfalls;
+mod placement;
 mod reader;
 
 use std::io::IsTerminal;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use chronik_client::{
     Acks, Client, ClientError, Delivery, IfMissing, Producer, ProducerOptions, ProducerRecord,
 };
+use chronik_copy::Partitioner;
 use chronik_io::{Clock, ExitCode};
 use chronik_protocol::{Codec, RecordHeader};
 use chronik_settings::nearest;
@@ -35,6 +37,7 @@ use crate::usage;
 use encoding::Encoding;
 use input::{Input, InputLocation, LineFormat};
 use pitfalls::Pitfalls;
+use placement::Placement;
 
 /// The minimum time allowed for one attempt to connect or to deliver a record. A shorter `--timeout` does not cut the
 /// attempt short; it only prevents retries.
@@ -93,8 +96,15 @@ pub(crate) fn command() -> Command {
                 .short('p')
                 .value_name("N")
                 .value_parser(value_parser!(i32).range(0..))
-                .help("Partition to produce to [default: by key hash, as in Kafka; records without a key are spread \
-                       over the partitions]"),
+                .help("Partition to produce to [default: by the key; records without a key are spread over the \
+                       partitions]"),
+        )
+        .arg(
+            Arg::new("partitioner")
+                .long("partitioner")
+                .value_name("NAME")
+                .value_parser(Partitioner::ALL.map(Partitioner::name))
+                .help("How keys choose a partition [default: as the topic's newest keys were placed, or else java]"),
         )
         .arg(
             Arg::new("compression")
@@ -111,7 +121,7 @@ pub(crate) fn command() -> Command {
                 .value_name("0|1|all")
                 .default_value("all")
                 .value_parser(["0", "1", "all"])
-                .help("Required acknowledgements: 0 (none), 1 (the leader) or all (every replica in the ISR)"),
+                .help("Required acknowledgements: 0 (none), 1 (the ISR, however small) or all (the ISR, with at least min.insync.replicas)"),
         )
         .arg(
             Arg::new("file")
@@ -223,6 +233,7 @@ fn input(args: &ArgMatches) -> Input {
 struct Common {
     key: Option<Bytes>,
     encoding: Encoding,
+    partitioner: Option<Partitioner>,
     partition: Option<i32>,
     headers: Vec<RecordHeader>,
     ignores_partition: bool,
@@ -246,6 +257,10 @@ impl Common {
             key: args.get_one::<String>("key").cloned().map(Bytes::from),
             encoding: Encoding::default(),
             partition: args.get_one("partition").copied(),
+            partitioner: Partitioner::ALL.into_iter().find(|known| {
+                args.get_one::<String>("partitioner")
+                    .is_some_and(|name| name == known.name())
+            }),
             headers: headers.into_iter().flatten().map(header).collect(),
         }
     }
@@ -306,6 +321,7 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let common = Common::new(args).with_encoding(encoding)?;
     let connect = async {
         let client = cluster::connect_within(&target, limit).await?;
+        client.pin_topics();
         let producer = Producer::new(client.clone(), options).await;
         Ok::<_, Failure>((producer.map_err(cluster::explain)?, client))
     };
@@ -375,6 +391,7 @@ async fn send_all(
     let mut has_warned = false;
     let mut has_uncommitted = false;
     let mut pitfalls = Pitfalls::new(client, topic, common.encoding.encoders().value.is_none());
+    let mut placement = Placement::new(client, topic, common.partitioner);
     while let Some(batch) = pieces.recv().await {
         for (location, piece) in batch {
             // Stop at the first failure, because producing later records would put them ahead of the failed one, out of
@@ -392,10 +409,7 @@ async fn send_all(
             if !has_warned && let Some(warning) = given.timestamp.and_then(timestamps::unit_warning)
             {
                 has_warned = true;
-                super::output::note(&format!(
-                    "chronik: warning: {location}: {warning}. Retention counts from the timestamp, so an old record \
-                     may be deleted at once"
-                ));
+                super::output::note(&format!("chronik: warning: {location}: {warning}"));
             }
             if given.is_uncommitted && !std::mem::replace(&mut has_uncommitted, true) {
                 super::output::note(&format!(
@@ -412,7 +426,13 @@ async fn send_all(
                     .check(&location, (kept, &record), Timestamp::from_millis(now))
                     .await;
             }
-            let sending = send(producer, topic, common, (partition, record), consumed_from);
+            let sending = send(
+                producer,
+                (topic, &mut placement),
+                common,
+                (partition, record),
+                consumed_from,
+            );
             // Only the first send needs a timeout here, because it waits for the topic's metadata. Later sends wait
             // only for earlier records, whose delivery has its own timeout.
             let sent = if std::mem::take(&mut is_first) {
@@ -423,7 +443,7 @@ async fn send_all(
             match sent {
                 // The send cannot fail, because the collector runs until this sender is dropped.
                 Ok(Ok(delivery)) => drop(collected.send((location, Instant::now(), delivery))),
-                Ok(Err(error)) => return Err((location, cluster::words(&error))),
+                Ok(Err(reason)) => return Err((location, reason)),
                 Err(_) => return Err((location, timed_out(limit))),
             }
         }
@@ -436,23 +456,29 @@ async fn send_all(
 /// the partition count, so that records from one partition keep their order.
 async fn send(
     producer: &Producer,
-    topic: &str,
+    (topic, placement): (&str, &mut Placement<'_>),
     common: &Common,
-    (partition, record): (Option<PartitionId>, ProducerRecord),
+    (mut partition, record): (Option<PartitionId>, ProducerRecord),
     consumed_from: Option<i32>,
-) -> Result<Delivery, ClientError> {
-    let Some(consumed_from) = consumed_from else {
-        return producer.send(topic, partition, record).await;
-    };
-    match producer.send(topic, partition, record.clone()).await {
-        Err(ClientError::UnknownPartition { count, .. }) => {
-            let folded = i32::try_from(count).ok().filter(|_| record.key.is_none());
-            let folded = folded.and_then(|count| consumed_from.checked_rem(count));
-            let partition = common.partition.or(folded).map(PartitionId::new);
-            producer.send(topic, partition, record).await
+) -> Result<Delivery, String> {
+    let explain = |error| cluster::words(&error);
+    if let Some(consumed_from) = consumed_from {
+        match producer.send(topic, partition, record.clone()).await {
+            Err(ClientError::UnknownPartition { count, .. }) => {
+                let folded = i32::try_from(count).ok().filter(|_| record.key.is_none());
+                let folded = folded.and_then(|count| consumed_from.checked_rem(count));
+                partition = common.partition.or(folded).map(PartitionId::new);
+            }
+            sent => return sent.map_err(explain),
         }
-        sent => sent,
     }
+    if let (None, Some(key)) = (partition, &record.key) {
+        partition = Some(placement.partition(key).await?);
+    }
+    producer
+        .send(topic, partition, record)
+        .await
+        .map_err(explain)
 }
 
 /// Waits for each record's delivery result, in input order. A record's time `limit` starts only once the records before

@@ -142,6 +142,8 @@ struct Inner {
     /// How often the client has switched to another node after a failure or stale metadata. The list of
     /// [`Client::candidates`] is rotated by this count.
     node_switches: AtomicUsize,
+    /// The first id that each topic had, after [`Client::pin_topics`].
+    pins: Mutex<Option<BTreeMap<String, TopicId>>>,
 }
 
 /// The result of a Metadata request: the updated cluster metadata, and the topics for which the response had an error.
@@ -185,6 +187,7 @@ impl Client {
                 bootstrap: bootstrap.to_vec(),
                 cluster: Mutex::new(Arc::default()),
                 node_switches: AtomicUsize::new(0),
+                pins: Mutex::default(),
             }));
             client.refresh(Some(&[]), IfMissing::Fail).await?;
             Ok(client)
@@ -222,6 +225,7 @@ impl Client {
             clock: self.clock().clone(),
             cluster: Mutex::new(self.cluster()),
             node_switches: AtomicUsize::new(0),
+            pins: Mutex::default(),
         }))
     }
 
@@ -232,6 +236,12 @@ impl Client {
         topics: &'a [&'a str],
     ) -> BoxFuture<'a, Result<Refreshed, ClientError>> {
         self.fetch_metadata(Some(topics), IfMissing::Fail)
+    }
+
+    /// Makes this client and its clones stay with the topics that they see first. Reading or writing a later topic with
+    /// the same name fails with [`ClientError::TopicReplaced`].
+    pub fn pin_topics(&self) {
+        self.0.pins.lock().get_or_insert_default();
     }
 
     /// Returns the cached metadata without sending a request.
@@ -387,6 +397,15 @@ impl Client {
             }
             let failed = cluster.update(&response);
             self.options().connection.identities.learn(cluster);
+            if let Some(pins) = &mut *self.0.pins.lock() {
+                for (name, id) in cluster
+                    .topics
+                    .iter()
+                    .filter_map(|(name, topic)| Some((name, topic.id?)))
+                {
+                    pins.entry(name.clone()).or_insert(id);
+                }
+            }
             Ok((Arc::clone(&cache), failed))
         })
     }
@@ -397,12 +416,24 @@ impl Client {
         topic: &str,
         partition: PartitionId,
     ) -> Result<Leader, ClientError> {
-        let known = self.cluster();
-        if let Ok(leader) = find_leader(&known, topic, partition) {
-            return Ok(leader);
+        let leader = match find_leader(&self.cluster(), topic, partition) {
+            Ok(leader) => leader,
+            Err(_) => find_leader(
+                &*self.refresh(Some(&[topic]), IfMissing::Fail).await?,
+                topic,
+                partition,
+            )?,
+        };
+        let pinned = self
+            .0
+            .pins
+            .lock()
+            .as_ref()
+            .and_then(|pins| pins.get(topic).copied());
+        match pinned.zip(leader.topic_id) {
+            Some((pinned, id)) if pinned != id => Err(ClientError::TopicReplaced(topic.to_owned())),
+            _ => Ok(leader),
         }
-        let cluster = self.refresh(Some(&[topic]), IfMissing::Fail).await?;
-        find_leader(&cluster, topic, partition)
     }
 
     /// Sends a request to any node, trying each node once. A node that did not respond is tried last the next time.

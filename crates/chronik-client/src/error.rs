@@ -115,6 +115,8 @@ pub enum ClientError {
     },
     /// No node knows the topic.
     UnknownTopic(String),
+    /// The topic was deleted and created again since the client first saw it. See [`crate::Client::pin_topics`].
+    TopicReplaced(String),
     /// The topic has no such partition.
     UnknownPartition {
         /// The topic.
@@ -175,6 +177,19 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether the broker has rejected a batch because of its size, or because of one of its records.
+    pub fn rejects_record(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::MessageTooLarge
+                    | ErrorCode::RecordListTooLarge
+                    | ErrorCode::InvalidRecord
+                    | ErrorCode::InvalidTimestamp
+            )
+        )
+    }
+
     /// Turns an error code of a response into an error, unless it is NONE.
     pub fn check(api: ApiKey, subject: &str, code: i16, message: Option<&str>) -> Result<(), Self> {
         match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
@@ -230,6 +245,7 @@ impl ClientError {
             | Self::Batch { .. }
             | Self::AbortedList { .. }
             | Self::GaveUp { .. }
+            | Self::TopicReplaced(_)
             | Self::EarlierFailed
             | Self::Stopped => false,
         }
@@ -267,6 +283,7 @@ impl ClientError {
             | Self::OffsetOutOfRange { .. }
             | Self::Batch { .. }
             | Self::AbortedList { .. }
+            | Self::TopicReplaced(_)
             | Self::EarlierFailed
             | Self::Stopped => false,
         }
@@ -346,6 +363,9 @@ impl fmt::Display for ClientError {
                 message.iter().try_for_each(|text| write!(f, " ({text})"))
             }
             Self::UnknownTopic(topic) => write!(f, "topic {topic} does not exist"),
+            Self::TopicReplaced(topic) => {
+                write!(f, "topic {topic} was deleted and created again meanwhile")
+            }
             Self::UnknownPartition {
                 topic,
                 partition,

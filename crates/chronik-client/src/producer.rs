@@ -68,7 +68,7 @@ pub struct ProducerOptions {
     pub codec: Codec,
     /// The uncompressed size at which a batch is full.
     pub batch_bytes: usize,
-    /// Whether to split and resend a batch that the broker rejects as too large. If this is set, the producer tracks
+    /// Whether to split and resend a rejected batch, until only the record at fault fails. The producer then tracks
     /// the largest batch that each partition has accepted. After sending a larger batch, the producer waits for the
     /// acknowledgement before it sends the next batch. This keeps the records in order.
     pub splits_batches: bool,

@@ -91,6 +91,9 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row(topic_import::PROMOTED, Keeps, Text, "", Any, "",
         "Where a topic was imported from, and its end offsets when chronik migrate promote opened it for writes. \
          Listed only for a client that names it."),
+    row(topic_import::RECOVERED, Keeps, Text, "", Any, "",
+        "When a restore or a forced promotion opened the topic for writes. Nothing is deleted by age for a day, and \
+         new records skip offsets. Listed only for a client that names it."),
     row(topic_import::SETTINGS, Keeps, Text, "", Any, "",
         "The source's own settings when chronik migrate last copied them to an importing topic. The promotion \
          removes it."),

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::{ErrorCode, LeaderEpoch, TopicName};
+use chronik_types::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicName};
 
 use crate::error::{ApiError, ItemResult};
 use crate::image::{Capability, MetadataImage};
@@ -29,14 +29,23 @@ pub const SETTINGS: &str = "chronik.import.settings";
 /// The topic configuration with checksums of the names of all groups whose offsets were copied. The migration command
 /// uses it to detect that a group was deleted in the source cluster, and to copy that deletion.
 pub const GROUPS: &str = "chronik.import.groups";
+/// The topic configuration that marks a topic whose original may have had more records: after a restore or a forced
+/// promotion. It holds the time of the promotion in milliseconds, or 0 once `retention.ms` has been changed.
+pub const RECOVERED: &str = "chronik.import.recovered";
 /// The names of all import configurations. They store internal state rather than a user's settings, and are never
 /// copied to another topic.
-pub const NAMES: [&str; 5] = [SOURCE, PROMOTED, LEADER_EPOCH, SETTINGS, GROUPS];
+pub const NAMES: [&str; 6] = [SOURCE, PROMOTED, RECOVERED, LEADER_EPOCH, SETTINGS, GROUPS];
 const WHILE_IMPORTING: [&str; 3] = [LEADER_EPOCH, SETTINGS, GROUPS];
 
 /// The size of the largest value that DescribeConfigs can return.
 const VALUE_BYTES_MAX: usize = 32_767;
 const SOURCE_BYTES_MAX: usize = 1_000;
+
+/// How long no record of a recovered topic is deleted by age.
+const KEPT_MS: i64 = 24 * 3_600_000;
+/// A recovered partition skips as many offsets as it has used, within these limits.
+const SKIPPED_MIN: i64 = 1_000_000;
+const SKIPPED_MAX: i64 = 1_000_000_000;
 
 type Configs = BTreeMap<String, String>;
 
@@ -82,6 +91,39 @@ impl MetadataImage {
     pub fn is_importing(&self, topic: &TopicName) -> bool {
         self.config(&ConfigResource::Topic(topic.clone()), SOURCE)
             .is_some()
+    }
+
+    /// Whether a topic is being restored from a backup. No client may read it, because its groups lack their offsets.
+    #[must_use]
+    pub fn is_restoring(&self, topic: &TopicName) -> bool {
+        let source = self.config(&ConfigResource::Topic(topic.clone()), SOURCE);
+        source.is_some_and(|source| source.starts_with("backup/"))
+    }
+
+    /// For a topic with [`RECOVERED`], the time before which retention deletes none of its records by age.
+    #[must_use]
+    pub fn kept_until(&self, topic: &TopicName) -> Option<Timestamp> {
+        let promoted: i64 = self
+            .config(&ConfigResource::Topic(topic.clone()), RECOVERED)?
+            .parse()
+            .ok()?;
+        Some(Timestamp::from_millis(promoted.saturating_add(KEPT_MS)))
+    }
+
+    /// For a topic with [`RECOVERED`], the offset of a partition's first new record. It lies beyond the offsets that
+    /// the original's lost records probably had, because a consumer that stores such an offset would skip new records.
+    #[must_use]
+    pub fn first_new_offset(&self, topic: &TopicName, partition: PartitionId) -> Option<Offset> {
+        self.kept_until(topic)?;
+        let promoted = self.config(&ConfigResource::Topic(topic.clone()), PROMOTED)?;
+        let ends = promoted.split(';').nth(1)?;
+        let end: i64 = ends
+            .split(',')
+            .nth(usize::try_from(partition.get()).ok()?)?
+            .parse()
+            .ok()?;
+        let first = end.checked_add(end.clamp(SKIPPED_MIN, SKIPPED_MAX))?;
+        (topic.as_str() != registry_topic::TOPIC).then_some(Offset::new(first))
     }
 
     /// Which records of a topic are from another cluster; `None` if it was never imported.
@@ -170,6 +212,11 @@ pub(crate) fn check_change(
         if replaces && NAMES.contains(&name.as_str()) {
             after.entry(name.clone()).or_insert_with(|| value.clone());
         }
+    }
+    if before.get("retention.ms") != after.get("retention.ms")
+        && let Some(time) = after.get_mut(RECOVERED)
+    {
+        "0".clone_into(time);
     }
     let promotion = after.get(PROMOTED);
     let is_promotion = |source: &String| {

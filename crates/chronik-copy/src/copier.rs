@@ -335,10 +335,13 @@ impl Copier {
         }
     }
 
-    /// Whether keys may have records in several partitions of the source, usually because it has grown. Such a key
-    /// keeps its order only if the caller merges the partitions by time.
-    pub const fn has_split_keys(&self) -> bool {
-        self.source.has_split_keys
+    /// Whether the caller must merge the source's partitions by time to keep each key's order. A key may have records
+    /// in several partitions, for example if the source has grown, and no sample can rule that out.
+    pub fn needs_merge(&self) -> bool {
+        let joins =
+            |destination: &Destination| destination.placement.joins_partitions(&self.source);
+        let is_redrive = matches!(self.options.route, Route::Redrive { .. });
+        self.source.may_have_keys() && (is_redrive || self.destinations.values().any(joins))
     }
 
     /// The lowest `max.message.bytes` of the destinations so far.

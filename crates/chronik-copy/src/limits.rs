@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_client::{Client, ClientError};
-use chronik_types::Timestamp;
+use chronik_types::{ChronikVersion, Timestamp};
 
 /// Kafka's default of `max.message.bytes`, rounded down.
 const DEFAULT_BATCH_BYTES_MAX: usize = 1 << 20;
@@ -45,7 +45,10 @@ impl TopicLimits {
         let number = |name| text(name)?.trim().parse::<u64>().ok();
         let has_policy =
             |policy| text("cleanup.policy").is_some_and(|policies| policies.contains(policy));
-        let keeps_timestamps = text("message.timestamp.type") != Some("LogAppendTime");
+        // Kafka deletes by timestamp. Chronik counts a record's age from its arrival.
+        let level = client.finalised_level(ChronikVersion::NAME).await?;
+        let keeps_timestamps = text("message.timestamp.type") != Some("LogAppendTime")
+            && level < ChronikVersion::SafeDefaults as i16;
         let retention_ms =
             number("retention.ms").filter(|_| has_policy("delete") && keeps_timestamps);
         let batch_bytes_max =

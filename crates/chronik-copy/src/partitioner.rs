@@ -1,7 +1,9 @@
 //! The default partitioners of the common clients.
 
-use chronik_client::partition_for_key;
+use chronik_client::{Client, Topic, partition_for_key};
 use chronik_types::PartitionId;
+
+use crate::sample::{Ends, Sample};
 
 /// A function from a key to a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,6 +27,26 @@ impl Partitioner {
             Self::Librdkafka => "librdkafka",
             Self::Sarama => "sarama",
         }
+    }
+
+    /// Finds the partitioner that has placed a topic's newest keys: the Java client's if they allow for it, or if the
+    /// user may not read them. Returns `None` if no default partitioner has placed them.
+    pub async fn of_topic(client: &Client, name: &str, topic: &Topic) -> Option<Self> {
+        /// Kafka's code of the ACL operation Read.
+        const READ_OPERATION: i8 = 3;
+        if topic.partitions.len() == 1 {
+            return Some(Self::Java);
+        }
+        let rights = client
+            .topic_rights(&[name.to_owned()])
+            .await
+            .unwrap_or_default();
+        if rights.values().any(|rights| rights.lacks(READ_OPERATION)) {
+            return Some(Self::Java);
+        }
+        let sample = Sample::take(client, (name, topic), Ends::Newest).await;
+        let first = sample.matching.first().copied().unwrap_or(Self::Java);
+        (!sample.has_custom_partitioner()).then_some(first)
     }
 
     /// The partition of a key in a topic with `count` partitions.

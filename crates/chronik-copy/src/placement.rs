@@ -80,6 +80,12 @@ impl Placement {
         !self.keeps_partitions && target.identified().is_none() && common.count() > 1
     }
 
+    /// Whether records from different partitions of the source can arrive in one partition.
+    pub(crate) const fn joins_partitions(self, source: &Sample) -> bool {
+        source.partition_count > 1
+            && !(self.keeps_partitions && source.partition_count <= self.partition_count)
+    }
+
     /// The partitioner that places all keys, if there is one.
     pub(crate) fn partitioner(self) -> Option<Partitioner> {
         self.partitioner.filter(|_| !self.keeps_partitions)
@@ -108,6 +114,8 @@ impl Placement {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::Timestamp;
+
     use super::*;
 
     /// A topic whose keys are placed by a partitioner, or else all in its last partition.
@@ -118,7 +126,7 @@ mod tests {
             let partition = partitioner.map_or(last, |partitioner| {
                 partitioner.partition(key.as_bytes(), partitions)
             });
-            sample.add(key.as_bytes(), partition);
+            sample.add(key.as_bytes(), partition, Timestamp::from_millis(9));
         }
         sample
     }
@@ -152,16 +160,31 @@ mod tests {
     #[test]
     fn a_source_that_has_grown_is_placed_again_and_a_contradiction_stops_the_copy() {
         let mut grown = topic(6, 60, Some(Partitioner::Sarama));
-        for key in (0..60).map(|number| format!("key-{number}")) {
-            grown.add(
-                key.as_bytes(),
-                Partitioner::Sarama.partition(key.as_bytes(), 3),
-            );
+        for (time, count) in [(1, 3), (2, 4)] {
+            for key in (0..60).map(|number| format!("key-{number}")) {
+                let partition = Partitioner::Sarama.partition(key.as_bytes(), count);
+                grown.add(key.as_bytes(), partition, Timestamp::from_millis(time));
+            }
         }
         grown.allow_for_growth();
         assert_eq!(detect(&grown, &topic(6, 0, None)), Some("sarama"));
         let [java, librdkafka, _] = Partitioner::ALL.map(Some);
         assert_eq!(detect(&topic(3, 60, java), &topic(3, 6, librdkafka)), None);
+    }
+
+    #[test]
+    fn keys_that_an_application_keeps_in_partition_0_stay_there() {
+        let mut pinned = Sample::empty(6);
+        for number in 0..60 {
+            pinned.add(
+                format!("key-{number}").as_bytes(),
+                PartitionId::new(0),
+                Timestamp::from_millis(number),
+            );
+        }
+        pinned.allow_for_growth();
+        assert_eq!(detect(&pinned, &topic(6, 0, None)), Some("keep"));
+        assert_eq!(detect(&pinned, &topic(3, 0, None)), None);
     }
 
     #[test]

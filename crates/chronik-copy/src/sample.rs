@@ -1,6 +1,7 @@
 //! Reads a few records of a topic, to find out how its producers place keys and compress batches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use chronik_client::{
     Client, ClientError, Fetcher, FetcherOptions, OffsetSpec, PartitionRange, Start, Stop, Topic,
 };
 use chronik_protocol::Codec;
-use chronik_types::{Offset, PartitionId};
+use chronik_types::{Offset, PartitionId, Timestamp};
 use tokio::time::timeout;
 
 use crate::Partitioner;
@@ -26,8 +27,6 @@ const KEY_BYTES_MAX: usize = 1024;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A sample identifies a partitioner if its keys would match by chance at most once in this many topics.
 const ODDS_MIN: f64 = 10_000.0;
-/// Fewer keys than this could match a topic that has grown by chance.
-const GROWN_KEYS_MIN: usize = 30;
 
 /// Which ends of the partitions are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,8 +39,8 @@ pub(crate) enum Ends {
 pub(crate) struct Sample {
     pub(crate) partition_count: usize,
     is_complete: bool,
-    /// The partitions in which each key was seen.
-    keys: BTreeMap<Bytes, BTreeSet<PartitionId>>,
+    /// The partitions in which each key was seen, each with the key's newest timestamp there.
+    keys: BTreeMap<Bytes, BTreeMap<PartitionId, Timestamp>>,
     /// The partitioners that put every key where it is.
     pub(crate) matching: Vec<Partitioner>,
     /// Whether a key was seen in two partitions, or the topic appears to have grown.
@@ -135,13 +134,13 @@ impl Sample {
                 self.codec = fetcher.codec().unwrap_or_default();
             }
             if let Some(key) = &record.key {
-                self.add(key, record.partition);
+                self.add(key, record.partition, record.timestamp);
             }
         }
         Ok(())
     }
 
-    pub(crate) fn add(&mut self, key: &[u8], partition: PartitionId) {
+    pub(crate) fn add(&mut self, key: &[u8], partition: PartitionId, time: Timestamp) {
         // Some clients treat an empty key like none, and spread its records.
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return;
@@ -150,28 +149,62 @@ impl Sample {
         self.matching
             .retain(|partitioner| partitioner.partition(key, count) == partition);
         let partitions = self.keys.entry(Bytes::copy_from_slice(key)).or_default();
-        partitions.insert(partition);
+        let newest = partitions.entry(partition).or_insert(time);
+        *newest = time.max(*newest);
         self.has_split_keys |= partitions.len() > 1;
     }
 
     /// If no partitioner matches, finds those that do if the topic once had fewer partitions.
     pub(crate) fn allow_for_growth(&mut self) {
-        if !self.matching.is_empty() || (!self.has_split_keys && self.keys.len() < GROWN_KEYS_MIN) {
-            return;
+        if self.matching.is_empty() {
+            self.matching = Partitioner::ALL
+                .into_iter()
+                .filter(|partitioner| self.explains(*partitioner))
+                .collect();
+            self.has_split_keys |= !self.matching.is_empty();
         }
-        let explains = |partitioner: &Partitioner| {
-            (1..self.partition_count).any(|earlier_count| {
-                self.keys.iter().all(|(key, partitions)| {
-                    let expected = [earlier_count, self.partition_count]
-                        .map(|count| partitioner.partition(key, count));
-                    partitions
-                        .iter()
-                        .all(|partition| expected.contains(partition))
-                })
-            })
-        };
-        self.matching = Partitioner::ALL.into_iter().filter(explains).collect();
-        self.has_split_keys |= !self.matching.is_empty();
+    }
+
+    /// Whether the partitioner has placed all keys, with a partition count that has only grown over time. Keys that
+    /// match by chance do not count: any partitioner explains keys in partition 0 by a count of 1.
+    fn explains(&self, partitioner: Partitioner) -> bool {
+        let seen = self.keys.iter().flat_map(|(key, partitions)| {
+            partitions
+                .iter()
+                .map(move |(partition, time)| (key, *partition, *time))
+        });
+        let mut seen: Vec<_> = seen.collect();
+        let mut count = self.partition_count;
+        seen.sort_by_cached_key(|(key, partition, time)| {
+            Reverse((
+                *time,
+                partitioner.partition(key, count) == *partition,
+                *partition,
+            ))
+        });
+        let mut log_odds = 0.0;
+        for (key, partition, _) in seen {
+            let Some(then) = (1..=count)
+                .rev()
+                .find(|then| partitioner.partition(key, *then) == partition)
+            else {
+                return false;
+            };
+            // A change of the count is free to match any key, so it is no evidence.
+            log_odds += if then == count {
+                (count as f64).ln()
+            } else {
+                -(count as f64).ln()
+            };
+            count = then;
+        }
+        log_odds >= ODDS_MIN.ln()
+    }
+
+    /// Whether so many keys contradict every default partitioner that the producers must have their own.
+    pub(crate) fn has_custom_partitioner(&self) -> bool {
+        self.matching.is_empty()
+            && (self.partition_count as f64).powf(self.keys.len() as f64) >= ODDS_MIN
     }
 
     pub(crate) fn may_have_keys(&self) -> bool {

@@ -12,7 +12,7 @@ use chronik_client::ProducerRecord;
 use chronik_protocol::RecordHeader;
 use chronik_registry_client::Registry;
 use chronik_schema::Schema;
-use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, frame, may_be_plain_key};
+use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, frame, may_be_plain};
 
 use self::subjects::{Original, Subjects};
 use crate::{CopyError, CopyOptions};
@@ -27,6 +27,10 @@ pub struct Schemas {
     subjects: Subjects,
     /// By the target's subject and the source's id. `None` if the source's registry does not have the id.
     translated: BTreeMap<(String, SchemaId), Option<Translated>>,
+    /// Whether only the subjects of other topics have an id, by the source's subject and the id.
+    foreign: BTreeMap<(String, SchemaId), bool>,
+    /// Whether both topics have the same registry.
+    is_shared: bool,
     /// The number of keys and values that look like they have a schema id, and were copied unchanged.
     pub(crate) untranslated: u64,
 }
@@ -71,7 +75,7 @@ impl Part {
             .and_then(|index| headers[index].value.as_deref());
         Some((
             Framed::detect(header, data?)?.ok()?,
-            may_be_plain_key(header, data?),
+            may_be_plain(header, data?),
         ))
     }
 }
@@ -98,8 +102,37 @@ impl Schemas {
             target,
             subjects: Subjects::new(is_dry_run, options.is_forced),
             translated: BTreeMap::new(),
+            foreign: BTreeMap::new(),
+            is_shared: false,
             untranslated: 0,
         }
+    }
+
+    /// For a copy within a cluster. The ids stay, but the target's subjects get the schemas, because some deserializers
+    /// look an id up under the topic's subject.
+    pub fn within_cluster(registry: Registry, is_dry_run: bool, options: &CopyOptions) -> Self {
+        Self {
+            is_shared: true,
+            ..Self::new(Some(registry.clone()), Some(registry), is_dry_run, options)
+        }
+    }
+
+    /// Whether only the subjects of other topics have the id.
+    async fn is_foreign(&mut self, id: SchemaId, subject: String) -> Result<bool, CopyError> {
+        let cache_key = (subject, id);
+        if let Some(is_foreign) = self.foreign.get(&cache_key) {
+            return Ok(*is_foreign);
+        }
+        let source = self.source.as_ref().expect("the caller has checked it");
+        let is_foreign = source
+            .is_foreign(id, &cache_key.0)
+            .await
+            .map_err(CopyError::SourceRegistry)?;
+        if self.foreign.len() >= IDS_MAX {
+            self.foreign.clear();
+        }
+        self.foreign.insert(cache_key, is_foreign);
+        Ok(is_foreign)
     }
 
     /// Gives the record the target's ids. `topics` has the topic that it was serialized for, and its destination.
@@ -139,8 +172,17 @@ impl Schemas {
             self.untranslated += u64::from(!may_be_plain);
             return Ok(false);
         }
+        // The topic's subjects decide. An id of another topic counts only if the data cannot be a number or a UUID, and
+        // matches the schema, as a dead letter does.
+        let is_foreign = part.header_index(headers).is_none()
+            && Box::pin(self.is_foreign(old, format!("{}-{}", topics[0], part.name))).await?;
         let cache_key = (format!("{}-{}", topics[1], part.name), old);
-        if !self.translated.contains_key(&cache_key) {
+        let is_known = self.translated.contains_key(&cache_key);
+        if is_foreign && may_be_plain && !is_known {
+            return Ok(false);
+        }
+        let may_be_plain = may_be_plain || is_foreign;
+        if !is_known {
             let payload = may_be_plain.then(|| framed.payload().into_owned());
             let Some(found) = Box::pin(self.resolve(old, part, topics, payload)).await? else {
                 return Ok(false);
@@ -151,11 +193,12 @@ impl Schemas {
             self.translated.insert(cache_key.clone(), found);
         }
         let Some(Translated { id, schema }) = &self.translated[&cache_key] else {
-            self.untranslated += u64::from(!may_be_plain);
+            self.untranslated += u64::from(!may_be_plain && !self.is_shared);
             return Ok(false);
         };
         let is_plain = may_be_plain && !decodes(schema.as_ref(), &framed.payload());
-        let Some(id) = id.filter(|id| !is_plain && old != SchemaId::Id(*id)) else {
+        let Some(id) = id.filter(|id| !is_plain && !self.is_shared && old != SchemaId::Id(*id))
+        else {
             return Ok(false);
         };
         let id_bytes = match old {

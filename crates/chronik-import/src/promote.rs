@@ -121,7 +121,7 @@ impl Migration<'_> {
                 pending.partitions.len(),
                 "I19: a partition would be promoted without its final offsets"
             );
-            self.target.promote(&pending.topics, bounds).await?;
+            self.target.promote(&pending.topics, bounds, false).await?;
             promoted.groups.extend(groups.commits.keys().cloned());
         }
         if BrokenVariant::PromotionRewindsGroups.is_active()

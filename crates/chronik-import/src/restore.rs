@@ -7,6 +7,7 @@
 //! state is kept in the target cluster, so every step can be interrupted and run again.
 
 mod checks;
+mod cut;
 mod damage;
 mod dynamic_settings;
 mod erasures;
@@ -221,7 +222,7 @@ impl<'a> Restore<'a> {
         topics.retain(|(planned, _)| !restored.failed.contains_key(&planned.name));
         self.end_transactions(&topics).await?;
         self.reserve_schema_ids(&topics).await?;
-        restored.groups = self.set_offsets(&topics, offsets, options).await?;
+        restored.groups = self.set_offsets(&topics, offsets).await?;
         self.create_users_and_quotas(security).await?;
         restored.topics = topics.iter().map(|(topic, _)| topic.name.clone()).collect();
         // `_schemas` is promoted first, because schema validation needs the registry and must be on before a topic
@@ -258,7 +259,9 @@ impl<'a> Restore<'a> {
         let copies: Vec<_> = topics.iter().map(|(_, copy)| Arc::clone(copy)).collect();
         let partitions = Partition::all_of(&copies);
         let bounds = self.target.bounds(&partitions).await?;
-        self.target.promote(&copies, &bounds).await?;
+        // `_schemas` is not marked, because its ids were skipped already.
+        let is_recovery = !topics.iter().any(|(topic, _)| topic.is_registry_topic());
+        self.target.promote(&copies, &bounds, is_recovery).await?;
         self.target.await_promotion(&partitions).await
     }
 

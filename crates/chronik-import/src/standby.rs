@@ -370,7 +370,7 @@ impl Standby {
         let mut pending = copies.clone();
         pending.retain(|copy| !copy.is_promoted());
         let bounds = self.target.bounds(&Partition::all_of(&pending)).await?;
-        self.target.promote(&pending, &bounds).await?;
+        self.target.promote(&pending, &bounds, true).await?;
         let partitions = Partition::all_of(&copies);
         let finished = async {
             self.target.await_promotion(&partitions).await?;

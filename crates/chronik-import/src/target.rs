@@ -63,12 +63,22 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Promotes the topics by replacing `chronik.import.source` with `chronik.import.promoted`.
+    /// Promotes the topics by replacing `chronik.import.source` with `chronik.import.promoted`. With `is_recovery`, the
+    /// original may have had more records, so the topics are marked with [`topic_import::RECOVERED`].
     pub(crate) async fn promote(
         &self,
         topics: &[Arc<TopicCopy>],
         bounds: &[Bounds],
+        is_recovery: bool,
     ) -> Result<(), Error> {
+        let now = self.clock.wall().as_millis().to_string();
+        let probe = format!("chronik-probe-{now}");
+        // A target below feature level 28 does not know the mark.
+        let is_marked = is_recovery
+            && !topics.is_empty()
+            && self
+                .accepts(&probe, &[(topic_import::RECOVERED, &now)])
+                .await?;
         let mut ends = bounds.iter().map(|bounds| bounds.end);
         let changes = topics.iter().map(|topic| {
             let count = usize::try_from(topic.partitions).unwrap_or(0);
@@ -76,10 +86,14 @@ impl Endpoint {
                 source: topic.identity.clone(),
                 ends: Some(ends.by_ref().take(count).collect()),
             };
-            let changes = vec![
+            let mut changes = vec![
                 ConfigChange::Delete(topic_import::SOURCE.to_owned()),
                 ConfigChange::Set(topic_import::PROMOTED.to_owned(), promotion.encode()),
             ];
+            changes.extend(
+                is_marked
+                    .then(|| ConfigChange::Set(topic_import::RECOVERED.to_owned(), now.clone())),
+            );
             (topic.name.clone(), changes)
         });
         for changes in changes.collect::<Vec<_>>().chunks(TOPICS_PER_REQUEST) {

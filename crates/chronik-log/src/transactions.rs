@@ -96,6 +96,7 @@ mod tests {
             coordinator_epoch: 0x0102,
             result: TransactionResult::Commit,
             version: TransactionVersion::V2,
+            decided_at: None,
         };
         let batch = marker_batch(&marker, Timestamp::from_millis(5));
         assert_eq!(Header::parse(&batch).unwrap().attributes, 0x30);

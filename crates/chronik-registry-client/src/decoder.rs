@@ -13,7 +13,7 @@ use chronik_io::sync::Mutex;
 use chronik_protocol::RecordHeader;
 use chronik_records::{Decoding, Decodings, Encoding, Record};
 use chronik_schema::Schema;
-use chronik_schema::wire::{Framed, KEY_HEADER, VALUE_HEADER, may_be_plain_key};
+use chronik_schema::wire::{Framed, KEY_HEADER, VALUE_HEADER, may_be_plain};
 use tokio::time::timeout;
 
 use crate::{Registry, RegistryError};
@@ -65,8 +65,8 @@ impl Decoder {
 
     /// Whether a record's key or value appears to have a schema id.
     pub fn has_schema_id(record: &Record<'_>) -> bool {
-        let has_id = |part: Part| part.framed(record).is_some() && !part.may_be_plain(record);
-        has_id(Part::Key) || has_id(Part::Value)
+        (Part::Key.framed(record).is_some() && !Part::Key.may_be_plain(record))
+            || Part::Value.framed(record).is_some()
     }
 
     /// Like [`Self::has_schema_id`], but also counts a key that could equally be a plain integer or UUID.
@@ -94,6 +94,7 @@ impl Decoder {
             id,
             part,
             topic: record.topic.to_owned(),
+            may_be_plain: part.may_be_plain(record),
         };
         let start = self.now();
         let cached = self.cache.lock().get(&key, start);
@@ -113,9 +114,18 @@ impl Decoder {
             Part::Key => format!("{}-key", key.topic),
             Part::Value => format!("{}-value", key.topic),
         };
-        self.registry
+        let found = self
+            .registry
             .schema_of_record(key.id, &default_subject)
-            .await
+            .await?;
+        if key.may_be_plain && self.registry.is_foreign(key.id, &default_subject).await? {
+            return Err(RegistryError::Refused {
+                status: 404,
+                code: 40403,
+                message: format!("{default_subject} does not have the schema"),
+            });
+        }
+        Ok(found)
     }
 }
 
@@ -153,10 +163,12 @@ impl Part {
     }
 
     fn may_be_plain(self, record: &Record<'_>) -> bool {
-        self == Self::Key
-            && record
-                .key
-                .is_some_and(|key| may_be_plain_key(self.header(record), key))
+        let bytes = if self == Self::Key {
+            record.key
+        } else {
+            record.value
+        };
+        bytes.is_some_and(|bytes| may_be_plain(self.header(record), bytes))
     }
 
     fn decode(self, record: &Record<'_>, lookup: Option<&Lookup>) -> Option<Decoding> {
@@ -178,7 +190,12 @@ impl Part {
                 .map_err(|cause| format!("the bytes do not match schema {id}: {cause}")),
             Lookup::Missing(reason) | Lookup::Failed(reason) => Err(reason.to_string()),
         };
-        if json.is_err() && !matches!(lookup, Lookup::Failed(_)) && self.may_be_plain(record) {
+        let is_no_record = match lookup {
+            Lookup::Found(_) => json.is_err() && self == Self::Key,
+            Lookup::Missing(_) => true,
+            Lookup::Failed(_) => false,
+        };
+        if is_no_record && self.may_be_plain(record) {
             return None;
         }
         let format = match lookup {

@@ -161,6 +161,30 @@ impl Registry {
         Ok((found.definition, found.subject))
     }
 
+    /// Whether only the key and value subjects of other topics have this id. Data that merely resembles the id is then
+    /// no record of that schema. `subject` is the subject of the topic's keys or values.
+    pub async fn is_foreign(&self, id: SchemaId, subject: &str) -> Result<bool> {
+        #[derive(Deserialize)]
+        struct Holder {
+            subject: String,
+        }
+        let SchemaId::Id(id) = id else {
+            return Ok(false);
+        };
+        let path = format!(
+            "/schemas/ids/{id}/versions?subject={}&deleted=true",
+            escape(subject)
+        );
+        let holders: Vec<Holder> = match self.get(path).await {
+            Err(error) if !error.is_outage() => return Ok(false),
+            found => found?,
+        };
+        Ok(holders.iter().all(|holder| {
+            let name = holder.subject.rsplit(':').next().unwrap_or_default();
+            name != subject && (name.ends_with("-key") || name.ends_with("-value"))
+        }))
+    }
+
     /// The contexts that contain the schema with this GUID, as `.` or `.name`.
     pub(crate) async fn contexts_of(&self, guid: SchemaId) -> Result<Vec<String>> {
         #[derive(Deserialize)]

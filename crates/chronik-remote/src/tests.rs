@@ -64,7 +64,14 @@ pub(crate) fn group(name: &str, offset: i64) -> GroupOffsets {
 /// Checks an object against its stored sample. The sample is never rewritten, because every later release must read it.
 #[track_caller]
 fn assert_stored<T: Object + PartialEq + std::fmt::Debug>(name: &str, object: &T) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("samples/format-1");
+    assert_stored_in("format-1", name, object);
+}
+
+#[track_caller]
+fn assert_stored_in<T: Object + PartialEq + std::fmt::Debug>(format: &str, name: &str, object: &T) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("samples")
+        .join(format);
     let stored = std::fs::read(path.join(name)).unwrap();
     assert_eq!(&unseal::<T>(name, &stored).unwrap(), object);
     assert_eq!(seal(name, object), stored);
@@ -153,12 +160,30 @@ fn stored_objects_of_format_1_are_read_and_damage_is_noticed() {
 fn a_later_format_and_a_gap_between_chunks_are_refused() {
     let mut bytes = seal("k", &Page(vec![entry(0, 5)])).to_vec();
     bytes.truncate(bytes.len() - 4);
-    bytes[5] = 2;
+    bytes[5] = 3;
     bytes.extend(checksum([&b"k"[..], &bytes]).to_be_bytes());
     let error = unseal::<Page>("k", &bytes).unwrap_err();
     assert!(matches!(error, DecodeError::UnsupportedVersion { .. }));
     let gap = seal("k", &Page(vec![entry(0, 5), entry(6, 9)]));
     assert!(unseal::<Page>("k", &gap).is_err());
+}
+
+#[test]
+fn the_stored_page_and_manifest_of_format_2_have_the_arrivals() {
+    let late = Entry {
+        arrived: Some(time(1_000)),
+        ..entry(0, 5)
+    };
+    let chunks = vec![late, entry(5, 9)];
+    assert_stored_in("format-2", "page", &Page(chunks.clone()));
+    assert_stored_in(
+        "format-2",
+        "manifest",
+        &Manifest {
+            chunks,
+            ..Manifest::default()
+        },
+    );
 }
 
 pub(crate) async fn archive() -> (tempfile::TempDir, Archive) {

@@ -51,6 +51,8 @@ pub struct Coverage {
     /// When the store last had all committed records. If that has never been the case, this is the time at which this
     /// node became the leader.
     pub whole_at: Timestamp,
+    /// The backup has the transactions that were decided before this time, with their markers.
+    pub covered: Option<Timestamp>,
     /// Whether the store has had all committed records at least once, and the node's index has included the partition.
     pub is_complete: bool,
     /// Whether the store has records that the log has recently lost.
@@ -104,6 +106,25 @@ struct Progress {
     has_published: bool,
 }
 
+/// A sample that the upload has to reach, together with the markers of the transactions that were open at its time. A
+/// restore needs those markers to tell when the transactions were decided.
+#[derive(Clone, Copy, Debug)]
+struct Goal {
+    sample: Sample,
+    /// The offset to reach. It cannot be reached until the open transactions have ended.
+    offset: Offset,
+}
+
+impl Goal {
+    const UNREACHABLE: Offset = Offset::new(i64::MAX);
+
+    fn settle(&mut self, view: &PartitionView) {
+        if self.offset == Self::UNREACHABLE && view.last_stable_offset >= self.sample.offset {
+            self.offset = view.high_watermark;
+        }
+    }
+}
+
 /// The upload of one partition, for as long as this node leads it without a break.
 #[derive(Debug)]
 pub struct Upload {
@@ -140,7 +161,7 @@ pub struct Upload {
     is_indexed: bool,
     /// The high watermarks that the upload still has to reach. Of the samples that no stored manifest covers yet, only
     /// the oldest and the newest are kept.
-    goals: Vec<Sample>,
+    goals: Vec<Goal>,
     needs_sample: bool,
     /// If a transaction was open when the high watermark was last sampled, the upload waits until this time for it to
     /// end. That avoids a second manifest for the transaction's records.
@@ -249,8 +270,12 @@ impl Upload {
                 self.lingers_until = view.now + self.settings.margin();
             }
             self.goals.truncate(1);
-            self.goals.push(sample);
+            self.goals.push(Goal {
+                sample,
+                offset: Goal::UNREACHABLE,
+            });
         }
+        self.goals.iter_mut().for_each(|goal| goal.settle(view));
     }
 
     fn note_growth(&mut self, view: &PartitionView) {
@@ -375,14 +400,14 @@ impl Upload {
             self.may_tidy = false;
             self.grown = 0;
             self.goals.clear();
-            self.cover(view.wall, true);
+            self.cover(self.settings.on_slowest_clock(view.wall), true);
             return Ok(None);
         }
         self.draft_next(view)
     }
 
     fn is_due(&self, view: &PartitionView) -> bool {
-        let is_held = |goal: &Sample| view.last_stable_offset < goal.offset;
+        let is_held = |goal: &Goal| view.last_stable_offset < goal.offset;
         let lingers = view.now < self.lingers_until && self.goals.last().is_some_and(is_held);
         let is_reachable = self.goals.first().is_some_and(|goal| !is_held(goal));
         ((self.wants_manifest || self.may_tidy) && !lingers)
@@ -495,6 +520,7 @@ impl Upload {
         Coverage {
             end: self.end,
             whole_at: self.whole_at,
+            covered: self.covered,
             is_complete: self.covered.is_some() && self.is_indexed,
             is_shortened: matches!(self.state, State::Stored(_, Some(_)))
                 || self.lost_at.is_some_and(is_recent),

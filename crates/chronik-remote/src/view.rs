@@ -68,7 +68,8 @@ impl PartitionView {
         }
     }
 
-    /// Samples the high watermark. Returns `None` while it may be below that of an earlier leader.
+    /// Samples the high watermark. Returns `None` while it may be below that of an earlier leader. The sample's time is
+    /// the wall clock time; see [`UploadSettings::on_slowest_clock`].
     #[must_use]
     pub fn sample(&self) -> Option<Sample> {
         self.has_caught_up.then_some(Sample {
@@ -107,5 +108,13 @@ impl UploadSettings {
     #[must_use]
     pub fn margin(&self) -> Duration {
         (self.interval / 25).min(Duration::from_secs(2))
+    }
+
+    /// The earliest time that another node's clock is assumed to show when this node's shows `wall`. A transaction that
+    /// any coordinator has decided before that time has all its records in a sample that is taken now.
+    #[must_use]
+    pub fn on_slowest_clock(&self, wall: Timestamp) -> Timestamp {
+        let skew = i64::try_from(self.margin().as_millis() / 2).unwrap_or(0);
+        Timestamp::from_millis(wall.as_millis().saturating_sub(skew))
     }
 }

@@ -57,10 +57,10 @@ impl<'a> Framed<'a> {
     }
 }
 
-/// Whether a key might have no schema. A key with the length of a 64-bit integer or a UUID can begin like a schema id
-/// by chance.
-pub fn may_be_plain_key(header: Option<&[u8]>, key: &[u8]) -> bool {
-    header.is_none() && matches!(key.len(), 8 | 16)
+/// Whether a key or value might have no schema. Data with the length of a 64-bit integer, a MongoDB ObjectId or a UUID
+/// can begin like a schema id by chance.
+pub fn may_be_plain(header: Option<&[u8]>, data: &[u8]) -> bool {
+    header.is_none() && matches!(data.len(), 8 | 12 | 16)
 }
 
 /// Prefixes a payload with the magic byte and the schema id, as a serializer does by default.

@@ -61,6 +61,8 @@ pub(crate) fn rules() -> ProduceConfig {
     ProduceConfig {
         min_isr: MinIsr(1),
         is_importing: false,
+        kept_until: None,
+        first_new_offset: None,
         backup_wait_max: None,
         table_wait_limit: None,
         tiering: None,

@@ -13,7 +13,7 @@ use chronik_controller::{ConfigResource, MetadataImage, TopicImage, tiering};
 use chronik_log::{LocalRetention, LogConfig, TimestampType};
 use chronik_protocol::{Codec, Compression};
 use chronik_replication::MinIsr;
-use chronik_types::{PartitionId, TopicName, Uuid};
+use chronik_types::{Offset, PartitionId, Timestamp, TopicName, Uuid};
 
 use crate::broker::{BrokerSettings, Effective, Origin};
 use crate::node_config::NodeConfig;
@@ -24,6 +24,10 @@ pub struct ProduceConfig {
     pub min_isr: MinIsr,
     /// Whether the topic accepts only imported batches, and no ordinary writes.
     pub is_importing: bool,
+    /// See [`MetadataImage::kept_until`].
+    pub kept_until: Option<Timestamp>,
+    /// See [`MetadataImage::first_new_offset`].
+    pub first_new_offset: Option<Offset>,
     /// How long the topic's tombstones are kept for a backup that makes no progress. `None` if the topic is not backed
     /// up.
     pub backup_wait_max: Option<Duration>,
@@ -304,6 +308,8 @@ pub fn produce_rules(
     ProduceConfig {
         min_isr: MinIsr(min_isr),
         is_importing: image.is_importing(&topic.name),
+        kept_until: image.kept_until(&topic.name),
+        first_new_offset: image.first_new_offset(&topic.name, partition),
         backup_wait_max: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
             .then(|| Duration::from_secs(3_600) + 2 * config.upload_interval),
         table_wait_limit: image

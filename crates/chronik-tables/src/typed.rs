@@ -21,7 +21,7 @@ use std::sync::Arc;
 use chronik_client::FetchedRecord;
 use chronik_iceberg::data_file::Value;
 use chronik_registry_client::{Deleted, Format, Registry, RegistryError, within_lookup_timeout};
-use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, may_be_plain_key};
+use chronik_schema::wire::{self, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 use chronik_schema::{ColumnType, Envelope, Schema};
 
 use self::binding::Binding;
@@ -115,7 +115,7 @@ impl<'a> Converter<'a> {
         let may_be_plain = record
             .key
             .as_deref()
-            .is_some_and(|key| may_be_plain_key(header(record, KEY_HEADER), key));
+            .is_some_and(|key| wire::may_be_plain(header(record, KEY_HEADER), key));
         decoded.keeps_key_bytes = may_be_plain;
         match key {
             Ok(Some(key)) => {

@@ -39,7 +39,7 @@ pub(super) fn options() -> [Arg; 9] {
         option(
             "key",
             "TEXT",
-            "Print only records with this key, and read only the partitions that it hashes to",
+            "Print only records with this key; all partitions are searched",
         )
         .conflicts_with_all(["group", "share-group"]),
         flag(

@@ -7,6 +7,7 @@
 //! offset never passes a record that is neither. Out of scope: exactly-once copies. After a failure, a resumed copy may
 //! repeat records.
 
+mod claim;
 mod options;
 mod ranges;
 mod reader;
@@ -44,6 +45,8 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
             })?,
         None => reader.clone(),
     };
+    reader.pin_topics();
+    writer.pin_topics();
     let is_same_cluster = target.is_none() || is_same_cluster(&reader, &writer);
     let ids = partitions::select(&reader, topic, &partitions::chosen(args)).await?;
     if is_same_cluster
@@ -56,10 +59,21 @@ pub(super) async fn run(args: &ArgMatches) -> Outcome {
         )));
     }
     let schemas = match &target {
-        Some(target) if !is_same_cluster && !args.get_flag("keep-schema-ids") => {
+        _ if args.get_flag("keep-schema-ids") => None,
+        Some(target) if !is_same_cluster => {
             Some(Box::pin(registries(args, &options, &source, target)).await?)
         }
-        _ => None,
+        _ if args.get_flag("redrive") => None,
+        // Without a reachable registry the records keep their bytes, so nothing is lost.
+        _ => {
+            let registry = Box::pin(source.registry.connect_if_present(&source))
+                .await
+                .ok()
+                .flatten();
+            registry.map(|registry| {
+                Schemas::within_cluster(registry, args.get_flag("dry-run"), &options)
+            })
+        }
     };
     let ranges = Box::pin(Ranges::plan(&reader, topic, &ids, args)).await?;
     let copier = Box::pin(Copier::open(

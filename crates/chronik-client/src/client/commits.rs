@@ -267,6 +267,28 @@ fn as_group(name: &Str, response: m::OffsetFetchResponse) -> OffsetFetchResponse
     }
 }
 
+impl Client {
+    /// Returns a group's commits for one topic, with their metadata.
+    pub async fn group_commits(&self, group: &str, topic: &str) -> Result<Commits, ClientError> {
+        let request = m::OffsetFetchRequest {
+            groups: vec![all_offsets_of(group.into())],
+            ..Default::default()
+        };
+        let fetched = self.call_coordinator(
+            super::coordinator::CoordinatorKey::Group(group),
+            &request,
+            BY_NAME_MAX,
+            |response| {
+                commits(
+                    &super::first(ApiKey::OffsetFetch, group, response.groups)?,
+                    &BTreeSet::from([topic]),
+                )
+            },
+        );
+        Ok(fetched.await?.1)
+    }
+}
+
 fn commits(
     group: &OffsetFetchResponseGroup,
     topics: &BTreeSet<&str>,

@@ -67,6 +67,7 @@ impl Fetcher {
             for (key, _) in needing_fetch {
                 let leader = match self.client.leader(&key.0, key.1).await {
                     Ok(leader) => leader,
+                    Err(error @ ClientError::TopicReplaced(_)) => return Err(error),
                     // This partition's leader is unknown. Skip the partition, so that the other partitions can be read
                     // in the meantime.
                     Err(_) if !self.flights.is_empty() || !nodes.is_empty() => continue,

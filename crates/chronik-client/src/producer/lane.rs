@@ -67,6 +67,8 @@ pub(super) struct Lane {
     held: VecDeque<Queued>,
     /// The size at which a batch is full. It is halved when the broker rejects a batch as too large.
     batch_bytes: usize,
+    /// The most records in a batch, while an invalid record is being searched for. Batches are then sent one at a time.
+    records_max: Option<usize>,
     /// The size of the largest batch that the partition has accepted from the current producer id.
     accepted_bytes: usize,
     window: VecDeque<InFlightBatch>,
@@ -90,6 +92,7 @@ impl Lane {
             records,
             held: VecDeque::new(),
             batch_bytes: core.options.batch_bytes,
+            records_max: None,
             accepted_bytes: 0,
             window: VecDeque::new(),
             connection: None,
@@ -124,7 +127,8 @@ impl Lane {
     fn can_send_batch(&self) -> bool {
         let options = &self.core.options;
         let may_be_split = |flight: &InFlightBatch| {
-            options.splits_batches && flight.batch.len() > self.accepted_bytes
+            options.splits_batches
+                && (flight.batch.len() > self.accepted_bytes || self.records_max.is_some())
         };
         self.window.len() < options.in_flight && !self.window.back().is_some_and(may_be_split)
     }
@@ -184,7 +188,10 @@ impl Lane {
     }
 
     fn is_full(&self, builder: &BatchBuilder) -> bool {
-        !self.held.is_empty() || builder.size() >= self.batch_bytes
+        let count = usize::try_from(builder.count()).unwrap_or(0);
+        !self.held.is_empty()
+            || builder.size() >= self.batch_bytes
+            || self.records_max.is_some_and(|max| count >= max)
     }
 
     /// Adds the record, or holds it for the next batch.
@@ -320,8 +327,12 @@ impl Lane {
                     self.accepted_bytes = self.accepted_bytes.max(flight.batch.len());
                     flight.deliver(delivered);
                 }
+                self.records_max = self
+                    .records_max
+                    .map(|max| max * 2)
+                    .filter(|max| *max <= self.held.len());
             }
-            Err(error) if self.can_split(&error) => self.split(),
+            Err(error) if self.can_split(&error) => self.split(error).await,
             Err(error) => {
                 let now = self.core.client.clock().now();
                 let timeout = self.core.options.delivery_timeout;
@@ -343,41 +354,65 @@ impl Lane {
     }
 
     fn can_split(&self, error: &ClientError) -> bool {
-        let is_too_large = matches!(
-            error.code(),
-            Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
-        );
-        let is_alone = self.window.len() == 1 && self.window[0].waiting.len() > 1;
-        self.core.options.splits_batches && is_too_large && is_alone
+        let options = &self.core.options;
+        let front = self.window.front().filter(|front| !front.maybe_written);
+        options.splits_batches
+            && error.rejects_record()
+            && front.is_some_and(|front| front.waiting.len() > 1 || !options.stops_at_failure)
     }
 
-    /// Requeues the records of the only batch in flight, so that they are resent in batches of half the size.
-    fn split(&mut self) {
-        let Some(flight) = self.window.pop_front() else {
+    /// Requeues the records of the rejected batch at the front of the window, so that they are resent in batches of
+    /// half the size. A single record fails instead. With idempotence, the broker has rejected the later batches too,
+    /// for their sequence numbers, so their records are requeued as well.
+    async fn split(&mut self, error: ClientError) {
+        let Some(front) = self.window.pop_front() else {
             return;
         };
-        if let Some(Ok((_, header))) = BatchIter::new(&flight.batch)
-            .next()
-            .filter(|_| self.core.options.idempotent)
-        {
-            self.sequence = Sequence::new(header.base_sequence);
+        let mut later = Vec::new();
+        if self.core.options.idempotent {
+            if let Some(Ok((_, header))) = BatchIter::new(&front.batch).next() {
+                self.sequence = Sequence::new(header.base_sequence);
+            }
+            while let Some(mut flight) = self.window.pop_front() {
+                let result = (&mut flight.response_future).await;
+                if flight.maybe_written || !result.is_err_and(|error| !error.outcome_unknown()) {
+                    // This batch could still be appended, once the resent records have used up the sequence numbers.
+                    self.window.push_front(flight);
+                    self.window.push_front(front);
+                    self.fail_permanently(error);
+                    return self.fail(later, &ClientError::EarlierFailed, false);
+                }
+                later.extend(flight.waiting);
+            }
         }
-        let mut bytes = 0;
+        let mut records = front.waiting;
+        if records.len() == 1 {
+            self.fail(std::mem::take(&mut records), &error, false);
+        } else if matches!(
+            error.code(),
+            Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
+        ) {
+            let bytes = records
+                .iter()
+                .flat_map(|pending| &pending.record)
+                .map(ProducerRecord::cost);
+            self.batch_bytes = self.batch_bytes.min(bytes.sum()) / 2;
+        } else {
+            self.records_max = Some(records.len() / 2);
+        }
         for PendingRecord {
             done,
             permit,
             record,
-        } in flight.waiting.into_iter().rev()
+        } in records.into_iter().chain(later).rev()
         {
             let record = record.expect("a lane that splits batches keeps their records");
-            bytes += record.cost();
             self.held.push_front(Queued {
                 record,
                 done,
                 permit,
             });
         }
-        self.batch_bytes = self.batch_bytes.min(bytes) / 2;
     }
 
     /// Fails the batch at the front of the window permanently. With idempotence, the later batches in flight fail too.

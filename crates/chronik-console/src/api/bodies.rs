@@ -65,6 +65,7 @@ pub(super) struct NodeHistory {
 pub(super) struct Coverage<'a> {
     pub(super) complete: bool,
     pub(super) partitions: Vec<ScannedPartition<'a>>,
+    pub(super) topic_id: &'a str,
     pub(super) partition_count: usize,
     pub(super) read_records: u64,
     pub(super) read_bytes: usize,

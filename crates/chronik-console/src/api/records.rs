@@ -12,7 +12,9 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::{IfMissing, Producer, ProducerOptions, ProducerRecord};
+use axum::http::StatusCode;
+use chronik_client::{ClientError, IfMissing, Producer, ProducerOptions, ProducerRecord};
+use chronik_copy::Partitioner;
 use chronik_protocol::RecordHeader;
 use chronik_records::{Encoding, SearchIn};
 use chronik_types::PartitionId;
@@ -32,6 +34,8 @@ use crate::error::ApiError;
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 struct Scan {
+    /// The topic's id in an earlier response. The scan fails if the topic has been created again since.
+    topic_id: Option<String>,
     direction: Direction,
     /// The offset ranges to scan. `None` scans all partitions completely.
     ranges: Option<Vec<Range>>,
@@ -88,11 +92,20 @@ pub(super) async fn scan(call: &Call) -> Outcome {
 
 /// Creates the scan state (a [`Lane`]) for each requested range, clamped to the partition's start and end offsets. Also
 /// returns the topic's partition count.
-async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiError> {
+async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize, String), ApiError> {
     let name = &call.topic;
     let cluster = &call.cluster;
     let mut topic = cluster.client.topic(name, IfMissing::Fail).await?;
     let count = topic.partitions.len();
+    let topic_id = topic.id.map(|id| id.to_string()).unwrap_or_default();
+    if request
+        .topic_id
+        .as_ref()
+        .is_some_and(|asked| *asked != topic_id)
+    {
+        let text = ClientError::TopicReplaced(name.clone()).to_string();
+        return Err(ApiError::new(StatusCode::CONFLICT, "TOPIC_REPLACED", text));
+    }
     let mut ranges = BTreeMap::new();
     for range in request.ranges.iter().flatten() {
         let id = PartitionId::new(range.partition);
@@ -155,7 +168,7 @@ async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize), ApiErr
             None => Lane::unavailable(id, request.direction),
         }
     });
-    Ok((lanes.collect(), count))
+    Ok((lanes.collect(), count, topic_id))
 }
 
 #[derive(Deserialize)]
@@ -195,7 +208,10 @@ pub(super) async fn produce(call: &Call) -> Outcome {
         ..ProducerOptions::default()
     };
     let producer = Producer::new(call.cluster.client.clone(), options).await?;
-    let partition = new.partition.map(PartitionId::new);
+    let partition = match (new.partition, &record.key) {
+        (None, Some(key)) => Some(partition_of(call, key).await?),
+        (partition, _) => partition.map(PartitionId::new),
+    };
     let delivery = producer.send(&call.topic, partition, record).await?;
     let delivered = delivery.await.map_err(|error| {
         let mut failure = ApiError::from(error.cause);
@@ -208,4 +224,16 @@ pub(super) async fn produce(call: &Call) -> Outcome {
         "partition": delivered.partition.get(),
         "offset": delivered.offset.map(|offset| offset.get()),
     }))
+}
+
+/// Chooses the partition of a key as the topic's other producers do.
+async fn partition_of(call: &Call, key: &[u8]) -> Result<PartitionId, ApiError> {
+    let client = &call.cluster.client;
+    let topic = client.topic(&call.topic, IfMissing::Fail).await?;
+    let partitioner = Box::pin(Partitioner::of_topic(client, &call.topic, &topic)).await;
+    let unknown =
+        "the topic's keys are not all where one default partitioner puts them; choose a partition";
+    Ok(partitioner
+        .ok_or_else(|| ApiError::invalid(unknown))?
+        .partition(key, topic.partitions.len()))
 }

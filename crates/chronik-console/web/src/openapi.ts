@@ -344,6 +344,7 @@ const encoding = choice("auto", "text", "integer", "uuid", "hex");
 const scanRequest = object(
   {},
   {
+    topic_id: about("The first response's. The request fails with 409 if the topic was created again since.", string),
     direction: about("The default is backward: the newest first.", choice("forward", "backward")),
     ranges: about(
       "The default is all partitions, whole.",
@@ -380,6 +381,7 @@ const coverage = {
       error: maybeString,
     }),
   ),
+  topic_id: string,
   partition_count: integer,
   read_records: integer,
   read_bytes: integer,

@@ -366,6 +366,7 @@ pub(super) fn check_levels(
 ) -> ItemResult<()> {
     let gated = [
         (crate::backup::ENABLED, Capability::Backup),
+        (crate::topic_import::RECOVERED, Capability::Recovery),
         (
             crate::topic_config::INTERNAL_SEGMENT_BYTES,
             Capability::SmallSegments,

@@ -41,6 +41,8 @@ pub enum Capability {
     ReleaseBackoff,
     /// The key order of share groups. An older leader would ignore it and deliver a key's records concurrently.
     KeyOrder,
+    /// The mark of a recovered topic. An older leader would ignore it and reuse lost offsets.
+    Recovery,
 }
 
 impl MetadataImage {
@@ -66,6 +68,10 @@ impl MetadataImage {
             Capability::ReleaseBackoff => (
                 "The back-off of share groups needs",
                 ChronikVersion::Safeguards,
+            ),
+            Capability::Recovery => (
+                "chronik.import.recovered needs",
+                ChronikVersion::SafeDefaults,
             ),
             Capability::Tables => ("Tables need", ChronikVersion::Tables),
             Capability::Backup => ("The backup needs", ChronikVersion::Backup),

@@ -23,7 +23,12 @@ pub enum ShareRequest {
     /// List the offsets.
     Describe,
     /// Set the start offsets of a group that has no members. The group need not exist.
-    Reset(Vec<(TopicId, PartitionId, Offset)>),
+    Reset {
+        /// The new start offsets.
+        offsets: Vec<(TopicId, PartitionId, Offset)>,
+        /// Whether all topics are being restored. No member reads them, so the group may have members.
+        is_restore: bool,
+    },
     /// Delete the delivery state of these topics from a group that has no members.
     Delete(Vec<TopicId>),
 }
@@ -147,6 +152,8 @@ pub struct OffsetCommit {
     /// Whether the request version supports member epochs (v9). If so, a commit with a generation to a group that does
     /// not exist gets GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION.
     pub supports_member_epochs: bool,
+    /// Whether all topics are being restored. No member reads them, so a tool may set the offsets of a running group.
+    pub is_restore: bool,
     /// The offsets to commit, by topic.
     pub topics: Vec<CommitTopic>,
 }
@@ -354,6 +361,7 @@ impl OffsetCommit {
                 .ok()
                 .map(Duration::from_millis),
             supports_member_epochs: version >= 9,
+            is_restore: false,
             topics: topics.collect(),
         }
     }

@@ -205,12 +205,13 @@ impl Group {
         is_transactional: bool,
     ) -> Result<(), ErrorCode> {
         match &mut self.kind {
+            GroupKind::Share(_) => Err(ErrorCode::GroupIdNotFound),
+            _ if commit.is_restore && commit.generation.is_none() => Ok(()),
             GroupKind::Classic(group) if is_transactional => {
                 group.check_transactional_commit(commit)
             }
             GroupKind::Classic(group) => group.check_commit(shared, now, commit),
             GroupKind::Consumer(group) => group.check_commit(commit, is_transactional),
-            GroupKind::Share(_) => Err(ErrorCode::GroupIdNotFound),
             GroupKind::Streams(group) => group.check_commit(commit, is_transactional),
         }
     }

@@ -2,7 +2,7 @@
 //! admin clients.
 
 use chronik_protocol::Str;
-use chronik_types::{ErrorCode, Offset, PartitionId, TopicId};
+use chronik_types::{ErrorCode, PartitionId, TopicId};
 
 use super::GroupShard;
 use super::group::GroupKind;
@@ -15,8 +15,6 @@ use crate::group::group_weight;
 use crate::group::refusal::Refusal;
 use crate::group::reply::Reply;
 use crate::group::request::ShareRequest;
-use crate::group::share_state::ShareOffset;
-use crate::group::shared::Shared;
 use crate::share::ShareGroup;
 
 impl GroupShard {
@@ -49,7 +47,10 @@ impl GroupShard {
                 let offsets = group.ok().flatten().map(|group| group.offsets(shared));
                 Reply::ShareOffsets(Ok(offsets.unwrap_or_default()))
             }
-            ShareRequest::Reset(offsets) => Reply::ShareOffsets(group.and_then(|group| {
+            ShareRequest::Reset {
+                offsets,
+                is_restore,
+            } => Reply::ShareOffsets(group.and_then(|group| {
                 let bytes = group_weight(&id) + 256 * offsets.len();
                 let fits = match group {
                     Some(_) => shared.charge.fits_for_existing(bytes),
@@ -60,7 +61,12 @@ impl GroupShard {
                     return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
                 }
                 let new = ShareGroup::new(&id, Events::default());
-                reset(group.unwrap_or(&new), shared, now, &offsets)
+                let group = group.unwrap_or(&new);
+                let group = if is_restore { group } else { empty(group)? };
+                for (topic, index, start) in offsets {
+                    group.reset(shared, now, partition(topic, index), start);
+                }
+                Ok(Vec::new())
             })),
             ShareRequest::Delete(mut topics) => {
                 topics.sort_unstable();
@@ -89,19 +95,6 @@ impl GroupShard {
         }
         self.shared.answer(ticket, reply, After::Commit);
     }
-}
-
-fn reset(
-    group: &ShareGroup,
-    shared: &mut Shared,
-    now: Now,
-    offsets: &[(TopicId, PartitionId, Offset)],
-) -> Result<Vec<ShareOffset>, Refusal> {
-    let group = empty(group)?;
-    for (topic, index, start) in offsets {
-        group.reset(shared, now, partition(*topic, *index), *start);
-    }
-    Ok(Vec::new())
 }
 
 fn empty(group: &ShareGroup) -> Result<&ShareGroup, Refusal> {

@@ -158,6 +158,8 @@ pub struct PreparedTransaction {
     pub result: TransactionResult,
     /// The transaction protocol version of the markers.
     pub version: TransactionVersion,
+    /// When the result was decided. It is the same after the shard has been loaded again.
+    pub decided_at: chronik_types::Timestamp,
     /// The partitions that need a marker.
     pub partitions: Vec<TopicPartition>,
     /// Why the transaction ends.

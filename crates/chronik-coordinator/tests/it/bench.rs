@@ -116,6 +116,7 @@ pub(crate) fn commit(topic: &str, partition: i32, offset: i64) -> OffsetCommit {
         instance: None,
         retention: None,
         supports_member_epochs: true,
+        is_restore: false,
         topics: vec![CommitTopic {
             name: topic.into(),
             topic_id: None,
@@ -517,6 +518,7 @@ impl Bench {
             coordinator_epoch: 0,
             result,
             version: TransactionVersion::V1,
+            decided_at: None,
         }));
         assert_eq!(self.after(ticket), After::Commit);
         match self.reply(ticket) {

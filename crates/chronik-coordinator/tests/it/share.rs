@@ -134,7 +134,14 @@ fn offsets(bench: &mut Bench) -> Vec<Progress> {
 
 fn reset(bench: &mut Bench, topic: usize, start: i64) -> Result<(), ErrorCode> {
     let offsets = vec![(topic_id(topic), PartitionId::new(0), Offset::new(start))];
-    admin(bench, ShareRequest::Reset(offsets)).map(drop)
+    admin(
+        bench,
+        ShareRequest::Reset {
+            offsets,
+            is_restore: false,
+        },
+    )
+    .map(drop)
 }
 
 /// Returns a group with member `a`, and the snapshot of partition 0 of `orders` that was loaded with leader epoch 3.

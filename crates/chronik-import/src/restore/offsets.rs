@@ -12,13 +12,12 @@ use chronik_remote::GroupOffsets;
 use chronik_types::words::some_of;
 use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
 
-use super::{PlannedTopic, Restore, RestoreOptions, damage, explained};
+use super::{PlannedTopic, Restore, RestoreOptions, cut, damage, explained};
 use crate::error::Error;
-use crate::groups::{self, Groups};
+use crate::groups;
 use crate::topic_copy::TopicCopy;
 
-/// All groups get their offsets as of the oldest backup among the restored topics. A warning is shown if that backup is
-/// older than the newest by more than this.
+/// A warning is shown if the cut is older than the newest backup among the restored topics by more than this.
 const OFFSET_AGE_WARNING_MS: i64 = 600_000;
 
 impl Restore<'_> {
@@ -27,17 +26,10 @@ impl Restore<'_> {
         plan: &[&PlannedTopic],
         options: &RestoreOptions,
     ) -> Result<Vec<GroupOffsets>, Error> {
-        if !options.brings_groups || plan.is_empty() {
-            return Ok(Vec::new());
-        }
-        // The groups' offsets are read as of the oldest backup among the topics. Topics whose backup has never been
-        // complete are ignored, because they would rewind every group to its first snapshot.
-        let whole = plan
+        let oldest = cut::oldest(plan.iter().copied());
+        let covered = oldest.map_or(self.backup.written, |topic| topic.cut);
+        let newest = plan
             .iter()
-            .filter(|topic| topic.covered > Timestamp::default());
-        let oldest = whole.clone().min_by_key(|topic| topic.covered);
-        let covered = oldest.map_or(self.backup.written, |topic| topic.covered);
-        let newest = whole
             .map(|topic| topic.covered.as_millis())
             .max()
             .unwrap_or(0);
@@ -45,12 +37,20 @@ impl Restore<'_> {
             oldest.filter(|_| newest - covered.as_millis() > OFFSET_AGE_WARNING_MS)
         {
             self.observer.warning(&format!(
-                "all groups get their offsets of {}, because the backup of {} is that old; restoring it separately \
-                 gives the others newer ones",
+                "transactions and the groups' offsets are restored as of {}, because the backup of {} is that old; \
+                 restoring it separately gives the others newer ones",
                 rfc3339(covered.as_millis()),
                 oldest.name
             ));
         }
+        if !options.brings_groups || plan.is_empty() {
+            return Ok(Vec::new());
+        }
+        // The offsets for a deleted topic are in the snapshots from before its deletion.
+        let covered = plan
+            .iter()
+            .map(|topic| topic.cut)
+            .fold(covered, Timestamp::min);
         let offsets = self.backup.offsets(covered).await.map_err(|error| {
             Error::Failed(format!(
                 "the groups' offsets: {}; --no-groups restores without them",
@@ -73,7 +73,6 @@ impl Restore<'_> {
         &self,
         topics: &[(&PlannedTopic, Arc<TopicCopy>)],
         stored: Vec<GroupOffsets>,
-        options: &RestoreOptions,
     ) -> Result<Vec<String>, Error> {
         let by_id: BTreeMap<_, _> = topics
             .iter()
@@ -115,29 +114,7 @@ impl Restore<'_> {
             return Ok(Vec::new());
         }
         let client = &self.target.client;
-        let names = topics
-            .iter()
-            .map(|(topic, _)| topic.name.as_str())
-            .collect_btree();
-        let target = Groups::read(client, &names).await.map_err(Error::Target)?;
-        let busy: Vec<_> = target
-            .with_members
-            .iter()
-            .filter(|group| commits.remove(*group).is_some())
-            .collect();
-        if !busy.is_empty() {
-            let busy = some_of(busy);
-            if options.rename.is_none() {
-                return Err(Error::Failed(format!(
-                    "the records are restored, but the topics stay read-only, because these groups are running and \
-                     cannot get their offsets: {busy}. Stop their consumers and run the command again, or pass \
-                     --no-groups"
-                )));
-            }
-            self.observer.notice(&format!(
-                "these groups are running, and get no offsets: {busy}"
-            ));
-        }
+        // Running groups get their offsets too: their members wait while a topic is being restored.
         let set = commits.keys().cloned().collect();
         for (group, starts) in shares
             .iter()

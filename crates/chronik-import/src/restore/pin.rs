@@ -46,6 +46,8 @@ pub(super) struct Pin {
     /// The fingerprints of the partitions' manifests, as hexadecimal digits. Each digit holds either one fingerprint or
     /// four.
     fingerprints: String,
+    /// The cut of the first run. `None` in a pin written before release 0.8.0.
+    pub(super) cut: Option<i64>,
 }
 
 /// The number of bits per fingerprint. Returns `None` if there are too many partitions for fingerprints.
@@ -89,6 +91,7 @@ impl Pin {
             digest: crc_fast::checksum(CrcAlgorithm::Crc64Nvme, names.as_bytes()),
             partitions: i32::try_from(points.len()).ok(),
             fingerprints: fingerprints(points),
+            cut: None,
         }
     }
 
@@ -128,8 +131,9 @@ impl Pin {
         };
         let at_age = run.at_age.unwrap_or(-1);
         let since_age = run.since_age.unwrap_or(-1);
+        let cut = self.cut.map(|cut| format!("/{cut}")).unwrap_or_default();
         format!(
-            "{first}/{since}/{}/{at_age}/{since_age}/{partitions}/{}",
+            "{first}/{since}/{}/{at_age}/{since_age}/{partitions}/{}{cut}",
             run.written, self.fingerprints
         )
     }
@@ -148,6 +152,7 @@ impl Pin {
             first_run: None,
             partitions: None,
             fingerprints: String::new(),
+            cut: None,
         };
         if let Some(since) = parts.next() {
             pin.asked.since = since.parse().ok()?;
@@ -159,6 +164,7 @@ impl Pin {
             });
             pin.partitions = Some(parts.next()?.parse().ok().filter(|number| *number >= 0)?);
             parts.next()?.clone_into(&mut pin.fingerprints);
+            pin.cut = parts.next().map(str::parse).transpose().ok()?;
         }
         Some(pin)
     }
@@ -185,7 +191,11 @@ mod tests {
 
     #[test]
     fn stored_pins_are_read_with_and_without_their_later_fields() {
-        for text in ["1/50/40/2/60/99", "1/50/40/2/60/99/30/55/1000/-1/3/07e"] {
+        for text in [
+            "1/50/40/2/60/99",
+            "1/50/40/2/60/99/30/55/1000/-1/3/07e",
+            "1/50/40/2/60/99/30/55/1000/-1/3/07e/35",
+        ] {
             let pin = Pin::parse(text).unwrap();
             assert_eq!((pin.encode().as_str(), pin.asked.at), (text, 60));
             let value = pin

@@ -17,7 +17,7 @@ use super::pin::{FirstRun, Pin, RecordOptions};
 use super::select::{self, SelectionError};
 use super::source::{Moment, partition_keys, read_all};
 use super::window::check_time;
-use super::{Restore, damage, explained};
+use super::{Restore, cut, damage, explained};
 use crate::error::Error;
 use crate::selection::Selection;
 use crate::topic_copy::TopicCopy;
@@ -67,6 +67,8 @@ pub struct PlannedTopic {
     pub state: TargetState,
     /// The backup has every record that was committed before this time. 0 if the backup has never been complete.
     pub covered: Timestamp,
+    /// The transactions that were decided after this time are aborted.
+    pub(super) cut: Timestamp,
     /// The records before this time are left out.
     pub since: Option<Timestamp>,
     /// Whether the settings may be outdated or missing, because the right catalog was not available.
@@ -342,6 +344,7 @@ impl Restore<'_> {
                 original: original.clone(),
                 state: TargetState::Absent,
                 covered: Timestamp::default(),
+                cut: Timestamp::default(),
                 since: None,
                 has_guessed_settings: original.settings.is_empty()
                     || !self.backup.damaged_catalogs.is_empty(),
@@ -419,6 +422,7 @@ impl Restore<'_> {
             .map(|(partition_key, choice)| self.backup.partition(partition_key, choice));
         let mut points = read_all(reads, self.observer).await?.into_iter();
         let mut plan = Vec::new();
+        let mut pins = Vec::new();
         for Wanted { mut topic, pin } in wanted {
             let is_finished = topic.state == TargetState::Restored;
             for ((_, id), point) in partition_keys(&topic.original).zip(points.by_ref()) {
@@ -444,9 +448,25 @@ impl Restore<'_> {
                 )));
             }
             let pin = pin.unwrap_or(found);
-            topic.identity += &pin.encode();
             topic.covered = Timestamp::from_millis(pin.covered);
+            topic.cut = Timestamp::from_millis(pin.cut.unwrap_or(pin.covered));
             plan.push(topic);
+            pins.push(pin);
+        }
+        let cut = cut::oldest(plan.iter()).map_or(self.backup.written, |topic| topic.cut);
+        for (topic, mut pin) in plan.iter_mut().zip(pins) {
+            if topic.state == TargetState::Absent {
+                pin.cut = Some(
+                    if pin.covered > 0 {
+                        cut.min(topic.cut)
+                    } else {
+                        cut
+                    }
+                    .as_millis(),
+                );
+            }
+            topic.cut = pin.cut.map_or(cut, Timestamp::from_millis);
+            topic.identity += &pin.encode();
         }
         Ok(plan)
     }

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use chronik_client::Connection;
 use chronik_protocol::{BatchIter, empty_batch};
 use chronik_remote::{ArchiveError, Cause, Damage, Manifest, PartitionKey, Piece, Reading};
-use chronik_types::Offset;
+use chronik_types::{Offset, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::request_limit::RequestLimit;
-use super::{PlannedTopic, Restore, damage, explained};
+use super::{PlannedTopic, Restore, cut, damage, explained};
 use crate::error::Error;
 use crate::observer::CopyProgress;
 use crate::requests::{self, Import, Imported};
@@ -51,6 +51,9 @@ pub(super) struct Job<'a> {
     pub(super) partition: Partition,
     pub(super) partition_key: PartitionKey,
     pub(super) manifest: &'a Manifest,
+    cut: Timestamp,
+    /// When the manifest was written.
+    written: Timestamp,
     /// The topic's name in the backup.
     original: &'a str,
     /// The damage that is not reported yet, because the next piece may extend it.
@@ -106,6 +109,7 @@ pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
     let of_topic = |(planned, copy): &(&'a PlannedTopic, Arc<TopicCopy>)| {
         let partitions = Partition::all_of(std::slice::from_ref(copy)).into_iter();
         let original = planned.original.name.as_str();
+        let cut = planned.cut;
         partitions
             .zip(planned.partitions())
             .map(move |(partition, (partition_key, point))| Job {
@@ -115,6 +119,8 @@ pub(super) fn jobs<'a>(topics: &Topics<'a>) -> Vec<Job<'a>> {
                 partition,
                 partition_key,
                 manifest: &point.manifest,
+                cut,
+                written: point.newest.map(|version| version.time).unwrap_or_default(),
                 end: Cell::new(0),
                 request_limit: Cell::new(RequestLimit::NONE),
             })
@@ -370,7 +376,7 @@ impl Restore<'_> {
         let mut pieces = archive.read_records(job.partition_key, manifest, reading);
         while let Some(piece) = pieces.try_next().await? {
             let batches = match piece {
-                Piece::Batches(batches) => batches,
+                Piece::Batches(batches) => cut::abort_later(batches, job.cut, job.written),
                 Piece::Damaged(damage) => {
                     let lost = damage.lost.clone();
                     if job.damage_end.get() <= Some(lost.start) {

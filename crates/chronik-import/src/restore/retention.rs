@@ -1,4 +1,4 @@
-//! Warns if retention will delete records as soon as their topic is restored. If a topic's latest settings are unknown,
+//! Warns if restored records are past their retention. If a topic's latest settings are unknown,
 //! disables deletion for it.
 
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl Restore<'_> {
         while let Some((topic, expired)) = checks.next().await {
             if expired > 0 {
                 self.observer.warning(&format!(
-                    "retention will delete {} % of {} soon after the restore; --config retention.ms=-1 --config \
+                    "retention will delete {} % of {}, by age a day after the restore; --config retention.ms=-1 --config \
                      retention.bytes=-1 keeps all",
                     (expired * 100).div_ceil(topic.bytes().max(expired)),
                     topic.name

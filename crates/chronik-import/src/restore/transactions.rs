@@ -1,4 +1,5 @@
-//! Ends the transactions whose markers are missing from a restore, using the outcomes in the chunks' footers.
+//! Ends the transactions whose markers are missing from a restore. Those that are open at the end are aborted. Those
+//! whose markers were in a damaged object get the outcomes in the chunks' footers.
 //!
 //! Invariant: an aborted transaction whose marker was lost with a damaged object is ended within the range of lost
 //! offsets, so a later commit by its producer cannot make its records visible. Out of scope: a lost range with fewer
@@ -35,8 +36,7 @@ fn key(job: &Job<'_>) -> (String, PartitionId) {
 }
 
 impl Restore<'_> {
-    /// Ends the transactions that are still open, by appending their markers after the last record. This is needed
-    /// because a manifest can end in the middle of a transaction, even though the backup records its outcome.
+    /// Aborts the transactions that are still open after the last record. They were decided after the cut.
     pub(super) async fn end_transactions(&self, topics: &Topics<'_>) -> Result<(), Error> {
         let jobs = jobs(topics);
         let target = &self.target;
@@ -59,7 +59,16 @@ impl Restore<'_> {
         let mut imports = Vec::new();
         for (job, bounds) in &open {
             let producers = producers.remove(&key(job)).unwrap_or_default();
-            let open = self.outcomes(job, producers).await?;
+            let open = producers
+                .into_iter()
+                .filter(|producer| producer.transaction_start.is_some());
+            let aborted_at = Some(Offset::new(bounds.end));
+            let open: Vec<_> = open
+                .map(|producer| OpenTransaction {
+                    producer,
+                    aborted_at,
+                })
+                .collect();
             imports.push(Import {
                 expected_end: bounds.end,
                 log_start: -1,
@@ -168,6 +177,7 @@ impl Restore<'_> {
                     TransactionResult::Commit
                 },
                 version: TransactionVersion::V1,
+                decided_at: None,
             };
             let time = producer
                 .last_timestamp

@@ -159,6 +159,7 @@ impl PartitionLog {
                 coordinator_epoch: -1,
                 result: TransactionResult::Abort,
                 version: TransactionVersion::V1,
+                decided_at: None,
             };
             self.append_own(state, import, &marker_batch(&marker, import.now))?;
         }

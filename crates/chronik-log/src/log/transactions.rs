@@ -88,10 +88,16 @@ impl PartitionLog {
         leader_epoch: LeaderEpoch,
         marker: &TransactionMarker,
     ) -> Result<Appended, AppendError> {
+        // A coordinator whose clock is far ahead must not delay the retention of this log.
+        let is_plausible =
+            |time: &Timestamp| time.as_millis() <= now.as_millis().saturating_add(60_000);
         let append = AppendAsLeader {
             now,
             leader_epoch,
-            batch: marker_batch(marker, now),
+            batch: marker_batch(
+                marker,
+                marker.decided_at.filter(is_plausible).unwrap_or(now),
+            ),
         };
         let state = &mut *self.lock();
         let guards_from = state.producers.guards_from(marker.producer_id);

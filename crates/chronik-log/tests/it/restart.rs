@@ -449,10 +449,11 @@ async fn a_memory_log_keeps_every_segment_its_process_wrote() {
 }
 
 #[tokio::test]
-async fn retention_by_age_keeps_new_records_without_timestamps_and_deletes_old_records() {
+async fn records_with_old_timestamps_or_none_are_kept_for_the_retention_from_their_arrival() {
+    const WEEK_MS: i64 = 7 * 24 * 3_600_000;
     let world = RealWorld::new();
     let (manager, _) = world.open().await;
-    for (topic, timestamp, stays) in [("untimed", -1, true), ("old", 1_000, false)] {
+    for (topic, timestamp) in [("untimed", -1), ("old", 1_000)] {
         let small = LogConfig {
             segment_bytes: 4096,
             ..LogConfig::default()
@@ -462,11 +463,13 @@ async fn retention_by_age_keeps_new_records_without_timestamps_and_deletes_old_r
             append(&log, batch(1, &[7; 900], timestamp, None)).unwrap();
         }
         manager.checkpoint().await.unwrap();
-        let now = Timestamp::from_millis(1_700_000_000_000);
         let end = log.offsets().log_end;
-        let freed = log.apply_retention(now, end).await.unwrap().freed;
-        assert_eq!(freed == 0, stays, "{topic}: {freed} bytes freed");
-        assert_eq!(log.offsets().log_start == Offset::ZERO, stays, "{topic}");
+        for (age_ms, stays) in [(WEEK_MS, true), (WEEK_MS + 1, false)] {
+            let now = Timestamp::from_millis(1_700_000_000_000 + age_ms);
+            let freed = log.apply_retention(now, end).await.unwrap().freed;
+            assert_eq!(freed == 0, stays, "{topic}: {freed} bytes freed");
+            assert_eq!(log.offsets().log_start == Offset::ZERO, stays, "{topic}");
+        }
         assert_eq!(log.offsets().log_end, end);
     }
 }

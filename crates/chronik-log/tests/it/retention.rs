@@ -6,7 +6,7 @@ use chronik_types::{Durability, LeaderEpoch, Offset, Timestamp};
 use crate::support::{RealWorld, append, batch, key, read_all};
 
 const HOUR_MS: u64 = 3_600_000;
-const THEN: i64 = 1_600_000_000_000;
+const THEN: i64 = 1_700_000_000_000;
 
 fn after(ms: u64) -> Timestamp {
     Timestamp::from_millis(THEN + i64::try_from(ms).unwrap())

@@ -31,6 +31,8 @@ pub(super) struct Key {
     pub(super) id: SchemaId,
     pub(super) part: Part,
     pub(super) topic: String,
+    /// Whether the data may as well be a number or a UUID.
+    pub(super) may_be_plain: bool,
 }
 
 #[derive(Clone)]
@@ -129,6 +131,7 @@ mod tests {
             id: SchemaId::Id(id),
             part: Part::Value,
             topic: "t".to_owned(),
+            may_be_plain: false,
         }
     }
 

@@ -29,6 +29,7 @@ pub(crate) fn batches(base: i64, words: &str) -> Bytes {
             coordinator_epoch: 0,
             result,
             version: TransactionVersion::V1,
+            decided_at: None,
         };
         let batch = match &word[1..] {
             "a" => marker_batch(&marker(TransactionResult::Abort), Timestamp::default()),

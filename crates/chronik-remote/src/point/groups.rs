@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::{CollectBTree, PartitionId, Timestamp};
+use chronik_types::{CollectBTree, Offset, PartitionId, Timestamp};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Backup;
@@ -25,8 +25,8 @@ impl Backup {
     /// Returns the group offsets that were committed before `covered`, the time up to which the partitions are
     /// restored. This ensures that whatever a group produced from the records below its offsets is restored too.
     ///
-    /// Later snapshots are used in two cases: for an offset that the group had not committed by then, and for an offset
-    /// that was reset to a lower value afterwards.
+    /// Later snapshots only lower an offset. A group that had not committed an offset by then gets offset 0, so that it
+    /// skips nothing whatever its `auto.offset.reset` is.
     pub async fn offsets(&self, covered: Timestamp) -> Result<Offsets, ArchiveError> {
         let listed = self.archive.list("groups").await?;
         let shards = listed.into_iter().map(PartitionId::new);
@@ -73,9 +73,10 @@ impl Backup {
                     None => previous = versions.range(..first_later).next_back().copied(),
                 }
             }
+            let mut earlier = None;
             if let Some(previous) = previous {
                 versions.retain(|version| *version < previous);
-                let earlier = match self.archive.get(folder, previous).await {
+                earlier = match self.archive.get(folder, previous).await {
                     Err(error) if error.cause == Cause::Missing && covered < self.horizon => {
                         offsets.are_too_new = true;
                         None
@@ -85,14 +86,31 @@ impl Backup {
                         earlier => earlier,
                     },
                 };
-                if let Some(earlier) = earlier {
-                    snapshot = merged(earlier, snapshot);
-                }
+            }
+            if !offsets.are_too_new {
+                snapshot = rewound(earlier.unwrap_or_default(), snapshot);
             }
         }
         offsets.groups = snapshot.groups;
         Ok(offsets)
     }
+}
+
+/// Like [`merged`], but an offset that only `later` has becomes 0.
+fn rewound(earlier: Snapshot, mut later: Snapshot) -> Snapshot {
+    let known = earlier.groups.iter().flat_map(|group| {
+        let positions = group.positions.iter();
+        positions.map(|position| (&group.name, position.partition_key))
+    });
+    let known: BTreeSet<_> = known.collect_btree();
+    for group in &mut later.groups {
+        for position in &mut group.positions {
+            if !known.contains(&(&group.name, position.partition_key)) {
+                position.offset = Offset::ZERO;
+            }
+        }
+    }
+    merged(earlier, later)
 }
 
 /// Merges two snapshots. Where both have an offset for a group and partition, the lower one is kept.

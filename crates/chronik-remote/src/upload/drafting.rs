@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use chronik_types::{Offset, Timestamp};
 
-use super::{ChunkPlan, Effect, Progress, Publication, State, Step, Upload};
+use super::{ChunkPlan, Effect, Goal, Progress, Publication, State, Step, Upload};
 use crate::draft::Draft;
 use crate::manifest::Entry;
 use crate::view::{PartitionView, Sample, TieringState};
@@ -145,10 +145,14 @@ impl Upload {
     /// Records the latest sample whose records are all in the draft.
     pub(super) fn note_reached(&mut self, present: Option<Sample>) {
         let position = self.state.draft_mut().position();
-        let samples = self.goals.iter().copied().chain(present);
+        let goals = self.goals.iter().map(|goal| Sample {
+            offset: goal.offset,
+            ..goal.sample
+        });
+        let samples = goals.chain(present);
         let reached = samples.filter(|sample| sample.offset <= position);
         self.progress.reached = reached
-            .map(|sample| sample.time)
+            .map(|sample| self.settings.on_slowest_clock(sample.time))
             .max()
             .max(self.progress.reached);
         self.wants_manifest |= position < self.manifest_end_min();
@@ -175,9 +179,9 @@ impl Upload {
     /// Returns the manifest to publish if one is due, unless the stored manifest has the same records.
     fn publish_if_due(&mut self, view: &PartitionView) -> Option<Publication> {
         let position = self.state.draft_mut().position();
-        let is_reached = |goal: &Sample| goal.offset <= position;
+        let is_reached = |goal: &Goal| goal.offset <= position;
         let has_goal = self.goals.first().is_some_and(is_reached);
-        let is_reachable = |goal: &Sample| goal.offset <= view.last_stable_offset;
+        let is_reachable = |goal: &Goal| goal.offset <= view.last_stable_offset;
         self.wants_manifest |= has_goal || self.goals.first().is_some_and(is_reachable);
         let has_read = self.progress.has_read;
         // The upload is not done if a high watermark that was sampled after the last read can be reached by another
@@ -218,8 +222,9 @@ impl Upload {
         // Keep the high watermark samples that were taken while the manifest was being stored, so that the next
         // decision covers them.
         let covered = covers.or(self.covered);
+        let time = |goal: &Goal| self.settings.on_slowest_clock(goal.sample.time);
         self.goals
-            .retain(|goal| goal.offset > end || Some(goal.time) > covered);
+            .retain(|goal| goal.offset > end || Some(time(goal)) > covered);
         if let Some(time) = covers {
             self.cover(time, self.goals.len() < goals);
         }

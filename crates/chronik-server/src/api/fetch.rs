@@ -80,6 +80,12 @@ impl Handler for Fetch {
             // epoch. The session's record of what was last sent for each partition does not change.
             return throttled(begun.session.filter(|_| begun.incremental)).into();
         };
+        if visitor.awaits_restore && outcome.bytes == 0 {
+            // Some clients repeat a failed fetch at once, which would slow the restore down.
+            clock
+                .sleep_until(deadline.min(clock.now() + Duration::from_millis(500)))
+                .await;
+        }
         let mut throttle_time_ms = 0;
         if context.is_cut_off() {
             visitor.reject_replicated_partitions();

@@ -132,9 +132,12 @@ impl<'a> Exchange<'a> {
         let context = self.context;
         let node = &self.context.node;
         let image = node.image();
-        context
+        let found = context
             .resolve_topic(&image, TopicKey::Id(topic.get()))
             .map_err(|code| (code, None))?;
+        if image.is_restoring(&found.name) {
+            return Err((ErrorCode::NotLeaderOrFollower, None));
+        }
         let led = node
             .partition(topic, index)
             .and_then(|log| log.positions(None).map(|_| log));

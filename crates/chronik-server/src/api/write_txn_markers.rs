@@ -86,6 +86,7 @@ fn read(requested: &WritableTxnMarker) -> (TransactionMarker, Vec<TopicPartition
         coordinator_epoch: requested.coordinator_epoch,
         result: TransactionResult::from_committed(requested.transaction_result),
         version: TransactionVersion::from_level(requested.transaction_version.into()),
+        decided_at: None,
     };
     let mut partitions = BTreeSet::new();
     for topic in requested.topics.iter().filter(|_| has_producer(requested)) {

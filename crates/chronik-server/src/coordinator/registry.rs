@@ -170,9 +170,15 @@ impl RegistryCoordinator {
             self.runtime.lock_warm().clear();
         }
         if let Some(id) = owned {
-            *self.losses.lock() = image
+            // A forced promotion has lost the schemas that were not copied yet.
+            let is_recovered = image
+                .registry_topic()
+                .and_then(|topic| image.kept_until(&topic.name))
+                .is_some();
+            let losses = image
                 .record_losses(id, PARTITION)
                 .map_or(0, |losses| losses.count);
+            *self.losses.lock() = losses.saturating_add(is_recovered.into());
             self.runtime.apply_partition(image, id, PARTITION);
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use chronik_types::{Offset, Timestamp, TopicId};
+use chronik_types::{Instant, Offset, Timestamp, TopicId};
 
 use super::Remote;
 use crate::replica::partition::Partition;
@@ -15,6 +15,8 @@ use crate::replica::partition::Partition;
 const POLL: Duration = Duration::from_millis(100);
 /// A flush gives up if the store reports errors and has stored no object for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long a flush waits for open transactions to end.
+const LINGER: Duration = Duration::from_millis(4_500);
 /// The longest that a shutdown waits for a flush that is making progress.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
@@ -45,6 +47,8 @@ struct Flush<'a> {
     topics: Option<&'a BTreeSet<TopicId>>,
     goals: Vec<Goal>,
     began: Timestamp,
+    /// Until this time, the flush waits for open transactions to end.
+    lingers_until: Instant,
 }
 
 impl<'a> Flush<'a> {
@@ -71,23 +75,30 @@ impl<'a> Flush<'a> {
             topics,
             goals: goals.collect(),
             began: remote.node.env.clock.latest_wall(),
+            lingers_until: remote.node.env.clock.now() + LINGER,
         }
     }
 
-    fn has(&self, goal: &Goal, offset: Offset) -> bool {
+    /// Whether the store has the partition's records below `offset`, and the transactions from before `time`.
+    fn has(&self, goal: &Goal, offset: Offset, time: Option<Timestamp>) -> bool {
         let led = self.remote.led.lock().get(&goal.partition.key()).cloned();
         let led = led.filter(|led| goal.partition.led_since() == Some(led.since));
         let coverage = led.map(|led| led.lock().upload.coverage(self.began));
-        coverage.is_some_and(|coverage| coverage.is_complete && coverage.end >= offset)
+        coverage.is_some_and(|coverage| {
+            coverage.is_complete && coverage.end >= offset && coverage.covered >= time
+        })
     }
 
     /// Describes something that the flush still has to wait for, or returns `None` if there is nothing.
     fn outstanding(&mut self) -> Option<String> {
         let mut goals = std::mem::take(&mut self.goals);
-        goals.retain(|goal| !self.has(goal, goal.high_watermark));
+        goals.retain(|goal| !self.has(goal, goal.high_watermark, Some(self.began)));
         self.goals = goals;
-        let is_due =
-            |goal: &&Goal| goal.partition.led_since().is_some() && !self.has(goal, goal.stable);
+        let lingers = self.remote.node.env.clock.now() < self.lingers_until;
+        let is_due = |goal: &&Goal| {
+            let time = (goal.stable == goal.high_watermark).then_some(self.began);
+            goal.partition.led_since().is_some() && (lingers || !self.has(goal, goal.stable, time))
+        };
         if let Some(goal) = self.goals.iter().find(is_due) {
             return Some(format!("{} is still being uploaded", goal.partition.name()));
         }
@@ -97,6 +108,10 @@ impl<'a> Flush<'a> {
                 "the groups' offsets, the catalog or the index are not stored yet".to_owned()
             });
         };
+        // A restore learns from the index that an idle partition has no newer records.
+        if self.remote.backup_state.lock().indexed_round < Some(self.began) {
+            return Some("the index is not stored yet".to_owned());
+        }
         let image = self.remote.node.image();
         let uncataloged = self.remote.uncataloged(&image);
         let mut names = topics

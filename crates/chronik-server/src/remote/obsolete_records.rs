@@ -144,6 +144,7 @@ mod tests {
                 coordinator_epoch: 0,
                 result,
                 version: TransactionVersion::V2,
+                decided_at: None,
             };
             let batch = match word {
                 "commit" => marker_batch(

@@ -189,6 +189,7 @@ async fn lost_markers(
             coordinator_epoch: -1,
             result,
             version: TransactionVersion::V1,
+            decided_at: None,
         });
     }
     markers.sort_by_key(|marker| marker.result == TransactionResult::Commit);

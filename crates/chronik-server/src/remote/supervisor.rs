@@ -73,7 +73,6 @@ async fn supervise(context: &Context) {
             context.rounds.lock().restart();
         }
         if has_id {
-            let began = context.now();
             let wall = context.wall();
             let is_round = context.rounds.lock().begin(wall);
             if is_round {
@@ -84,14 +83,13 @@ async fn supervise(context: &Context) {
                 jobs.start(write.run(context));
             }
             if is_round {
-                let clock = &context.node.env.clock;
-                // Before sampling the partitions, wait long enough to cover the clock skew between nodes.
-                if !is_requested || context.node.image().brokers().count() > 1 {
-                    jobs.run_during(clock.sleep_until(began + settings.margin()))
-                        .await;
-                }
+                // The round must count as later than its group offsets, on every node's clock.
+                let is_alone = is_requested && context.node.image().brokers().count() == 1;
+                let halves = if is_alone { 1 } else { 3 };
+                jobs.run_during(tokio::time::sleep(settings.margin() * halves / 2))
+                    .await;
                 let began = wall;
-                let sampled = context.wall();
+                let sampled = settings.on_slowest_clock(context.wall());
                 context
                     .rounds
                     .lock()

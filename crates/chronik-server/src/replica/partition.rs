@@ -535,6 +535,9 @@ impl Partition {
         }
         leader.check_append(acks).map_err(ProduceError::Refused)?;
         let epoch = leader.epoch();
+        if let Some(first) = state.rules.first_new_offset {
+            self.skip_lost_offsets(&mut state, first)?;
+        }
         let mut appended =
             write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;
         self.traffic.produced(&appended);
@@ -546,17 +549,7 @@ impl Partition {
             appended.last_offset,
             offsets.log_end
         );
-        leader.on_append(self.replication.clock.now(), offsets.log_end);
-        // Advance the durable end here, because with `quorum-memory` an append counts as durable at once and the
-        // journal never calls `on_durable` for it.
-        state.advance(offsets.durable_end);
-        if BrokenVariant::AckBeforeSync.is_active() {
-            state.advance(offsets.log_end);
-        }
-        for handle in &state.followers {
-            handle.records.mark(handle.index);
-        }
-        self.schedule_isr_check(&mut state);
+        self.on_append(&mut state, offsets)?;
         appended.log_start = state.start(appended.log_start).unwrap_or(Offset::new(-1));
         let leader = state.leader()?;
         let target = appended.last_offset.next();

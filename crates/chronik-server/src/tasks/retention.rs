@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_controller::MetadataImage;
+use chronik_controller::{MetadataImage, TopicImage};
 use chronik_types::{NodeId, Timestamp};
 
 use crate::broker::Broker;
@@ -14,7 +14,7 @@ use crate::broker::node_reports::Scope;
 use crate::replica::partition::Partition;
 use crate::resources::disk_space::filling_margin;
 
-/// How often the disks are checked after a jump of the clock.
+/// How often the disks are checked while expired segments are kept.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The longest delay before the first check. As in Kafka, the first check is delayed so that it does not compete with
@@ -59,7 +59,13 @@ pub(crate) async fn run(node: &Broker) {
         // If the wall clock is not trusted, use time zero so that no record expires by age. Retention by size still
         // applies.
         let now = node.env.clock.trusted_wall().unwrap_or_default();
-        apply_all(node, node.replicas.all(), now).await;
+        let (kept, others) = node
+            .replicas
+            .all()
+            .into_iter()
+            .partition(|partition| partition.is_kept());
+        apply_all(node, kept, Timestamp::default()).await;
+        apply_all(node, others, now).await;
         if is_short {
             tokio::time::sleep(SHORTAGE_PAUSE).await;
         }
@@ -84,17 +90,18 @@ pub(crate) async fn free_evicted(node: Arc<Broker>) {
     }
 }
 
-/// After a jump of the clock, deletes expired segments only for a disk that is nearly full, the oldest first.
+/// After a jump of the clock or a recovery, deletes expired segments for a disk that is nearly full, the oldest first.
 /// Only leaders delete, so each leader also watches the disks of its followers.
 pub(crate) async fn make_room(node: Arc<Broker>) {
     loop {
         tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
         let clock = &node.env.clock;
-        if clock.jump_ms().is_none() {
+        let image = node.image();
+        let is_kept = |topic: &TopicImage| image.kept_until(&topic.name) > Some(clock.wall());
+        if clock.jump_ms().is_none() && !image.topics().any(is_kept) {
             continue;
         }
         node.disk_space.refresh();
-        let image = node.image();
         let reports = node
             .node_reports(&image, Scope::None, ROOM_CHECK_INTERVAL)
             .await;

@@ -122,6 +122,10 @@ impl MarkerSender {
         };
         let coordinator_epoch = source.coordinator_epoch.get();
         self.take_prepared(number, source.clone(), last.sequence);
+        let is_timed = self
+            .node
+            .image()
+            .has_level(chronik_types::ChronikVersion::SafeDefaults);
         for transaction in transactions {
             self.report(&transaction);
             let key = MarkerKey {
@@ -134,6 +138,7 @@ impl MarkerSender {
                 coordinator_epoch,
                 result: transaction.result,
                 version: transaction.version,
+                decided_at: is_timed.then_some(transaction.decided_at),
             };
             self.queue.add(key, marker, transaction.partitions);
         }

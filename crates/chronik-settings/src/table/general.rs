@@ -658,7 +658,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     ),
     plain(
         "chronik.remote.restore.window.ms",
-        "86400000",
+        "432000000",
         Kind::Int(-1, i64::MAX),
         "How far back a restore can go, in milliseconds. Deleted records and topics leave the backup after this \
          time; -1 deletes nothing. At least twice chronik.remote.upload.interval.ms is used.",

@@ -215,9 +215,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression test for seed 9257025 of the `backup` scenario.
-    #[tokio::test(start_paused = true)]
-    async fn a_record_is_not_remembered_with_a_flipped_leader_epoch() {
+    async fn open() -> (SimDisk, Env, LogManager, std::sync::Arc<PartitionLog>) {
         let disk = SimDisk::new();
         let env = Env {
             disk: disk.incarnation(),
@@ -237,6 +235,30 @@ mod tests {
         let log = logs
             .create(key, Durability::QuorumFsync, LogConfig::default())
             .unwrap();
+        (disk, env, logs, log)
+    }
+
+    /// Regression test for seed 31415004 of the `backup` scenario: a new replica copies a log that was once compacted.
+    #[tokio::test(start_paused = true)]
+    async fn the_records_after_a_gap_are_read_from_a_log_that_is_not_compacted() {
+        let (_disk, env, _logs, log) = open().await;
+        for offset in [0, 5] {
+            let mut batch = BatchBuilder::new(Codec::None)
+                .base_offset(offset)
+                .leader_epoch(0);
+            batch.push(0, None, Some(b"v"), &[]).unwrap();
+            log.append_as_follower(env.clock.wall(), batch.build().unwrap())
+                .unwrap();
+        }
+        log.flush_to_disk().await.unwrap();
+        let (rows, end) = read(&log, Offset::ZERO, Offset::new(6));
+        assert_eq!((rows.len(), end), (2, Offset::new(6)));
+    }
+
+    /// Regression test for seed 9257025 of the `backup` scenario.
+    #[tokio::test(start_paused = true)]
+    async fn a_record_is_not_remembered_with_a_flipped_leader_epoch() {
+        let (disk, env, _logs, log) = open().await;
         let mut batch = BatchBuilder::new(Codec::None);
         // The record is too large for the tail cache, so that it is read from the file.
         batch.push(0, None, Some(&vec![7; 2 << 20]), &[]).unwrap();

@@ -125,7 +125,7 @@ impl BackupClients {
         is_whole: bool,
     ) -> Result<(), String> {
         let recorder = &self.clients.recorder;
-        let mut outcome = Ok(());
+        let mut outcome = Ok(false);
         for _ in 0..ATTEMPTS {
             outcome = Box::pin(self.restore(at)).await;
             recorder.note(format_args!("the restore at {at:?} ends with {outcome:?}"));
@@ -134,8 +134,9 @@ impl BackupClients {
             }
             sleep(Duration::from_millis(200)).await;
         }
-        outcome?;
+        let is_complete = outcome?;
         let client = self.clients.connect().await;
+        let mut shown = BTreeSet::new();
         for partition in partitions() {
             let read = async |topic| {
                 read_all(&client, topic, partition, IsolationLevel::ReadCommitted)
@@ -144,12 +145,24 @@ impl BackupClients {
             };
             let restored = read(RESTORED).await?;
             let original = read(TOPIC).await?;
+            shown.extend(restored.iter().map(|record| {
+                (
+                    partition.get().unsigned_abs(),
+                    record.offset.get().unsigned_abs(),
+                )
+            }));
             // Only the common prefix is compared, because a new leader of the original topic may not yet expose all
-            // committed records.
+            // committed records. A transaction that was decided after the cut leaves a hole.
+            let transactions = recorder.history().transactions_of(TOPIC);
+            let end = original.last().map(|record| record.offset);
+            let mut expected = original.iter();
             let is_prefix = restored
                 .iter()
-                .zip(&original)
-                .all(|(a, b)| (a.offset, &a.value) == (b.offset, &b.value));
+                .filter(|record| Some(record.offset) <= end)
+                .all(|a| {
+                    let next = expected.find(|b| b.offset >= a.offset || transactions.is_empty());
+                    next.is_some_and(|b| (a.offset, &a.value) == (b.offset, &b.value))
+                });
             if !is_prefix || (is_whole && restored.len() != original.len()) {
                 let got = restored.len();
                 let all = original.len();
@@ -158,11 +171,27 @@ impl BackupClients {
                 ));
             }
         }
+        let transactions = recorder.history().transactions_of(TOPIC);
+        let (seen, hidden): (Vec<_>, Vec<_>) =
+            transactions.iter().partition(|(at, _)| shown.contains(*at));
+        let seen: BTreeSet<_> = seen
+            .into_iter()
+            .map(|(_, transaction)| transaction)
+            .collect();
+        let torn = hidden
+            .into_iter()
+            .find(|(_, transaction)| seen.contains(transaction));
+        if let Some((at, transaction)) = torn.filter(|_| is_complete) {
+            recorder.violation(format_args!(
+                "I18: the restore shows a part of {transaction:?}, but not its record at {at:?}"
+            ));
+        }
         recorder.note("the restored records are compared");
         Ok(())
     }
 
-    async fn restore(&self, at: Option<Timestamp>) -> Result<(), String> {
+    /// Returns whether the first backup of the topic was complete.
+    async fn restore(&self, at: Option<Timestamp>) -> Result<bool, String> {
         let options = RestoreOptions {
             selection: Selection {
                 names: Some(BTreeSet::from([TOPIC.to_owned()])),
@@ -183,17 +212,25 @@ impl BackupClients {
         let run = async {
             let mut restore = Restore::open(&store, &source, client, self).await?;
             let plan = restore.plan(&options).await?;
-            restore
+            let is_complete = plan
+                .iter()
+                .all(|topic| topic.covered > Timestamp::default());
+            let restored = restore
                 .run(
                     &plan,
                     &SecurityPlan::default(),
                     &Default::default(),
                     &options,
                 )
-                .await
+                .await?;
+            Ok::<_, chronik_import::Error>((restored, is_complete))
         };
-        let restored = Box::pin(run).await.map_err(|error| error.to_string())?;
-        restored.failed.into_values().next().map_or(Ok(()), Err)
+        let (restored, is_complete) = Box::pin(run).await.map_err(|error| error.to_string())?;
+        restored
+            .failed
+            .into_values()
+            .next()
+            .map_or(Ok(is_complete), Err)
     }
 
     pub(crate) fn set_writing(&self, is_writing: bool) {

@@ -64,7 +64,7 @@ fn copying() -> [Arg; 9] {
         .value_parser(["java", "librdkafka", "sarama", "keep"]),
         option("timestamps", "keep|now", "The copies' timestamps [default: keep; now with --redrive]")
             .value_parser(["keep", "now"]),
-        flag("keep-schema-ids", "Do not translate schema ids for the registry of another cluster"),
+        flag("keep-schema-ids", "Neither translate schema ids nor register schemas for the target"),
         flag("dry-run", "Read and check the records, but write, register and commit nothing"),
         flag(
             "force",

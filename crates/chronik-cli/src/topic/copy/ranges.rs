@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use chronik_client::{Client, GroupOffsets, OffsetSpec, PartitionRange, Start, Stop};
+use chronik_client::{Client, Commits, OffsetSpec, PartitionRange, Start, Stop};
 use chronik_io::Clock;
 use chronik_types::words::{shell_word, some_of};
 use chronik_types::{IsolationLevel, Offset, PartitionId, Timestamp};
@@ -17,6 +17,8 @@ use crate::{Failure, failure, partitions, usage};
 pub(super) struct Ranges {
     pub(super) topic: String,
     pub(super) offsets: BTreeMap<PartitionId, Range<Offset>>,
+    /// The commits of `--group` for these partitions.
+    pub(super) committed: Commits,
     /// Describes the records that were asked for and cannot be copied.
     pub(super) warnings: Vec<String>,
 }
@@ -39,15 +41,17 @@ impl Ranges {
             .await
             .map_err(explain)?;
         let group = args.get_one::<String>("group");
-        let committed = match group {
-            Some(group) => client.group_offsets(group).await.map_err(explain)?,
-            None => GroupOffsets::new(),
+        let mut committed = match group {
+            Some(group) => client.group_commits(group, topic).await.map_err(explain)?,
+            None => Commits::new(),
         };
+        committed.retain(|(_, id), _| logs.contains_key(id));
         let firsts = offsets_at(client, (topic, ids), args, "from").await?;
         let stops = offsets_at(client, (topic, ids), args, "to").await?;
         let mut ranges = Self {
             topic: topic.to_owned(),
             offsets: BTreeMap::new(),
+            committed,
             warnings: Vec::new(),
         };
         let mut open = Vec::new();
@@ -57,7 +61,10 @@ impl Ranges {
                     .get(&id)
                     .map_or(log.end, |offset| log.end.min(*offset))
             };
-            let committed = committed.get(&(topic.to_owned(), id)).copied();
+            let committed = ranges
+                .committed
+                .get(&(topic.to_owned(), id))
+                .map(|commit| commit.offset);
             let start = match (committed, args.get_one::<Position>("offset"), &firsts) {
                 (Some(offset), ..) | (None, Some(&Position::At(Start::Offset(offset))), _) => {
                     offset

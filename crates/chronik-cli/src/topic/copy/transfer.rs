@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_client::{Client, Commit, Commits, FetchedRecord, Fetcher, FetcherOptions, Producer};
+use chronik_client::{Client, FetchedRecord, Fetcher, FetcherOptions, Producer};
 use chronik_copy::{Copier, Prepared, Skip};
 use chronik_io::Clock;
-use chronik_types::{ErrorCode, IsolationLevel, Offset, PartitionId};
+use chronik_types::{IsolationLevel, Offset, PartitionId};
 use clap::ArgMatches;
 use tokio::time::{Instant, sleep};
 
+use super::claim::Claim;
 use super::explain;
 use super::ranges::Ranges;
 use super::reader::{MERGED_PARTITIONS_MAX, Reader};
@@ -38,7 +39,7 @@ pub(super) struct Transfer {
     copier: Copier,
     sender: Sender,
     /// The group to commit to. A dry run has none.
-    group: Option<String>,
+    claim: Option<Claim>,
     /// For each partition, the offset below which every record is sent or skipped.
     positions: BTreeMap<PartitionId, Offset>,
     /// The records that `--count` still allows.
@@ -63,10 +64,7 @@ impl Transfer {
             selection,
             copier,
             sender: Sender::new(None),
-            group: args
-                .get_one("group")
-                .cloned()
-                .filter(|_| !args.get_flag("dry-run")),
+            claim: None,
             positions: ranges
                 .offsets
                 .iter()
@@ -88,8 +86,10 @@ impl Transfer {
             .await
             .map_err(|cause| failure(format!("nothing was copied: {}", cause.message)))?;
         // This fails before anything is written if the group has members, or the user may not commit to it.
-        self.commit().await?;
         if !args.get_flag("dry-run") {
+            if let Some(group) = args.get_one::<String>("group") {
+                self.claim = Some(Box::pin(Claim::take(&self.source, group, &self.ranges)).await?);
+            }
             let producer = Producer::new(target, self.copier.producer_options()).await;
             self.sender = Sender::new(Some(producer.map_err(cluster::explain)?));
         }
@@ -109,7 +109,7 @@ impl Transfer {
         if let Some((origin, error)) = &self.sender.failure {
             outcome = Err(self.stopped_at(*origin, &cluster::words(&error.cause)));
         }
-        let outcome = outcome.and(self.commit().await);
+        let outcome = outcome.and(self.commit(true).await);
         self.progress.erase();
         self.selection.finish();
         self.warnings.extend(self.copier.take_warnings());
@@ -148,12 +148,12 @@ impl Transfer {
 
     /// Checks the first records of every partition. Most reasons to stop show there, before a part is copied.
     async fn check(&mut self, newest: Option<&[FetchedRecord]>) -> Outcome {
-        if self.copier.has_split_keys()
+        if self.copier.needs_merge()
             && self.ranges.offsets.len() > MERGED_PARTITIONS_MAX
             && !self.is_forced
         {
             return Err(failure(format!(
-                "some keys are in several partitions of {}, and more than {MERGED_PARTITIONS_MAX} partitions cannot be \
+                "a key may be in several partitions of {}, and more than {MERGED_PARTITIONS_MAX} partitions cannot be \
                  merged in order. Pass --force to keep the order only within each partition",
                 self.ranges.topic
             )));
@@ -209,7 +209,7 @@ impl Transfer {
             ..fetcher_options()
         };
         let ranges = self.ranges.first(i64::MAX);
-        let is_merged = self.copier.has_split_keys() && ranges.len() <= MERGED_PARTITIONS_MAX;
+        let is_merged = self.copier.needs_merge() && ranges.len() <= MERGED_PARTITIONS_MAX;
         let mut reader = Reader::open(&self.source, &ranges, options, is_merged)
             .await
             .map_err(cluster::explain)?;
@@ -297,35 +297,17 @@ impl Transfer {
             self.sender.copied.values().sum::<u64>(),
             size(self.sender.copied_bytes)
         ));
-        self.commit().await
+        self.commit(false).await
     }
 
     /// Commits, for each partition, the offset of its first record that is neither acknowledged nor skipped.
-    async fn commit(&self) -> Outcome {
-        let Some(group) = &self.group else {
+    async fn commit(&mut self, is_last: bool) -> Outcome {
+        let Some(claim) = &mut self.claim else {
             return Ok(());
         };
-        let unacknowledged = self.sender.first_unacknowledged();
-        let commits = self.positions.iter().map(|(id, position)| {
-            let offset = *unacknowledged.get(id).unwrap_or(position);
-            (
-                (self.ranges.topic.clone(), *id),
-                Commit {
-                    offset,
-                    metadata: String::new(),
-                },
-            )
-        });
-        let committed = self
-            .source
-            .commit_offsets(group, &commits.collect::<Commits>())
-            .await;
-        committed.map_err(|error| match error.code() {
-            Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound | ErrorCode::NonEmptyGroup) => {
-                failure(format!("the group {group} has members, or is a share group; give the copy a group of its own"))
-            }
-            _ => failure(format!("cannot commit to the group {group}: {}", cluster::words(&error))),
-        })
+        let mut offsets = self.positions.clone();
+        offsets.extend(self.sender.first_unacknowledged());
+        Box::pin(claim.commit(&offsets, is_last)).await
     }
 
     fn stopped_at(&self, origin: Origin, cause: &str) -> Failure {

@@ -11,10 +11,11 @@ use std::time::Duration;
 use chronik_client::{ClientError, FetchedRecord, IfMissing, Producer, ProducerOptions};
 use chronik_copy::{
     Copier, CopyError, CopyOptions, Outgoing, PartitionChoice, Prepared, REDRIVES_MAX_DEFAULT,
-    Route, Skip,
+    Route, Schemas, Skip,
 };
 use chronik_protocol::Codec;
-use chronik_types::{ErrorCode, Instant};
+use chronik_registry_client::Registry;
+use chronik_types::Instant;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout_at};
 
@@ -66,7 +67,7 @@ struct Failed<'a> {
     record: &'a FetchedRecord,
     error: ApiError,
     maybe_written: bool,
-    /// Whether the target topic rejected this record, or another record in the same batch.
+    /// Whether the target topic rejected this record.
     is_rejected: bool,
 }
 
@@ -204,10 +205,18 @@ async fn open(call: &Call, request: &Request) -> Result<Copier, ApiError> {
             (false, false) => PartitionChoice::ByKey,
         },
         keeps_timestamps: request.keep_timestamps,
-        // The dialog warns of retention, and lists the records that the target refuses.
+        // The dialog lists the records that the target refuses.
         is_forced: true,
     };
-    let copier = Copier::open((client, &call.topic), client.clone(), options, None);
+    let registry = call.registry_access.as_ref().filter(|_| !request.redrive);
+    let schemas = registry.map(|access| {
+        Schemas::within_cluster(
+            Registry::new(access.transport.clone()),
+            request.dry_run,
+            &options,
+        )
+    });
+    let copier = Copier::open((client, &call.topic), client.clone(), options, schemas);
     Box::pin(copier).await.map_err(api_error)
 }
 
@@ -261,7 +270,7 @@ async fn send<'a>(
         let late = || ApiError::unavailable("the target did not acknowledge the record in time");
         failed.push(Failed {
             record,
-            is_rejected: cause.as_ref().is_some_and(rejects_record),
+            is_rejected: cause.as_ref().is_some_and(ClientError::rejects_record),
             error: cause.map_or_else(late, ApiError::from),
             maybe_written,
         });
@@ -269,9 +278,8 @@ async fn send<'a>(
     Ok(failed)
 }
 
-/// Returns the producer options for the copies. Batches are sized to fit the target's `max.message.bytes`, so
-/// that an oversized record does not fail other records. If any record is large, compression is enabled, because that
-/// record may have fit into the source topic only when compressed.
+/// Returns the producer options for the copies. If any record is large, compression is enabled, because that record may
+/// have fit into the source topic only when compressed.
 fn producer_options(copier: &Copier, copies: &[(&FetchedRecord, Outgoing)]) -> ProducerOptions {
     let limit = copier.batch_bytes_max();
     let has_large = copies
@@ -280,22 +288,9 @@ fn producer_options(copier: &Copier, copies: &[(&FetchedRecord, Outgoing)]) -> P
     let defaults = ProducerOptions::default();
     ProducerOptions {
         codec: if has_large { Codec::Lz4 } else { Codec::None },
-        // A rejected batch also fails the batches in flight behind it, so large records are sent one batch at a time.
-        in_flight: if has_large { 1 } else { defaults.in_flight },
+        splits_batches: true,
         batch_bytes: defaults.batch_bytes.min(limit / 2).max(1),
         delivery_timeout: DELIVERY_TIMEOUT,
         ..defaults
     }
-}
-
-fn rejects_record(error: &ClientError) -> bool {
-    matches!(
-        error.code(),
-        Some(
-            ErrorCode::MessageTooLarge
-                | ErrorCode::RecordListTooLarge
-                | ErrorCode::InvalidRecord
-                | ErrorCode::InvalidTimestamp
-        )
-    )
 }

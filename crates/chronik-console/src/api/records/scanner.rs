@@ -56,6 +56,7 @@ pub(super) struct Scanner<'a> {
     limit: usize,
     lanes: Vec<Lane>,
     partition_count: usize,
+    topic_id: String,
     scanned_records: u64,
     scanned_bytes: usize,
     /// How many offsets of each partition the next round would read.
@@ -106,7 +107,7 @@ impl<'a> Scanner<'a> {
         let filter = filter.map_err(|error| invalid("INVALID_FILTER", error))?;
         let columns = Columns::parse(&request.columns);
         let columns = columns.map_err(|error| invalid("INVALID_COLUMNS", error))?;
-        let (lanes, partition_count) = super::lanes(call, request).await?;
+        let (lanes, partition_count, topic_id) = super::lanes(call, request).await?;
         Ok(Self {
             call,
             request,
@@ -124,6 +125,7 @@ impl<'a> Scanner<'a> {
             limit,
             lanes,
             partition_count,
+            topic_id,
             scanned_records: 0,
             scanned_bytes: 0,
             next_window: 1,
@@ -169,6 +171,7 @@ impl<'a> Scanner<'a> {
             complete: self.lanes.iter().all(Lane::is_complete),
             partitions: self.lanes.iter().map(Lane::json).collect(),
             partition_count: self.partition_count,
+            topic_id: &self.topic_id,
             read_records: self.scanned_records,
             read_bytes: self.scanned_bytes,
             window: self.next_window.min(i64::from(u32::MAX)),

@@ -18,6 +18,7 @@ import {
   type Scan,
   TAIL_RECORDS_MAX,
   useScan,
+  withLocalTimes,
 } from "./records/scan";
 import { isDeadLetter, Redrive, Send, SendButton } from "./records/send";
 import type { Topic } from "./topic";
@@ -38,7 +39,7 @@ function toRequest(query: URLSearchParams, from: string, topic: Topic): Request 
     time_ms: from === "time" ? integer(query.get("time")) : undefined,
     search: query.get("q") ?? "",
     search_in: (query.get("in") ?? "all") as Request["search_in"],
-    filter: query.get("filter") ?? "",
+    filter: withLocalTimes(query.get("filter") ?? ""),
     columns: query.get("columns") ?? "",
     key_format: (query.get("key") ?? "auto") as Request["key_format"],
     value_format: (query.get("value") ?? "auto") as Request["value_format"],

@@ -50,6 +50,7 @@ impl TransactionShard {
                 producer: metadata.producer,
                 result,
                 version: metadata.version,
+                decided_at: metadata.updated,
                 partitions: metadata.partitions.iter().cloned().collect(),
                 cause: *cause,
             }

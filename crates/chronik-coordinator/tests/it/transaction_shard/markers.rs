@@ -23,6 +23,7 @@ fn add(queue: &mut MarkerQueue, sequence: u64, partitions: &[i32]) {
         coordinator_epoch: 0,
         result: TransactionResult::Commit,
         version: TransactionVersion::V2,
+        decided_at: None,
     };
     queue.add(
         key(sequence),

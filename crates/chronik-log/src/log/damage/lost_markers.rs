@@ -168,6 +168,7 @@ impl LostMarkers {
                     coordinator_epoch: -1,
                     result,
                     version: TransactionVersion::V2,
+                    decided_at: None,
                 },
                 doubtful: (own == Outcome::Unknown).then(|| open.first..open.last.next()),
                 abort_offset: match own {

@@ -55,6 +55,7 @@ pub(super) fn marker(
         coordinator_epoch: 9,
         result,
         version,
+        decided_at: None,
     }
 }
 

@@ -40,10 +40,14 @@ impl<'a> Wanted<'a> {
     }
 
     fn has(&self, name: &str) -> bool {
-        // These two configurations are returned only if requested by name. Clients may not set them, so listing them
+        // These configurations are returned only if requested by name. Clients may not set them, so listing them
         // would break tools that copy all configurations of a topic.
-        let is_listed =
-            ![topic_import::PROMOTED, chronik_controller::tiering::STORE].contains(&name);
+        let is_listed = ![
+            topic_import::PROMOTED,
+            topic_import::RECOVERED,
+            chronik_controller::tiering::STORE,
+        ]
+        .contains(&name);
         self.0
             .as_ref()
             .map_or(is_listed, |names| names.contains(name))

@@ -30,6 +30,8 @@ pub(super) struct Visitor<'a> {
     /// Whether the fetch has been parked. If an error appears after parking, its cause is a metadata change that this
     /// node has already applied. Such an error does not have to be confirmed with a read barrier.
     pub(super) has_waited: bool,
+    /// Whether a topic was refused because it is being restored.
+    pub(super) awaits_restore: bool,
     visits: u64,
 }
 
@@ -75,6 +77,7 @@ impl<'a> Visitor<'a> {
             rack: has_rack.then(|| rack.detached()),
             acls: None,
             has_waited: false,
+            awaits_restore: false,
             visits: 0,
         }
     }
@@ -229,7 +232,13 @@ impl<'a> Visitor<'a> {
         let entry = self.set.entry_mut(index);
         let wanted = entry.wanted;
         if !entry.is_resolved {
-            let found = find(context, &context.node.image(), &entry.key)?;
+            let image = context.node.image();
+            let found = find(context, &image, &entry.key)?;
+            if image.is_restoring(&found.topic) {
+                self.awaits_restore = true;
+                // Every client retries this error without moving its position.
+                return Err(ErrorCode::NotLeaderOrFollower.into());
+            }
             let known = entry.watch.as_ref().and_then(Watch::partition);
             if known.is_none_or(|known| !Arc::ptr_eq(&known, &found)) {
                 entry.watch = Some(Watch::new(&found));

@@ -45,7 +45,16 @@ impl Handler for OffsetCommit {
         }
         let group = request.group_id.clone();
         request.topics.clone_from(&known);
-        let commit = Request::OffsetCommit(Commit::from_wire(request, context.version));
+        let image = context.node.image();
+        let is_restoring = |asked: &OffsetCommitRequestTopic| {
+            image
+                .topic(&asked.name)
+                .is_some_and(|topic| image.is_restoring(&topic.name))
+        };
+        let commit = Request::OffsetCommit(Commit {
+            is_restore: known.iter().all(is_restoring),
+            ..Commit::from_wire(request, context.version)
+        });
         match ask(&context, &group, commit).await {
             Ok(reply) => topics.extend(expect_reply!(reply, OffsetCommit).topics),
             Err(code) => topics.extend(known.iter().map(|asked| failed(asked, code))),

@@ -95,10 +95,17 @@ async fn fetch(
     let image = context.node.image();
     let by_id = context.version >= FIRST_VERSION_WITH_IDS;
     let mut unknown = Vec::new();
+    let mut awaits_restore = false;
     let topics = requested.topics.as_ref().map(|topics| {
         let known = topics.iter().filter_map(|requested| {
             let key = TopicKey::new(by_id, &requested.name, requested.topic_id);
             let found = match context.resolve_topic(&image, key) {
+                // The group's offsets are not restored yet, and a consumer without offsets would reset its position.
+                Ok(found) if image.is_restoring(&found.name) => {
+                    awaits_restore = true;
+                    unknown.push(failed(requested, ErrorCode::UnstableOffsetCommit));
+                    return None;
+                }
                 Ok(found) => Some(found),
                 // A topic that is requested by name need not exist, because committed offsets are kept for a while
                 // after their topic is deleted.
@@ -119,6 +126,9 @@ async fn fetch(
         });
         known.collect()
     });
+    if awaits_restore && context.version < 7 {
+        return refused(context, requested, ErrorCode::CoordinatorLoadInProgress);
+    }
     let request = Request::OffsetFetch(Fetch {
         group: requested.group_id.clone(),
         member: member(&requested),

@@ -196,13 +196,22 @@ impl Handler for AlterShareGroupOffsets {
             }
         });
         let responses = topics.collect();
+        let is_restoring = |id| {
+            image
+                .topic_by_id(id)
+                .is_some_and(|topic| image.is_restoring(&topic.name))
+        };
+        let is_restore = !offsets.is_empty() && offsets.keys().all(|(id, _)| is_restoring(*id));
         let offsets = offsets
             .into_iter()
             .map(|((topic, index), start)| (topic, index, start));
         let outcome = submit(
             &context,
             &request.group_id,
-            ShareRequest::Reset(offsets.collect()),
+            ShareRequest::Reset {
+                offsets: offsets.collect(),
+                is_restore,
+            },
         )
         .await;
         let mut response = AlterShareGroupOffsetsResponse::default();

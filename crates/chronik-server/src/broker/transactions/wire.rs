@@ -4,15 +4,16 @@
 //! ```text
 //! CheckPartitions: version u8, transactional id string, producer id i64, epoch i16, protocol u8, partitions
 //! WriteMarkers:    version u8, list of (producer id i64, epoch i16, coordinator epoch i32,
-//!                                       committed bool, protocol u8, partitions)
+//!                                       committed bool, protocol u8, decision time i64, partitions)
 //! partitions:      list of (topic string, partition i32)
 //! response:        version u8, list of error codes i16, one per partition in the request's order
 //! ```
+//! Only version 1 of WriteMarkers has the decision time, which is -1 if it is not known. It needs level 28.
 
 use bytes::Bytes;
 use chronik_types::codec::{DecodeError, Reader, Writer};
 use chronik_types::{
-    ErrorCode, PartitionId, ProducerEpoch, ProducerId, TopicName, TopicPartition,
+    ErrorCode, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicName, TopicPartition,
     TransactionMarker, TransactionResult, TransactionVersion,
 };
 
@@ -21,6 +22,11 @@ use crate::broker::message_format::MessageFormat;
 const FORMAT: MessageFormat = MessageFormat {
     what: "a transaction message",
     version: 0,
+};
+
+const TIMED_MARKERS: MessageFormat = MessageFormat {
+    version: 1,
+    ..FORMAT
 };
 
 type Markers = Vec<(TransactionMarker, Vec<TopicPartition>)>;
@@ -62,20 +68,29 @@ impl CheckPartitions {
 }
 
 pub(super) fn encode_markers(markers: &[(TransactionMarker, Vec<TopicPartition>)]) -> Bytes {
-    FORMAT.encode(|w| {
+    let is_timed = markers
+        .iter()
+        .any(|(marker, _)| marker.decided_at.is_some());
+    let format = if is_timed { TIMED_MARKERS } else { FORMAT };
+    format.encode(|w| {
         w.list(markers.iter(), |w, (marker, partitions)| {
             w.i64(marker.producer_id.get());
             w.i16(marker.producer_epoch.get());
             w.i32(marker.coordinator_epoch);
             w.bool(marker.result.is_commit());
             w.u8(marker.version as u8);
+            if is_timed {
+                w.i64(marker.decided_at.map_or(-1, Timestamp::as_millis));
+            }
             write_partitions(w, partitions);
         });
     })
 }
 
 pub(super) fn decode_markers(bytes: &[u8]) -> Result<Markers, DecodeError> {
-    FORMAT.decode(bytes, |r| {
+    let is_timed = bytes.first() != Some(&FORMAT.version);
+    let format = if is_timed { TIMED_MARKERS } else { FORMAT };
+    format.decode(bytes, |r| {
         r.list(|r| {
             let marker = TransactionMarker {
                 producer_id: ProducerId::new(r.i64()?),
@@ -83,6 +98,11 @@ pub(super) fn decode_markers(bytes: &[u8]) -> Result<Markers, DecodeError> {
                 coordinator_epoch: r.i32()?,
                 result: TransactionResult::from_committed(r.bool()?),
                 version: read_protocol(r)?,
+                decided_at: is_timed
+                    .then(|| r.i64())
+                    .transpose()?
+                    .filter(|ms| *ms >= 0)
+                    .map(Timestamp::from_millis),
             };
             if marker.producer_id.get() < 0 || marker.producer_epoch.get() < 0 {
                 return Err(DecodeError::Invalid { what: "producer" });
@@ -167,14 +187,26 @@ mod tests {
             coordinator_epoch: 4,
             result: TransactionResult::Commit,
             version: TransactionVersion::V2,
+            decided_at: None,
         };
         let markers = vec![(marker, partitions())];
         assert_eq!(encode_markers(&markers), stored);
         assert_eq!(decode_markers(&stored), Ok(markers));
         assert!((0..stored.len()).all(|end| decode_markers(&stored[..end]).is_err()));
-        stored[0] = 1;
+        stored[0] = 2;
         let newer = decode_markers(&stored);
         assert!(matches!(newer, Err(DecodeError::UnsupportedVersion { .. })));
+    }
+
+    #[test]
+    fn the_stored_markers_of_level_28_have_the_decision_time() {
+        let head: &[u8] =
+            b"\x01\0\0\0\x01\0\0\0\0\0\0\0\x07\0\x03\0\0\0\x04\x01\x02\0\0\0\0\0\0\x01\0";
+        let stored = [head, PARTITIONS].concat();
+        let markers = decode_markers(&stored).unwrap();
+        assert_eq!(markers[0].0.decided_at, Some(Timestamp::from_millis(256)));
+        assert_eq!(markers[0].1, partitions());
+        assert_eq!(encode_markers(&markers), stored);
     }
 
     #[test]

@@ -33,7 +33,11 @@ impl TransactionCoordinator {
         let Some(mut next) = next.filter(|next| **next <= clock.now()) else {
             return;
         };
-        let Some(now) = clock.trusted_wall() else {
+        // A jump of the clock does not suspend the eviction, because new producers would be refused meanwhile.
+        let Some(now) = clock
+            .trusted_wall()
+            .or_else(|| clock.jump_ms().map(|_| clock.wall()))
+        else {
             return;
         };
         let before = self.metrics.evicted.get();

@@ -154,7 +154,9 @@ impl<'a> Job<'a> {
             chunks: Vec::new(),
             position: plan.from,
             is_at_end: false,
-            sample: positions.has_caught_up.then_some(Sample { time, offset }),
+            // While a transaction is open, the sample lacks a marker that may be appended during the read.
+            sample: (positions.has_caught_up && stable_end(positions) >= offset)
+                .then_some(Sample { time, offset }),
         };
         let source = Source {
             job: self,

@@ -443,3 +443,45 @@ pub(crate) fn registration(of: &PartitionRegistration) -> Registration {
         elr: of.elr.clone(),
     }
 }
+
+impl Partition {
+    /// Tells the replica state and the followers that the leader has appended to the log.
+    pub(super) fn on_append(
+        &self,
+        state: &mut super::State,
+        offsets: chronik_log::LogOffsets,
+    ) -> Result<(), PartitionError> {
+        state
+            .leader()?
+            .on_append(self.replication.clock.now(), offsets.log_end);
+        // Advance the durable end here, because with `quorum-memory` an append counts as durable at once and the
+        // journal never calls `on_durable` for it.
+        state.advance(offsets.durable_end);
+        if BrokenVariant::AckBeforeSync.is_active() {
+            state.advance(offsets.log_end);
+        }
+        for handle in &state.followers {
+            handle.records.mark(handle.index);
+        }
+        self.schedule_isr_check(state);
+        Ok(())
+    }
+
+    /// Fills the offsets below `first` with a batch without records, unless the log already reaches `first`.
+    pub(super) fn skip_lost_offsets(
+        &self,
+        state: &mut super::State,
+        first: Offset,
+    ) -> Result<(), super::ProduceError> {
+        let Ok(count @ 1..) = i32::try_from(first.get() - self.log.offsets().log_end.get()) else {
+            return Ok(());
+        };
+        let filler = chronik_log::AppendAsLeader {
+            now: self.replication.clock.latest_wall(),
+            leader_epoch: state.leader()?.epoch(),
+            batch: chronik_protocol::filler_batch(count),
+        };
+        self.log.append(filler).map_err(super::ProduceError::Log)?;
+        Ok(self.on_append(state, self.log.offsets())?)
+    }
+}

@@ -45,11 +45,19 @@ impl Partition {
         self.log.config().cleanup_compact
     }
 
+    /// Whether the topic was recovered so recently that none of its records expires.
+    pub(crate) fn is_kept(&self) -> bool {
+        self.lock().rules.kept_until > Some(self.replication.clock.steady_wall())
+    }
+
     /// `retention.ms` and `retention.bytes`, where they apply.
     pub(crate) fn retention(&self) -> (Option<u64>, Option<u64>) {
         let config = self.log.config();
         if config.cleanup_delete {
-            (config.retention_ms, config.retention_bytes)
+            (
+                config.retention_ms.filter(|_| !self.is_kept()),
+                config.retention_bytes,
+            )
         } else {
             (None, None)
         }

@@ -206,9 +206,10 @@ fn a_preview_uses_the_defaults_of_every_node_and_names_what_it_cannot_see() {
         records("/settings/preview?node=2", "log.retention.ms"),
         json!([2])
     );
+    // The value in node 1's own file is not in effect, because the other nodes have a safer one.
     assert_eq!(
         records("/settings/preview?node=1", "log.retention.ms"),
-        json!([])
+        json!([2])
     );
 
     let denial = json!({

@@ -95,11 +95,16 @@ fn produce_converts_text_keeps_binary_data_and_reads_indented_json() {
     assert_eq!(produce("", &utf16("hello\nw\u{f6}rld\n")), "");
     let indented = "{\n  \"value\": \"a\"\n}\n[\n  {\n    \"value\": {\"n\": 1}\n  }\n]\n";
     assert_eq!(produce(" --json", &utf16(indented)), "");
-    assert!(produce("", b"\xff\xfe\x00\x01\n").contains("produced unchanged"));
+    assert_eq!(produce("", b"\xfe\x00\x01\n"), "");
     assert_eq!(produce(" --file stdin", &utf16("f")), "");
-    let expected = b"hello\nw\xc3\xb6rld\na\n{\"n\":1}\n\xff\xfe\x00\x01\n\xff\xfef\0\n";
+    let expected = b"hello\nw\xc3\xb6rld\na\n{\"n\":1}\n\xfe\x00\x01\n\xff\xfef\0\n";
     assert_eq!(run("consume t --from-beginning", b"").1, expected);
 
+    let (code, _, errors) = run("produce t", b"\xff\xfe\x00\x01\n");
+    assert!(
+        code == 1 && errors.contains("line 1 is not UTF-16LE text"),
+        "{errors}"
+    );
     for unmarked in ["hello", "\u{43f}\nhello\nworld\n"] {
         let warning = produce("", &utf16(unmarked)[2..]);
         assert_eq!(warning.matches("resembles UTF-16").count(), 1, "{warning}");

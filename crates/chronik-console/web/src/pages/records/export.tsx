@@ -49,7 +49,7 @@ export function Export(source: Source): JSX.Element {
     const step: Step = async (ranges) => {
       const page = await call(ROUTE, {
         topic,
-        body: { scan: { ...request, time_ms: undefined, ranges, window }, format, uncommitted },
+        body: { scan: { ...request, time_ms: undefined, ranges, window, topic_id: scan.topicId }, format, uncommitted },
       });
       if (page.partitions.some((of) => of.deleted > 0))
         throw new Error("some of the records have been deleted; refresh the list");

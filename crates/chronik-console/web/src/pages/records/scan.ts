@@ -55,6 +55,8 @@ export interface Scan {
   readBytes: number;
   /** What the filter's relative times count from. */
   nowMs?: number;
+  /** The topic that the scan began with. */
+  topicId?: string;
   isRunning: boolean;
   /** Whether the user has stopped it. */
   isStopped?: boolean;
@@ -75,6 +77,7 @@ function advance(scan: Scan, page: Page): Scan {
       ? { count: page.undecoded.count + (scan.undecoded?.count ?? 0), reason: page.undecoded.reason }
       : scan.undecoded,
     nowMs: page.now_ms,
+    topicId: page.topic_id,
     readBytes: scan.readBytes + page.read_bytes,
   };
 }
@@ -100,6 +103,7 @@ async function browse(
       ranges: ranges(coverage, "remaining"),
       time_ms: undefined,
       now_ms: scan.nowMs,
+      topic_id: scan.topicId,
     };
     const page = await call(ROUTE, {
       topic,
@@ -133,7 +137,7 @@ async function tail(
       const page = await call(ROUTE, {
         topic,
         signal,
-        body: { ...request, ranges: next.length > 0 ? next : undefined, quick: true },
+        body: { ...request, ranges: next.length > 0 ? next : undefined, quick: true, topic_id: scan.topicId },
       });
       let { skipped } = scan;
       for (const now of page.partitions) {
@@ -153,6 +157,15 @@ async function tail(
     }
     await pause(TAIL_INTERVAL_MS);
   }
+}
+
+/** Gives the filter's times without a zone the browser's zone, in which the list shows its times. */
+export function withLocalTimes(filter: string): string {
+  const zoneless = /(\$timestamp\s*[=!<>]+\s*")(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d[\d:.]*))?"/g;
+  return filter.replace(zoneless, (whole, before: string, date: string, time: string | undefined) => {
+    const local = new Date(`${date}T${time ?? "00:00"}`);
+    return Number.isNaN(local.getTime()) ? whole : `${before}${local.toISOString()}"`;
+  });
 }
 
 export function useScan(

@@ -76,7 +76,7 @@ interface Copy {
 }
 
 /** A job that copies page by page. */
-function useCopy({ topic, request }: Source, record?: KafkaRecord): Copy {
+function useCopy({ topic, request, scan: { topicId } }: Source, record?: KafkaRecord): Copy {
   const [totals, setTotals] = useState<Totals>({
     sent: 0,
     skipped: 0,
@@ -96,7 +96,7 @@ function useCopy({ topic, request }: Source, record?: KafkaRecord): Copy {
       const scan = record ? { ranges } : { ...request, time_ms: undefined, ranges, window: window.current };
       const page = await call(ROUTE, {
         topic,
-        body: { scan, ...options, uncommitted: !!record, retry: retries.current },
+        body: { scan: { ...scan, topic_id: topicId }, ...options, uncommitted: !!record, retry: retries.current },
       });
       window.current = nextWindow(page);
       setTotals((last) => add(last, page));
@@ -273,7 +273,7 @@ export function Send({ record, ...source }: Source & { record?: KafkaRecord }): 
           "Keep the partition numbers; otherwise the key chooses",
           ranges.some((range) => range.partition >= target.partitions.length),
         )}
-        {keep("keep_timestamps", "Keep the timestamps; retention may then delete old records at once")}
+        {keep("keep_timestamps", "Keep the timestamps")}
       </fieldset>
     </JobDialog>
   );

@@ -111,7 +111,7 @@ async fn nodes_with_different_stores_or_none_are_a_problem() {
     let printed = in_time("the problem", reported).await;
     assert!(printed.contains("node 3 backs nothing up"), "{printed}");
     assert!(
-        printed.contains("node 1 deletes from the backup after 20 min, sooner"),
+        printed.contains("window.ms of node 1 is not used, because node 3 has a safer value"),
         "{printed}"
     );
 }

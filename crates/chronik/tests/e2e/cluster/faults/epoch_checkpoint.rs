@@ -25,9 +25,13 @@ async fn a_former_leader_without_its_epoch_checkpoint_serves_the_acknowledged_re
         cluster.kill(id);
     }
     let mut tail = produce_request("t", 0, batch(Codec::None, b"uncommitted"));
-    tail.acks = 1;
+    tail.timeout_ms = 100;
     let response = connection.call(&tail, 9).await.unwrap();
-    assert_eq!(response.responses[0].partition_responses[0].base_offset, 1);
+    let timed_out = chronik_types::ErrorCode::RequestTimedOut.code();
+    assert_eq!(
+        response.responses[0].partition_responses[0].error_code,
+        timed_out
+    );
     // The former leader stops cleanly, so that the journal does not restore the epochs.
     assert_eq!(cluster.take(former).terminate(), Some(0));
     std::fs::write(

@@ -146,7 +146,7 @@ async fn a_moved_replica_keeps_the_arrival_of_its_records() {
     assert!(arrived.duration_since(stored).unwrap() <= Duration::from_secs(1));
     let described: Value =
         serde_json::from_str(&cluster.node(to).run("topic describe old --json", "")).unwrap();
-    let due_ms = described["partitions"][0]["next_deletion"]["due_ms"].as_u64();
+    let due_ms = described[0]["partitions"][0]["next_deletion"]["due_ms"].as_u64();
     let due = SystemTime::UNIX_EPOCH
         + Duration::from_millis(due_ms.unwrap_or_else(|| panic!("{described}")));
     assert_eq!(due, stored + 7 * DAY);

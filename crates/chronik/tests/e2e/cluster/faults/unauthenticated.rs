@@ -92,9 +92,12 @@ async fn a_client_that_fetches_as_a_replica_is_refused() {
     // The leader has the record but an in-sync follower does not, so it must not be readable yet.
     let connection = cluster.connect(leader).await;
     let mut write = produce_request("kept", 0, batch(Codec::None, b"not yet"));
-    write.acks = 1;
+    write.timeout_ms = 100;
     let written = connection.call(&write, 9).await.unwrap();
-    assert_eq!(written.responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(
+        written.responses[0].partition_responses[0].error_code,
+        ErrorCode::RequestTimedOut.code()
+    );
     let id = i32::try_from(silent).unwrap();
     let mut old = fetch_request("kept", 1, 1 << 20);
     old.replica_id = id;

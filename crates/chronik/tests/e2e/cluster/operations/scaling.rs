@@ -252,7 +252,7 @@ fn only_a_topic_without_a_chosen_replication_factor_grows_with_the_cluster() {
             !described.to_string().contains("follow.cluster"),
             "{described}"
         );
-        let partitions = described["partitions"].as_array().unwrap().iter();
+        let partitions = described[0]["partitions"].as_array().unwrap().iter();
         partitions
             .map(|partition| partition["isr"].as_array().unwrap().len())
             .min()
