@@ -32,6 +32,7 @@ mod led;
 mod logged_failure;
 mod obsolete_records;
 mod offsets;
+mod ownership;
 mod reader;
 mod repair_source;
 mod salvaged;

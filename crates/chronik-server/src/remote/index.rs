@@ -5,6 +5,7 @@ use chronik_remote::{ArchiveError, Folder, IndexedPartition, NodeIndex, Version}
 use chronik_types::{Instant, LeaderEpoch, PartitionId, Timestamp};
 
 use super::context::Context;
+use super::ownership::Writer;
 
 /// The two lists in an index: the newest snapshots of group offsets, and the partitions.
 type Lists = (Vec<(PartitionId, Version)>, Vec<IndexedPartition>);
@@ -21,7 +22,7 @@ struct IndexWriter {
 }
 
 /// Writes the index whenever it is due, until the task is aborted.
-pub(super) async fn run(context: &Context) {
+pub(super) async fn run(context: &Context, signer: Writer) {
     let mut ticks = context.subscribe();
     let mut writer = IndexWriter::default();
     loop {
@@ -52,7 +53,7 @@ pub(super) async fn run(context: &Context) {
             // the partition is not marked as indexed yet.
             indexed.is_some_and(|entry| entry.covered != Some(Timestamp::default()))
         });
-        let written = Box::pin(writer.write(context, sampled, partitions)).await;
+        let written = Box::pin(writer.write(context, signer, sampled, partitions)).await;
         if written.is_ok() {
             led.iter().for_each(|led| led.lock().upload.on_indexed());
         }
@@ -71,6 +72,7 @@ impl IndexWriter {
     async fn write(
         &mut self,
         context: &Context,
+        signer: Writer,
         sampled: Timestamp,
         partitions: Vec<IndexedPartition>,
     ) -> Result<(), ArchiveError> {
@@ -107,7 +109,7 @@ impl IndexWriter {
             // the most recent base index, never to an older one.
             _ => (self.base, (index.groups, index.partitions)) = (None, lists),
         }
-        let version = context.next_version(self.newest, LeaderEpoch::new(0));
+        let version = signer.sign(context.next_version(self.newest, LeaderEpoch::new(0)));
         // The version is recorded first, because a failed write may still have stored the object.
         self.newest = Some(version);
         context.put_twice(folder, version, &index).await?;

@@ -34,16 +34,21 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     let context = &Context::new(Arc::clone(&remote), archive.clone());
     remote.backup_state.lock().started = Some(context.wall());
     tracing::info!(event = "remote_backup_started", url = %store.url, "backing up topics and group offsets");
-    tokio::join!(
-        biased;
-        Box::pin(store_check::run(context)),
-        Box::pin(catalog::run(context)),
-        Box::pin(index::run(context)),
-        Box::pin(store_marks::run(context)),
-        Box::pin(sweep::run(context)),
-        Box::pin(eviction::pressure::run(context)),
-        Box::pin(supervise(context)),
-    );
+    // Reads of tiered records go on meanwhile. No upload starts before the first check of the store.
+    let write = async {
+        let writer = super::ownership::Writer::of(context);
+        Box::pin(super::ownership::acquire(context, writer)).await;
+        tokio::join!(
+            biased;
+            Box::pin(store_check::run(context)),
+            Box::pin(catalog::run(context)),
+            Box::pin(index::run(context, writer)),
+            Box::pin(store_marks::run(context)),
+            Box::pin(sweep::run(context)),
+            Box::pin(eviction::pressure::run(context)),
+        )
+    };
+    tokio::join!(biased; Box::pin(write), Box::pin(supervise(context)));
 }
 
 async fn supervise(context: &Context) {

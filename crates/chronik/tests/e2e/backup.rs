@@ -2,6 +2,7 @@
 //!
 //! The client test `backup.restores` covers the main path, with three nodes, real clients and killed leaders.
 
+mod consistency;
 mod copies;
 mod damage;
 mod intent;
@@ -218,8 +219,8 @@ async fn a_restore_brings_back_configs_start_offsets_and_groups_and_overwrites_n
     for topic in ["orders", "emptied"] {
         site.target.run(&format!("produce {topic}"), "new\n");
     }
-    assert_eq!(read(&site.target, "orders"), "1=b 2=c 3=new");
-    assert_eq!(read(&site.target, "emptied"), "2=new");
+    assert_eq!(read(&site.target, "orders"), "1=b 2=c 1000003=new");
+    assert_eq!(read(&site.target, "emptied"), "1000002=new");
 
     commit(&target, "billing", 4).await;
     assert_eq!(
@@ -294,11 +295,11 @@ async fn a_backup_that_ends_inside_transactions_is_restored_with_their_outcomes(
     });
     site.restore("orders");
     site.target.run("produce orders", "new\n");
-    assert_eq!(read(&site.target, "orders"), "0=committed 4=new");
+    assert_eq!(read(&site.target, "orders"), "0=committed 1000004=new");
 }
 
 #[tokio::test]
-async fn a_deleted_topic_is_restored_by_name_or_by_id_once_its_consumers_have_stopped() {
+async fn a_deleted_topic_is_restored_by_name_or_by_id_beside_its_running_group() {
     let site = Site::new();
     let client = connect(&site.source).await;
     site.fill("orders", "a\nb\n");
@@ -316,14 +317,6 @@ async fn a_deleted_topic_is_restored_by_name_or_by_id_once_its_consumers_have_st
     let mut member = Membership::new("billing", options);
     let coordinator = member.connect(&client).await.unwrap();
     member.join(&coordinator).await.unwrap();
-    let refused = site.restore_into(&site.source, "orders");
-    assert!(
-        refused.stderr.contains("cannot get their offsets: billing"),
-        "{refused:?}"
-    );
-    member.leave(&coordinator).await.unwrap();
-    // The refused restore left an unfinished topic with the same name, which now gets backed up too.
-    site.backed_up();
     let id = site.restore_into(&site.source, "orders").json(0)["topics"][0]["topic_id"].take();
     assert_eq!(read(&site.source, "orders"), "0=a 1=b");
     assert_eq!(committed(&client, "billing").await, [1]);
@@ -334,7 +327,7 @@ async fn a_deleted_topic_is_restored_by_name_or_by_id_once_its_consumers_have_st
     let newest = site.restore("--all");
     assert!(newest["warnings"][0].as_str().unwrap().contains(id));
     site.restore(&format!("{id} --as deleted"));
-    assert_eq!(read(&site.target, "orders"), "0=a 1=b 2=c");
+    assert_eq!(read(&site.target, "orders"), "0=a 1=b 1000002=c");
     assert_eq!(read(&site.target, "deleted"), "0=a 1=b");
 }
 

@@ -193,3 +193,20 @@ async fn writes_are_verified_and_hidden_until_their_marker_also_after_a_kill() {
     let late = send(&connection, write(producer, 3), 12).await;
     assert_eq!(late, Err(ErrorCode::InvalidProducerEpoch));
 }
+
+#[tokio::test]
+async fn consume_hides_aborted_records_and_names_an_open_transaction() {
+    let dir = crate::node::data_dir();
+    let node = crate::node::Node::start(&dir.path().join("data"));
+    let client = crate::bench::connect(&node).await;
+    let topic = crate::transactions::Topic::create(&client, "t", 1).await;
+    let mut producer = crate::transactions::producer(&client, "id", chronik_types::TransactionVersion::V2).await;
+    topic.write(&mut producer, "aborted").await;
+    producer.abort().await.unwrap();
+    topic.write(&mut producer, "committed").await;
+    producer.commit().await.unwrap();
+    topic.write(&mut producer, "open").await;
+    let ended = crate::bench::Running::start(dir.path(), "consume t --from-beginning -b", &[&node.kafka]).wait();
+    assert_eq!(ended.stdout, "committed\n");
+    assert!(ended.stderr.contains("hides the records of t-0 from offset 4"), "{ended:?}");
+}

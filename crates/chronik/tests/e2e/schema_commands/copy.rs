@@ -99,45 +99,113 @@ fn the_keys_of_a_source_that_has_grown_come_together_in_order() {
     let site = RegistryNode::start();
     site.ok("topic create grown --partitions 2");
     site.ok("topic create target expected --partitions 5");
-    for round in 0..2 {
+    for round in 0..3 {
         let orders = orders().replace(':', &format!(":{round}-"));
         site.feed("produce grown -K :", &orders);
         site.feed("produce expected -K :", &orders);
-        if round == 0 {
-            site.ok("topic alter grown --partitions 3");
-        }
+        site.ok(&format!("topic alter grown --partitions {}", [3, 4, 6][round]));
     }
+    assert_eq!(site.ok("consume grown --from-beginning --key key-7").lines().count(), 9);
     site.ok("topic copy grown target");
     assert_eq!(site.keys("target"), site.keys("expected"));
 }
 
 #[test]
-fn nothing_is_copied_that_retention_would_delete() {
+fn records_that_are_older_than_the_targets_retention_are_copied_with_their_timestamps() {
     let site = RegistryNode::start();
-    site.ok("topic create old --partitions 2 --config retention.ms=-1");
+    site.ok("topic create old --config retention.ms=-1");
     site.ok("topic create recent");
-    let lines = r#"{"value":"new","partition":0} {"value":"old","partition":1,"timestamp":"-30d"}"#;
-    site.feed("produce old --json", lines);
-    site.fails(
-        "topic copy old recent",
-        "",
-        1,
-        "nothing was copied: the record at offset 0 of old-1: it is older than",
-    );
-    assert_eq!(site.count("recent"), 0);
-    assert_eq!(
-        site.json("topic copy old recent --timestamps now")["copied"],
-        2
-    );
-    let piped = site.run(
-        "produce recent --json",
-        &site.ok("consume old --from-beginning --json"),
-    );
-    assert!(
-        piped.error.contains("older than the retention of recent"),
-        "{}",
-        piped.error
-    );
+    site.feed("produce old --json", r#"{"value":"old","timestamp":1000}"#);
+    assert_eq!(site.json("topic copy old recent")["copied"], 1);
+    assert!(site.ok("consume recent --from-beginning --json").contains(r#""timestamp":1000,"#));
+}
+
+#[test]
+fn produce_places_keys_as_the_topics_application_does() {
+    if !crate::kcat::is_installed("the keys of librdkafka") {
+        return;
+    }
+    let site = RegistryNode::start();
+    site.ok("topic create users pinned --partitions 4");
+    crate::kcat::produce(&site.node.kafka, "users", 0..60, 10);
+    let tombstones: String = (0..60).map(|key| format!("{key}:-\n")).collect();
+    site.feed("produce users -K : --null-value -", &tombstones);
+    assert!(site.keys("users").values().all(|(values, partitions)| (values.len(), partitions.len()) == (2, 1)));
+
+    site.feed("produce pinned -K : --partition 0", &orders());
+    site.fails("produce pinned -k key-1", "x\n", 1, "Pass --partition, or --partitioner");
+    site.ok("topic create alike --partitions 4");
+    site.ok("topic copy pinned alike");
+    assert_eq!(site.keys("alike"), site.keys("pinned"));
+    site.feed("produce pinned -k key-1 --partitioner sarama", "x\n");
+}
+
+#[test]
+fn a_refused_record_is_named_and_costs_no_other() {
+    let site = RegistryNode::start();
+    site.ok("topic create source");
+    site.ok("topic create compacted piped -c cleanup.policy=compact");
+    let line = |number| match number {
+        1_700 => "{\"value\":1}\n".to_owned(),
+        _ => format!("{{\"key\":\"{number}\",\"value\":1}}\n"),
+    };
+    let lines: String = (0..3_000).map(line).collect();
+    site.feed("produce source --json", &lines);
+    site.fails("topic copy source compacted --force", "", 1, "stopped at the record at offset 1700 of source-0");
+    assert_eq!(site.count("compacted"), 1_700);
+    let refused = site.fails("produce piped --json", &lines, 1, "line 1701: ");
+    assert!(refused.error.contains(" 1 failed)"), "{}", refused.error);
+}
+
+#[test]
+fn two_copies_cannot_share_a_group() {
+    let site = RegistryNode::start();
+    site.ok("topic create jobs target");
+    site.feed("produce jobs", &"job\n".repeat(20_000));
+    let copies = [(); 2].map(|()| site.command("topic copy jobs target -g copier").spawn().unwrap());
+    for ended in copies.map(|copy| copy.wait_with_output().unwrap()) {
+        let error = String::from_utf8_lossy(&ended.stderr);
+        assert!(ended.status.success() || error.contains("give each copy a group of its own"), "{error}");
+    }
+    assert_eq!(site.count("target"), 20_000);
+}
+
+#[test]
+fn a_command_that_follows_a_topic_fails_when_the_topic_is_created_again() {
+    let site = RegistryNode::start();
+    site.feed("produce orders", "old\n");
+    let mut consumer = site.command("consume orders --from-beginning --follow").spawn().unwrap();
+    let mut first = [0; 4];
+    std::io::Read::read_exact(consumer.stdout.as_mut().unwrap(), &mut first).unwrap();
+    let pid = rustix::process::Pid::from_child(&consumer);
+    rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
+    site.ok("topic delete orders --yes");
+    site.feed("produce orders", "a\nb\nc\n");
+    rustix::process::kill_process(pid, rustix::process::Signal::CONT).unwrap();
+    let ended = consumer.wait_with_output().unwrap();
+    let error = String::from_utf8_lossy(&ended.stderr);
+    assert!(ended.stdout.is_empty() && error.contains("was deleted and created again"), "{ended:?}");
+}
+
+#[test]
+fn numbers_that_resemble_schema_ids_are_neither_decoded_nor_changed() {
+    let [source, target] = [(); 2].map(|()| RegistryNode::start());
+    target.write("other.avsc", &order(&[ID, NOTE]));
+    target.ok("schema register other-value other.avsc");
+    target.ok("topic create numbers");
+    source.write("order.avsc", &order(&[ID]));
+    source.ok("schema register orders-value order.avsc");
+    // The key is the long 26708596. Both parts begin like the id 1, and decode as an order.
+    source.feed("produce numbers --json", r#"{"key_base64":"AAAAAAGXinQ=","value_base64":"AAAAAAGBgYGBgYEB"}"#);
+    source.ok(&format!("topic copy numbers numbers --target-bootstrap {}", target.node.kafka));
+    let read = |site: &RegistryNode| site.ok("consume numbers --from-beginning --decode --json");
+    assert_eq!(read(&target), read(&source));
+    assert!(!read(&source).contains("_decoded"), "{}", read(&source));
+
+    source.feed("produce orders --encode", r#"{"id":8}"#);
+    source.ok("topic create archive");
+    source.ok("topic copy orders archive");
+    assert!(source.ok("schema get archive-value").contains("Order"));
 }
 
 #[test]

@@ -1,0 +1,85 @@
+//! Keeps a clone of a node's disks from writing into the original's backup (I18).
+//!
+//! The suffix of each index names its writer: 24 bits of a checksum of the directory id, then 24 bits of a checksum of
+//! the node's location, then 16 random bits. The location is the machine id, the advertised hosts and the path of the
+//! data directory. A node whose directory has last written from another location is either moved or a clone. It waits
+//! until that location has been silent for some intervals.
+//!
+//! Out of scope: a clone with the same location, and a clone that starts while the original has been down for longer.
+
+use std::path::Path;
+
+use chronik_io::fs::{OpenMode, read_up_to};
+use chronik_remote::{Backoff, Folder, Version};
+
+use super::context::Context;
+use super::jobs::hedged;
+
+const SILENT_INTERVALS: u32 = 3;
+const RANDOM_BITS: u32 = 16;
+const CHECKSUM_BITS: u32 = 24;
+
+/// The upper 48 bits of the suffixes of this node's indexes.
+#[derive(Clone, Copy)]
+pub(super) struct Writer(u64);
+
+impl Writer {
+    pub(super) fn of(context: &Context) -> Self {
+        let node = &context.node;
+        let machine = node.env.disk.open(Path::new("/etc/machine-id"), OpenMode::Read);
+        let mut location = machine.and_then(|file| read_up_to(&*file, 0, 64)).unwrap_or_default().to_vec();
+        location.extend(node.addresses.advertised.iter().flat_map(|endpoint| endpoint.host.bytes()));
+        let path = std::path::absolute(&node.data_dir.path).unwrap_or_default();
+        location.extend(path.iter().flat_map(|part| part.as_encoded_bytes()));
+        let checksum = |bytes: &[u8]| u64::from(chronik_log::checksum(bytes) >> (32 - CHECKSUM_BITS));
+        Self(checksum(node.data_dir.directory_id.to_string().as_bytes()) << CHECKSUM_BITS | checksum(&location))
+    }
+
+    pub(super) const fn sign(self, version: Version) -> Version {
+        let suffix = self.0 << RANDOM_BITS | version.suffix >> (64 - RANDOM_BITS);
+        Version { suffix, ..version }
+    }
+
+    /// Returns the newest index of this node's directory, if it was written from another location.
+    fn rival(self, indexes: impl Iterator<Item = Version>) -> Option<Version> {
+        let writer = |index: &Version| index.suffix >> RANDOM_BITS;
+        let own = indexes.filter(|index| writer(index) >> CHECKSUM_BITS == self.0 >> CHECKSUM_BITS);
+        own.max().filter(|newest| writer(newest) != self.0)
+    }
+}
+
+/// Returns once this node may write to the store. Never returns if the original is seen to be running.
+pub(super) async fn acquire(context: &Context, writer: Writer) {
+    let folder = Folder::Node(context.node.config.node_id);
+    let report = |error| context.remote.backup_state.lock().store_error = error;
+    let silence = context.settings.interval * SILENT_INTERVALS;
+    let mut ticks = context.subscribe();
+    let mut backoff = Backoff::for_interval(context.settings.interval);
+    let mut first = None;
+    loop {
+        let listed = hedged(|| context.archive.versions_with_copies(folder)).await;
+        let error = match listed.map(|indexes| writer.rival(indexes.into_iter())) {
+            Ok(None) => break,
+            Ok(Some(rival)) if *first.get_or_insert(rival) != rival => {
+                report(Some(
+                    "another copy of this node's data directory is writing to the store, so this node writes nothing. \
+                     Give a clone a chronik.remote.url of its own, or stop the other copy and restart this node"
+                        .to_owned(),
+                ));
+                return std::future::pending().await;
+            }
+            Ok(Some(rival)) if context.wall().as_millis().abs_diff(rival.time.as_millis()) as u128 > silence.as_millis() => break,
+            Ok(Some(_)) => format!(
+                "this node's data directory was moved or cloned; its backup resumes if the old location stays silent for {}",
+                chronik_types::words::span(silence)
+            ),
+            Err(error) => error.to_string(),
+        };
+        backoff.on_failure(context.now(), error.clone());
+        report(Some(error));
+        while backoff.is_paused(context.now()) {
+            ticks.next().await;
+        }
+    }
+    report(None);
+}
