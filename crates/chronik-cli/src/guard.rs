@@ -1,8 +1,5 @@
 //! Safeguards that run before a command deletes data. They prompt for confirmation on a terminal, print a warning when
 //! run from a script, and wait for the backup to upload the affected records.
-//!
-//! Invariant: these safeguards never make a non-interactive command fail, even if the affected records cannot be
-//! counted.
 
 use std::time::Duration;
 

@@ -121,7 +121,8 @@ pub(crate) fn command() -> Command {
                 .value_name("0|1|all")
                 .default_value("all")
                 .value_parser(["0", "1", "all"])
-                .help("Required acknowledgements: 0 (none), 1 (the ISR, however small) or all (the ISR, with at least min.insync.replicas)"),
+                .help("Required acknowledgements: 0 (none), 1 (the ISR, however small) or all (the ISR, with at least \
+                       min.insync.replicas)"),
         )
         .arg(
             Arg::new("file")

@@ -384,6 +384,10 @@ impl Fetcher {
                     self.open = None;
                     return Err(error);
                 }
+                None if records.header().count == 0 => {
+                    cursor.pass(records.header());
+                    self.open = None;
+                }
                 // The batch is exhausted. Advance to its end offset, because compaction may have removed its last
                 // records.
                 None => {

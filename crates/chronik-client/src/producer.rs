@@ -7,7 +7,7 @@
 //! Guarantees, per partition: records are written in the order of the calls to `send`. With idempotence, a retry never
 //! writes a record twice. A failure reports whether the record may have been written anyway. If idempotence is off and
 //! more than one batch is in flight, retries may reorder or duplicate batches, as in Kafka.
-//! A batch that the server rejects as too large is split only if `splits_batches` is set.
+//! A batch that the server rejects is split only if `splits_batches` is set.
 
 mod lane;
 mod partitioner;

@@ -1,5 +1,6 @@
 //! Keeps a partition offline whose only replica is in a data directory that its node no longer has, and brings it back
-//! with that directory (I25). The volume may only be unmounted, and an empty leader would reuse the partition's offsets.
+//! with that directory (I25). The volume may only be unmounted, and an empty leader would reuse the partition's
+//! offsets.
 //!
 //! The missing directory is stored as a configuration of the metadata log, which no client can read:
 //!

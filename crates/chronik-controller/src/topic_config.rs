@@ -211,7 +211,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = &[
     row("retention.bytes", CanDelete, Long, "-1", Any, "log.retention.bytes",
         "Partition size above which the oldest log segments are deleted, in bytes; -1 is unlimited."),
     row("retention.ms", CanDelete, Long, "604800000", at_least(-1.0), "log.retention.ms",
-        "Retention time after which log segments are deleted, in milliseconds; -1 is unlimited."),
+        "Retention time after which log segments are deleted, in milliseconds; -1 is unlimited. It counts from a \
+         record's timestamp, or from its arrival if that is later."),
     row("segment.bytes", Keeps, Int, "1073741824", at_least(1_048_576.0), "log.segment.bytes",
         "Maximum size of a log segment, in bytes."),
     row("segment.index.bytes", Keeps, Int, "10485760", at_least(4.0), "log.index.size.max.bytes",

@@ -30,7 +30,7 @@ pub const SETTINGS: &str = "chronik.import.settings";
 /// uses it to detect that a group was deleted in the source cluster, and to copy that deletion.
 pub const GROUPS: &str = "chronik.import.groups";
 /// The topic configuration that marks a topic whose original may have had more records: after a restore or a forced
-/// promotion. It holds the time of the promotion in milliseconds, or 0 once `retention.ms` has been changed.
+/// promotion. It holds the time of the promotion in milliseconds, or 0 once `retention.ms` has been lowered.
 pub const RECOVERED: &str = "chronik.import.recovered";
 /// The names of all import configurations. They store internal state rather than a user's settings, and are never
 /// copied to another topic.
@@ -43,9 +43,8 @@ const SOURCE_BYTES_MAX: usize = 1_000;
 
 /// How long no record of a recovered topic is deleted by age.
 const KEPT_MS: i64 = 24 * 3_600_000;
-/// A recovered partition skips as many offsets as it has used, within these limits.
-const SKIPPED_MIN: i64 = 1_000_000;
-const SKIPPED_MAX: i64 = 1_000_000_000;
+/// The offsets that a recovered partition skips. One batch can hold about twice as many.
+const SKIPPED: i64 = 1_000_000_000;
 
 type Configs = BTreeMap<String, String>;
 
@@ -122,7 +121,7 @@ impl MetadataImage {
             .nth(usize::try_from(partition.get()).ok()?)?
             .parse()
             .ok()?;
-        let first = end.checked_add(end.clamp(SKIPPED_MIN, SKIPPED_MAX))?;
+        let first = end.checked_add(SKIPPED)?;
         (topic.as_str() != registry_topic::TOPIC).then_some(Offset::new(first))
     }
 
@@ -213,7 +212,12 @@ pub(crate) fn check_change(
             after.entry(name.clone()).or_insert_with(|| value.clone());
         }
     }
-    if before.get("retention.ms") != after.get("retention.ms")
+    // A negative limit is unlimited. The default of the nodes is not known here, so Kafka's stands in for it.
+    let retention = |configs: &Configs| match configs.get("retention.ms") {
+        Some(text) => text.trim().parse().unwrap_or(u64::MAX),
+        None => 604_800_000,
+    };
+    if retention(after) < retention(before)
         && let Some(time) = after.get_mut(RECOVERED)
     {
         "0".clone_into(time);

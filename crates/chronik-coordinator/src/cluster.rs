@@ -23,8 +23,8 @@ pub trait ClusterMetadata: fmt::Debug + Send + Sync {
     /// The timeouts of a group, from its group configuration or else from the broker's defaults.
     fn timing(&self, protocol: GroupProtocol, group: &str) -> GroupTiming;
 
-    /// The least time for which a position in `topic` is kept, whatever this node's own setting is. Without a topic, the
-    /// least time for any position.
+    /// The least time for which a position in `topic` is kept, whatever this node's own setting is. Without a topic,
+    /// the least time for any position.
     fn offsets_retention(&self, _topic: Option<&str>) -> Duration {
         Duration::ZERO
     }

@@ -175,13 +175,7 @@ impl Sample {
         });
         let mut seen: Vec<_> = seen.collect();
         let mut count = self.partition_count;
-        seen.sort_by_cached_key(|(key, partition, time)| {
-            Reverse((
-                *time,
-                partitioner.partition(key, count) == *partition,
-                *partition,
-            ))
-        });
+        seen.sort_by_key(|(_, partition, time)| Reverse((*time, *partition)));
         let mut log_odds = 0.0;
         for (key, partition, _) in seen {
             let Some(then) = (1..=count)

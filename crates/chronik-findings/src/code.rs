@@ -318,11 +318,8 @@ codes! {
             "A batch was refused for its timestamps.",
             "send timestamps in milliseconds, and check the producer's clock";
         TIMESTAMPS_IN_SECONDS = "timestamps_in_seconds", Warning, Some(0),
-            "Records have timestamps in seconds, so retention takes them for decades old.",
+            "Records have timestamps in seconds, so searches by time and consumers take them for decades old.",
             "send timestamps in milliseconds";
-        TIMESTAMPS_EXPIRED = "timestamps_expired", Note, None,
-            "Records are older than their topic's retention when they arrive.",
-            "raise the topic's retention.ms for the time of a backfill";
         RECORDS_REFUSED = "records_refused", Warning, Some(0),
             "A batch was refused as invalid, for example for a missing key or schema.",
             "correct the producer's records";

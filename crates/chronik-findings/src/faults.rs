@@ -34,7 +34,6 @@ pub enum Fault {
     TooLarge,
     TimestampRefused,
     TimestampInSeconds,
-    TimestampExpired,
     InvalidRecords,
     Fenced,
     TlsFailed,
@@ -65,7 +64,6 @@ impl Fault {
             Self::TooLarge => (code::RECORDS_TOO_LARGE, 1, 20),
             Self::TimestampRefused => (code::TIMESTAMPS_REFUSED, 1, 20),
             Self::TimestampInSeconds => (code::TIMESTAMPS_IN_SECONDS, 1, 20),
-            Self::TimestampExpired => (code::TIMESTAMPS_EXPIRED, 1, 20),
             Self::InvalidRecords => (code::RECORDS_REFUSED, 1, 20),
             // The threshold is 4 because a normal replacement of a producer already fences up to two of its connections
             // to a node.
@@ -102,7 +100,7 @@ impl Fault {
     }
 
     /// Checks the maximum timestamp of an accepted batch against the topic's retention. Returns a fault if the batch
-    /// has already expired, which may be because its timestamps are in seconds.
+    /// looks expired because its timestamps are in seconds.
     pub fn of_timestamp(timestamp: i64, now_ms: i64, retention_ms: u64) -> Option<Self> {
         const YEAR_SECONDS: i64 = 365 * 86_400;
         let seconds = now_ms / 1000;
@@ -110,11 +108,7 @@ impl Fault {
             timestamp >= 0 && u64::try_from(now_ms - timestamp).is_ok_and(|age| age > retention_ms);
         let is_in_seconds =
             (seconds - 20 * YEAR_SECONDS..seconds + YEAR_SECONDS).contains(&timestamp);
-        is_expired.then_some(if is_in_seconds {
-            Self::TimestampInSeconds
-        } else {
-            Self::TimestampExpired
-        })
+        (is_expired && is_in_seconds).then_some(Self::TimestampInSeconds)
     }
 
     fn describe(self, subject: &Subject, detail: &str) -> Finding {
@@ -133,9 +127,7 @@ impl Fault {
             Self::TimestampRefused => finding(format!("{subject} refused records for their timestamps: \
                 {detail}")).with_remedy(broker_time),
             Self::TimestampInSeconds => finding(format!("{subject} gets records with timestamps in seconds, such as \
-                {detail}, which retention deletes as if written in 1970")).with_remedy(broker_time),
-            Self::TimestampExpired => finding(format!("{subject} gets records that are already older than its \
-                retention, such as timestamp {detail}, and may delete them at once")),
+                {detail}, which consumers read as 1970")).with_remedy(broker_time),
             Self::InvalidRecords => finding(format!("{subject} refused invalid records: {detail}")),
             Self::Fenced => finding(format!("producers with the {subject} are fenced again and again")),
             Self::TlsFailed | Self::SaslMismatch => finding(format!("connections to {subject} fail: \

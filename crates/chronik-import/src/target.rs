@@ -6,7 +6,7 @@ use std::sync::Arc;
 use chronik_client::{ConfigChange, NewTopic};
 use chronik_controller::topic_import::{self, Promotion};
 use chronik_types::words::some_of;
-use chronik_types::{CollectBTree, ErrorCode};
+use chronik_types::{ChronikVersion, CollectBTree, ErrorCode};
 use chronik_variants::BrokenVariant;
 
 use crate::endpoint::Endpoint;
@@ -72,13 +72,7 @@ impl Endpoint {
         is_recovery: bool,
     ) -> Result<(), Error> {
         let now = self.clock.wall().as_millis().to_string();
-        let probe = format!("chronik-probe-{now}");
-        // A target below feature level 28 does not know the mark.
-        let is_marked = is_recovery
-            && !topics.is_empty()
-            && self
-                .accepts(&probe, &[(topic_import::RECOVERED, &now)])
-                .await?;
+        let is_marked = is_recovery && !topics.is_empty() && self.marks_recoveries().await?;
         let mut ends = bounds.iter().map(|bounds| bounds.end);
         let changes = topics.iter().map(|topic| {
             let count = usize::try_from(topic.partitions).unwrap_or(0);
@@ -105,6 +99,12 @@ impl Endpoint {
             })?;
         }
         Ok(())
+    }
+
+    /// Whether the target's feature level has [`topic_import::RECOVERED`].
+    pub(crate) async fn marks_recoveries(&self) -> Result<bool, Error> {
+        let level = self.client.finalised_level(ChronikVersion::NAME).await;
+        Ok(level.map_err(Error::Target)? >= ChronikVersion::SafeDefaults as i16)
     }
 
     /// Returns once every leader rejects imports, which means that it accepts writes.

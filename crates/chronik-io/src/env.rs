@@ -197,8 +197,8 @@ impl Clock {
         (skew.saturating_abs() <= SKEW_MS_MAX && self.jump_of(wall).is_none()).then_some(wall)
     }
 
-    /// How far the wall clock is ahead of its reference, in milliseconds, if that is too far to trust it. Returns `None`
-    /// after a jump, because the other clocks may have jumped too, and then report their [`Self::steady_wall`].
+    /// How far the wall clock is ahead of its reference, in milliseconds, if that is too far to trust it. Returns
+    /// `None` after a jump, because the other clocks may have jumped too, and then report their [`Self::steady_wall`].
     #[must_use]
     pub fn excessive_skew_ms(&self) -> Option<i64> {
         let wall = self.wall();

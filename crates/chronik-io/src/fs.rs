@@ -237,8 +237,8 @@ pub trait File: Debug + Send + Sync + 'static {
     fn modified(&self) -> Option<Timestamp> {
         None
     }
-    /// Sets what [`Self::modified`] returns until the next write. A failure is ignored, because the file then only looks
-    /// newer than it should.
+    /// Sets what [`Self::modified`] returns until the next write. A failure is ignored, because the file then only
+    /// looks newer than it should.
     fn set_modified(&self, _time: Timestamp) {}
     /// Truncates the file to `len`, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;

@@ -312,7 +312,7 @@ async fn groups_get_the_offsets_from_before_the_covered_time_or_lower_ones() {
         archive.put(folder, at(sequence), &snapshot).await.unwrap();
     }
     let backup = open(&archive).await;
-    let expected = [group("a", 2), group("new", 7), group("reset", 0)];
+    let expected = [group("a", 2), group("new", 0), group("reset", 0)];
     assert_eq!(backup.offsets(time(15)).await.unwrap().groups, expected);
     assert_eq!(
         backup.offsets(time(30)).await.unwrap().groups[0],

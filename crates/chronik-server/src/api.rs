@@ -392,7 +392,9 @@ impl fmt::Display for Refused {
                 "cannot authorize an administrative request: the metadata quorum has not confirmed this node's ACLs",
             ),
             Self::CutOff => f.write_str("this node is cut off from the controller"),
-            Self::FailedWithoutResponse => f.write_str("a Produce request with acks=0 failed, or a transactional request came late"),
+            Self::FailedWithoutResponse => {
+                f.write_str("a Produce request with acks=0 failed, or a transactional request came late")
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! One slip or fault under default settings, beside a producer with `acks=1`. Every acknowledged record must stay at its
-//! offset (I1, I25). The seed selects the slip, and draws the nodes, the times and the restarts around it.
+//! One slip or fault under default settings, beside a producer with `acks=1`. Every acknowledged record must stay at
+//! its offset (I1, I25). The seed selects the slip, and draws the nodes, the times and the restarts around it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -133,7 +133,9 @@ fn make_slip(nodes: &mut Nodes<'_, '_>, slip: Slip, leader: NodeId) -> Result<()
     match slip {
         Slip::LeaderCutOff => {
             let name = nodes.world.machines[at].name;
-            let peers = nodes.world.others(at).into_iter();
+            let peers = others
+                .iter()
+                .map(|other| nodes.world.machines[machine_index(*other)].name);
             let links: Vec<_> = peers
                 .flat_map(|other| [(name, other), (other, name)])
                 .collect();

@@ -84,7 +84,8 @@ pub enum ChronikVersion {
     /// The group configuration `chronik.share.order`.
     KeyOrder = 27,
     /// The arrival times of records, in replica fetches and in version 2 of manifests and pages. Topics without a
-    /// replication factor grow with the cluster. Nodes that support this level share their settings that delete.
+    /// replication factor grow with the cluster. Markers carry the time of their transaction's decision, and recovered
+    /// topics have `chronik.import.recovered`. Nodes that support this level share their settings that delete.
     SafeDefaults = 28,
 }
 

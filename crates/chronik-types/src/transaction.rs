@@ -83,7 +83,7 @@ pub struct TransactionMarker {
     pub result: TransactionResult,
     /// The protocol in which the transaction ended.
     pub version: TransactionVersion,
-    /// When the coordinator decided the result. It is the timestamp of all markers of the transaction, so that a restore
-    /// can cut every partition at the same transactions. With `None`, each partition uses its own time.
+    /// When the coordinator decided the result. It is the timestamp of all markers of the transaction, so that a
+    /// restore can cut every partition at the same transactions. With `None`, each partition uses its own time.
     pub decided_at: Option<crate::Timestamp>,
 }

@@ -54,13 +54,16 @@ impl Cursor {
     }
 
     /// Advances past a batch without decoding it. Any gap before the batch is recorded as missing. If the batch is
-    /// empty, its own offsets are recorded as missing too.
+    /// empty, its own offsets are recorded as missing too, unless it is the huge gap that follows a restore.
     pub(super) fn pass(&mut self, header: &BatchHeader) {
-        self.skip_to(Offset::new(if header.count == 0 {
-            header.next_offset()
-        } else {
-            header.base_offset
-        }));
+        const RESTORE_GAP_MIN: i32 = 500_000_000;
+        self.skip_to(Offset::new(
+            if header.count == 0 && header.last_offset_delta < RESTORE_GAP_MIN {
+                header.next_offset()
+            } else {
+                header.base_offset
+            },
+        ));
         self.position = self.position.max(Offset::new(header.next_offset()));
     }
 }

@@ -127,8 +127,10 @@ impl Lane {
     fn can_send_batch(&self) -> bool {
         let options = &self.core.options;
         let may_be_split = |flight: &InFlightBatch| {
-            options.splits_batches
-                && (flight.batch.len() > self.accepted_bytes || self.records_max.is_some())
+            // Without sequence numbers, the broker would append the later batches.
+            let is_doubtful =
+                flight.batch.len() > self.accepted_bytes || self.records_max.is_some();
+            options.splits_batches && (is_doubtful || !options.idempotent)
         };
         self.window.len() < options.in_flight && !self.window.back().is_some_and(may_be_split)
     }

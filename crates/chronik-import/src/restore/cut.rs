@@ -22,7 +22,7 @@ pub(super) fn oldest<'a>(plan: impl Iterator<Item = &'a PlannedTopic>) -> Option
     let whole = plan.filter(|topic| {
         topic.state != TargetState::Restored && topic.covered > Timestamp::default()
     });
-    whole.min_by_key(|topic| (topic.original.deleted.is_some(), topic.cut))
+    whole.min_by_key(|topic| (topic.original.deleted.is_some(), topic.cut, topic.covered))
 }
 
 /// Turns the commit markers from after `cut` into abort markers. `written` is the time of the partition's manifest.

@@ -7,18 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_client::{Commit, Commits};
+use chronik_controller::MetadataImage;
 use chronik_records::time::rfc3339;
 use chronik_remote::GroupOffsets;
 use chronik_types::words::some_of;
-use chronik_types::{CollectBTree, GroupProtocol, Timestamp};
+use chronik_types::{CollectBTree, GroupProtocol, TRANSACTION_STATE, Timestamp};
 
-use super::{PlannedTopic, Restore, RestoreOptions, cut, damage, explained};
+use super::{PlannedTopic, Restore, RestoreOptions, TargetState, cut, damage, explained};
 use crate::error::Error;
 use crate::groups;
 use crate::topic_copy::TopicCopy;
 
-/// A warning is shown if the cut is older than the newest backup among the restored topics by more than this.
-const OFFSET_AGE_WARNING_MS: i64 = 600_000;
+/// How much older than the newest backup of a restored partition the cut may be without a message.
+const CUT_AGE_MAX_MS: i64 = 600_000;
 
 impl Restore<'_> {
     pub(super) async fn read_offsets(
@@ -26,31 +27,64 @@ impl Restore<'_> {
         plan: &[&PlannedTopic],
         options: &RestoreOptions,
     ) -> Result<Vec<GroupOffsets>, Error> {
-        let oldest = cut::oldest(plan.iter().copied());
-        let covered = oldest.map_or(self.backup.written, |topic| topic.cut);
-        let newest = plan
+        let mut all = Vec::new();
+        let cuts: BTreeSet<_> = plan.iter().map(|topic| topic.cut).collect_btree();
+        for cut in cuts.into_iter().filter(|_| options.brings_groups) {
+            let topics = plan.iter().filter(|topic| topic.cut == cut);
+            let ids: BTreeSet<_> = topics.map(|topic| topic.original.id).collect_btree();
+            for mut group in self.offsets_at(cut).await? {
+                group
+                    .positions
+                    .retain(|position| ids.contains(&position.partition_key.0));
+                all.push(group);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Checks a cut that one partition's backup has made much older than the backups of the others. Fails if that could
+    /// abort committed transactions, unless the operator has chosen the time.
+    pub(super) fn check_cut(
+        &self,
+        plan: &[PlannedTopic],
+        options: &RestoreOptions,
+    ) -> Result<(), Error> {
+        let Some(oldest) = cut::oldest(plan.iter()) else {
+            return Ok(());
+        };
+        let points = plan
             .iter()
-            .map(|topic| topic.covered.as_millis())
+            .filter(|topic| topic.cut == oldest.cut)
+            .flat_map(|topic| &topic.points);
+        let newest = points
+            .map(|point| point.manifest.covered.as_millis())
             .max()
             .unwrap_or(0);
-        if let Some(oldest) =
-            oldest.filter(|_| newest - covered.as_millis() > OFFSET_AGE_WARNING_MS)
-        {
-            self.observer.warning(&format!(
-                "transactions and the groups' offsets are restored as of {}, because the backup of {} is that old; \
-                 restoring it separately gives the others newer ones",
-                rfc3339(covered.as_millis()),
-                oldest.name
-            ));
+        if newest - oldest.cut.as_millis() <= CUT_AGE_MAX_MS {
+            return Ok(());
         }
-        if !options.brings_groups || plan.is_empty() {
-            return Ok(Vec::new());
+        let text = format!(
+            "transactions and the groups' offsets are restored as of {}, because the backup of {} is that old; \
+             restoring it separately gives the others newer ones",
+            rfc3339(oldest.cut.as_millis()),
+            oldest.name
+        );
+        let image = MetadataImage::decode(&self.backup.catalog.image);
+        let has_transactions = image.is_ok_and(|image| image.topic(TRANSACTION_STATE).is_some());
+        let is_chosen = self.backup.at.is_some()
+            || options.generation.is_some()
+            || oldest.state == TargetState::Begun;
+        if has_transactions && !is_chosen {
+            return Err(Error::Failed(format!(
+                "nothing was restored: {text}. Leave it out with --exclude, or pass --at now to have all later \
+                 transactions aborted"
+            )));
         }
-        // The offsets for a deleted topic are in the snapshots from before its deletion.
-        let covered = plan
-            .iter()
-            .map(|topic| topic.cut)
-            .fold(covered, Timestamp::min);
+        self.observer.warning(&text);
+        Ok(())
+    }
+
+    async fn offsets_at(&self, covered: Timestamp) -> Result<Vec<GroupOffsets>, Error> {
         let offsets = self.backup.offsets(covered).await.map_err(|error| {
             Error::Failed(format!(
                 "the groups' offsets: {}; --no-groups restores without them",
@@ -78,7 +112,7 @@ impl Restore<'_> {
             .iter()
             .map(|(topic, _)| (topic.original.id, *topic))
             .collect_btree();
-        let mut commits = BTreeMap::new();
+        let mut commits = BTreeMap::<String, Commits>::new();
         let mut shares = BTreeSet::new();
         let mut overtaken = BTreeSet::new();
         for group in stored {
@@ -102,7 +136,9 @@ impl Restore<'_> {
             if group.group_type == GroupProtocol::Share.name() {
                 shares.insert(group.name.clone());
             }
-            commits.extend((!positions.is_empty()).then_some((group.name, positions)));
+            if !positions.is_empty() {
+                commits.entry(group.name).or_default().extend(positions);
+            }
         }
         if !overtaken.is_empty() {
             self.observer.warning(&format!(

@@ -194,6 +194,7 @@ impl Restore<'_> {
         self.check_window(&originals).await?;
         Box::pin(self.check_schema_ids(&plan, options)).await?;
         self.check_plan(&plan, options)?;
+        self.check_cut(&plan, options)?;
         self.leave_out_history(&mut plan, requested).await?;
         self.warn_of_retention(&plan, options).await;
         Ok(plan)

@@ -55,13 +55,19 @@ impl Restore<'_> {
          cleanup.policy, retention.ms, retention.bytes and a table's retention again: {guessed}"
     ));
         }
+        let is_kept = self.target.marks_recoveries().await.unwrap_or(false);
+        let when = if is_kept {
+            "by size at once, and by age a day after"
+        } else {
+            "soon after"
+        };
         let checks =
             topics.map(|topic| async move { (topic, self.expired_bytes(topic, options).await) });
         let mut checks = stream::iter(checks).buffered(SMALL_READS_AT_ONCE / PARTITIONS_AT_ONCE);
         while let Some((topic, expired)) = checks.next().await {
             if expired > 0 {
                 self.observer.warning(&format!(
-                    "retention will delete {} % of {}, by age a day after the restore; --config retention.ms=-1 --config \
+                    "retention will delete {} % of {} {when} the restore; --config retention.ms=-1 --config \
                      retention.bytes=-1 keeps all",
                     (expired * 100).div_ceil(topic.bytes().max(expired)),
                     topic.name

@@ -187,8 +187,8 @@ impl PartitionLog {
             .sum()
     }
 
-    /// For each segment, the time after which `retention.ms` deletes it, and its size. A segment is never deleted before
-    /// those in front of it.
+    /// For each segment, the time after which `retention.ms` deletes it, and its size. A segment is never deleted
+    /// before those in front of it.
     #[must_use]
     pub fn expiries(&self) -> Vec<(Timestamp, u64)> {
         let state = self.lock();

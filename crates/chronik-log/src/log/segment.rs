@@ -57,8 +57,8 @@ pub(super) struct Segment {
     /// The time of the last append on this node, in wall-clock ms. It equals `begun` if nothing was appended since
     /// startup.
     pub(super) written_at: i64,
-    /// When the newest record reached the cluster, in wall-clock ms. It is earlier than `written_at` if the records were
-    /// replicated or imported later. The file's modification time stores it.
+    /// When the newest record reached the cluster, in wall-clock ms. It is earlier than `written_at` if the records
+    /// were replicated or imported later. The file's modification time stores it.
     pub(super) arrived_at: i64,
     /// Bytes since the last index entry.
     since_index: u64,

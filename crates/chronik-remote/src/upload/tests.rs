@@ -189,9 +189,8 @@ fn full_chunks_are_uploaded_between_rounds_and_an_idle_partition_makes_no_reques
     assert_eq!(leader.round(), "chunk 10..13, manifest 0..13");
     assert!(leader.upload.claim().unpublished.is_empty());
     assert_eq!(leader.round(), "");
-    let indexed = leader
-        .upload
-        .indexed(crate::tests::PARTITION, leader.view.wall);
+    let sampled = leader.upload.settings.on_slowest_clock(leader.view.wall);
+    let indexed = leader.upload.indexed(crate::tests::PARTITION, sampled);
     assert_eq!(indexed.unwrap().covered, None);
 }
 

@@ -73,8 +73,8 @@ impl ClockJumps {
     }
 }
 
-/// Makes the clock continue from the time that the previous process stored. Without a readable file, the current time is
-/// accepted.
+/// Makes the clock continue from the time that the previous process stored. Without a readable file, the current time
+/// is accepted.
 pub(crate) fn load(env: &Env, data_dir: &Path) {
     let file = env.disk.open(&data_dir.join(FILE), OpenMode::Read);
     let bytes = file.and_then(|file| read_up_to(&*file, 0, 64));

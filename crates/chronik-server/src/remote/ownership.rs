@@ -5,9 +5,10 @@
 //! data directory. A node whose directory has last written from another location is either moved or a clone. It waits
 //! until that location has been silent for some intervals.
 //!
-//! Out of scope: a clone with the same location, and a clone that starts while the original has been down for longer.
+//! Out of scope: a clone with the same location, and a clone of an original that stays down or runs an older release.
 
 use std::path::Path;
+use std::time::Duration;
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_remote::{Backoff, Folder, Version};
@@ -16,6 +17,8 @@ use super::context::Context;
 use super::jobs::hedged;
 
 const SILENT_INTERVALS: u32 = 3;
+const CLONED: &str = "another copy of this node's data directory is writing to the store, so this node writes nothing. \
+                      Give a clone a chronik.remote.url of its own, or stop the other copy and restart this node";
 const RANDOM_BITS: u32 = 16;
 const CHECKSUM_BITS: u32 = 24;
 
@@ -26,13 +29,28 @@ pub(super) struct Writer(u64);
 impl Writer {
     pub(super) fn of(context: &Context) -> Self {
         let node = &context.node;
-        let machine = node.env.disk.open(Path::new("/etc/machine-id"), OpenMode::Read);
-        let mut location = machine.and_then(|file| read_up_to(&*file, 0, 64)).unwrap_or_default().to_vec();
-        location.extend(node.addresses.advertised.iter().flat_map(|endpoint| endpoint.host.bytes()));
+        let machine = node
+            .env
+            .disk
+            .open(Path::new("/etc/machine-id"), OpenMode::Read);
+        let mut location = machine
+            .and_then(|file| read_up_to(&*file, 0, 64))
+            .unwrap_or_default()
+            .to_vec();
+        location.extend(
+            node.addresses
+                .advertised
+                .iter()
+                .flat_map(|endpoint| endpoint.host.bytes()),
+        );
         let path = std::path::absolute(&node.data_dir.path).unwrap_or_default();
         location.extend(path.iter().flat_map(|part| part.as_encoded_bytes()));
-        let checksum = |bytes: &[u8]| u64::from(chronik_log::checksum(bytes) >> (32 - CHECKSUM_BITS));
-        Self(checksum(node.data_dir.directory_id.to_string().as_bytes()) << CHECKSUM_BITS | checksum(&location))
+        let checksum =
+            |bytes: &[u8]| u64::from(chronik_log::checksum(bytes) >> (32 - CHECKSUM_BITS));
+        Self(
+            checksum(node.data_dir.directory_id.to_string().as_bytes()) << CHECKSUM_BITS
+                | checksum(&location),
+        )
     }
 
     pub(super) const fn sign(self, version: Version) -> Version {
@@ -40,39 +58,59 @@ impl Writer {
         Version { suffix, ..version }
     }
 
-    /// Returns the newest index of this node's directory, if it was written from another location.
-    fn rival(self, indexes: impl Iterator<Item = Version>) -> Option<Version> {
+    /// Returns the indexes of this node's directory, if the newest was written from another location.
+    fn rivals(self, indexes: impl Iterator<Item = Version>) -> Option<Vec<Version>> {
         let writer = |index: &Version| index.suffix >> RANDOM_BITS;
         let own = indexes.filter(|index| writer(index) >> CHECKSUM_BITS == self.0 >> CHECKSUM_BITS);
-        own.max().filter(|newest| writer(newest) != self.0)
+        Some(own.collect::<Vec<_>>())
+            .filter(|own| own.last().is_some_and(|newest| writer(newest) != self.0))
     }
+}
+
+/// The usual time between two of these indexes. The original may have a longer upload interval than its clone.
+fn usual_pause(indexes: &[Version]) -> Duration {
+    let pauses = indexes
+        .windows(2)
+        .map(|pair| pair[1].time.as_millis().abs_diff(pair[0].time.as_millis()));
+    let mut pauses: Vec<_> = pauses.collect();
+    pauses.sort_unstable();
+    Duration::from_millis(
+        pauses
+            .get(pauses.len().saturating_sub(1) / 2)
+            .copied()
+            .unwrap_or(0),
+    )
 }
 
 /// Returns once this node may write to the store. Never returns if the original is seen to be running.
 pub(super) async fn acquire(context: &Context, writer: Writer) {
     let folder = Folder::Node(context.node.config.node_id);
     let report = |error| context.remote.backup_state.lock().store_error = error;
-    let silence = context.settings.interval * SILENT_INTERVALS;
     let mut ticks = context.subscribe();
     let mut backoff = Backoff::for_interval(context.settings.interval);
     let mut first = None;
     loop {
         let listed = hedged(|| context.archive.versions_with_copies(folder)).await;
-        let error = match listed.map(|indexes| writer.rival(indexes.into_iter())) {
+        let error = match listed.map(|indexes| writer.rivals(indexes.into_iter())) {
             Ok(None) => break,
-            Ok(Some(rival)) if *first.get_or_insert(rival) != rival => {
-                report(Some(
-                    "another copy of this node's data directory is writing to the store, so this node writes nothing. \
-                     Give a clone a chronik.remote.url of its own, or stop the other copy and restart this node"
-                        .to_owned(),
-                ));
-                return std::future::pending().await;
+            Ok(Some(rivals)) => {
+                let newest = rivals.last().copied();
+                let (seen, since) = *first.get_or_insert_with(|| (newest, context.now()));
+                if seen != newest {
+                    report(Some(CLONED.to_owned()));
+                    return std::future::pending().await;
+                }
+                let silence =
+                    usual_pause(&rivals).max(context.settings.interval) * SILENT_INTERVALS;
+                if context.now().since(since) >= silence {
+                    break;
+                }
+                format!(
+                    "this node's data directory was moved or cloned; its backup resumes if the old location stays \
+                     silent for {}",
+                    chronik_types::words::span(silence)
+                )
             }
-            Ok(Some(rival)) if context.wall().as_millis().abs_diff(rival.time.as_millis()) as u128 > silence.as_millis() => break,
-            Ok(Some(_)) => format!(
-                "this node's data directory was moved or cloned; its backup resumes if the old location stays silent for {}",
-                chronik_types::words::span(silence)
-            ),
             Err(error) => error.to_string(),
         };
         backoff.on_failure(context.now(), error.clone());

@@ -123,8 +123,8 @@ impl fmt::Display for DataDirError {
                 match error.kind() {
                     io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied => f
                         .write_str(
-                            "; if it is on a volume that is not mounted yet, mount that first. Otherwise make it writable \
-                             for this user, or choose another --data-dir",
+                            "; if it is on a volume that is not mounted yet, mount that first. Otherwise make it \
+                             writable for this user, or choose another --data-dir",
                         ),
                     _ => Ok(()),
                 }

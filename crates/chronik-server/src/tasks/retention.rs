@@ -16,6 +16,8 @@ use crate::resources::disk_space::filling_margin;
 
 /// How often the disks are checked while expired segments are kept.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The longer pause after a deletion, whose space is freed gradually, and while every disk has much room.
+const ROOM_CHECK_PAUSE: Duration = Duration::from_secs(10);
 
 /// The longest delay before the first check. As in Kafka, the first check is delayed so that it does not compete with
 /// more urgent work at start-up.
@@ -105,18 +107,24 @@ pub(crate) async fn make_room(node: Arc<Broker>) {
         let reports = node
             .node_reports(&image, Scope::None, ROOM_CHECK_INTERVAL)
             .await;
+        let mut is_near = false;
+        let mut has_deleted = false;
         for (short, disk) in reports.into_values().flat_map(|report| report.usage.disks) {
+            is_near |= disk.usable < disk.total / 2;
             let wanted = (filling_margin(disk.total) / 2).saturating_sub(disk.usable);
             if wanted > 0 {
-                delete_oldest(&node, &image, short, wanted).await;
+                has_deleted |= delete_oldest(&node, &image, short, wanted).await;
             }
+        }
+        if has_deleted || !is_near {
+            tokio::time::sleep(ROOM_CHECK_PAUSE).await;
         }
     }
 }
 
 /// Deletes this leader's part of the oldest expired segments that node `short` has, until that node has freed `wanted`
-/// bytes.
-async fn delete_oldest(node: &Broker, image: &MetadataImage, short: NodeId, wanted: u64) {
+/// bytes. Returns whether any segment was due.
+async fn delete_oldest(node: &Broker, image: &MetadataImage, short: NodeId, wanted: u64) -> bool {
     let is_on_node = |partition: &Arc<Partition>| {
         let (topic, id) = partition.key();
         let state = image
@@ -137,14 +145,16 @@ async fn delete_oldest(node: &Broker, image: &MetadataImage, short: NodeId, want
         freed += bytes;
         *due < node.env.clock.wall() && freed - bytes < wanted
     });
-    if let Some((last_due, _)) = needed.last() {
-        apply_all(
-            node,
-            partitions,
-            Timestamp::from_millis(last_due.as_millis() + 1),
-        )
-        .await;
-    }
+    let Some((last_due, _)) = needed.last() else {
+        return false;
+    };
+    apply_all(
+        node,
+        partitions,
+        Timestamp::from_millis(last_due.as_millis() + 1),
+    )
+    .await;
+    true
 }
 
 async fn apply_all(node: &Broker, partitions: Vec<Arc<Partition>>, now: Timestamp) {

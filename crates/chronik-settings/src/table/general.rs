@@ -379,7 +379,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "default.replication.factor",
         "",
         Kind::Optional(1, i16::MAX as i64),
-        "Replication factor of a topic created without one. Default: the number of brokers, up to 3.",
+        "Replication factor of a topic created without one. Default: the number of brokers, up to 3, growing with the \
+         cluster.",
     ),
     plain(
         "producer.id.expiration.check.interval.ms",
@@ -561,7 +562,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         "offsets.retention.minutes",
         "10080",
         Kind::Int(1, i32::MAX as i64),
-        "Time committed offsets are retained after their group becomes empty, in minutes.",
+        "Time committed offsets are retained after their group becomes empty, in minutes. Default: their topic's \
+         retention, and at least 7 days.",
     ),
     plain(
         "offsets.retention.check.interval.ms",

@@ -112,8 +112,8 @@ impl Clients {
 
     async fn write_and_trim(&self, name: &str, rng: &Rng) -> Result<(), ClientError> {
         let client = self.connect().await;
-        // Some writes use `acks=1`. Their records may exist only on the leader, and are then truncated when another
-        // replica becomes the leader.
+        // Some writes use `acks=1`. With a small ISR their records may exist only on the leader, and are then truncated
+        // when another replica becomes the leader.
         let is_safe = rng.below(2) == 0;
         let options = ProducerOptions {
             acks: if is_safe { Acks::All } else { Acks::Leader },

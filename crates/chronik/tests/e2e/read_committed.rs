@@ -200,13 +200,21 @@ async fn consume_hides_aborted_records_and_names_an_open_transaction() {
     let node = crate::node::Node::start(&dir.path().join("data"));
     let client = crate::bench::connect(&node).await;
     let topic = crate::transactions::Topic::create(&client, "t", 1).await;
-    let mut producer = crate::transactions::producer(&client, "id", chronik_types::TransactionVersion::V2).await;
+    let mut producer =
+        crate::transactions::producer(&client, "id", chronik_types::TransactionVersion::V2).await;
     topic.write(&mut producer, "aborted").await;
     producer.abort().await.unwrap();
     topic.write(&mut producer, "committed").await;
     producer.commit().await.unwrap();
     topic.write(&mut producer, "open").await;
-    let ended = crate::bench::Running::start(dir.path(), "consume t --from-beginning -b", &[&node.kafka]).wait();
+    let ended =
+        crate::bench::Running::start(dir.path(), "consume t --from-beginning -b", &[&node.kafka])
+            .wait();
     assert_eq!(ended.stdout, "committed\n");
-    assert!(ended.stderr.contains("hides the records of t-0 from offset 4"), "{ended:?}");
+    assert!(
+        ended
+            .stderr
+            .contains("hides the records of t-0 from offset 4"),
+        "{ended:?}"
+    );
 }

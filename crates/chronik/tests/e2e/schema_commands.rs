@@ -252,3 +252,23 @@ fn the_registry_of_another_cluster_at_the_advertised_address_is_refused() {
         "belongs to another cluster",
     );
 }
+
+#[test]
+fn a_forced_promotion_gives_out_no_schema_id_again() {
+    let [source, standby] = [(); 2].map(|()| RegistryNode::start());
+    source.write("v1.avsc", &order(&[ID]));
+    source.write("v2.avsc", &order(&[ID, NOTE]));
+    source.ok("schema register orders-value v1.avsc");
+    standby.ok(&format!(
+        "migrate copy _schemas --once --from {}",
+        source.node.kafka
+    ));
+    assert_eq!(source.json("schema register orders-value v2.avsc")["id"], 2);
+    standby.ok("migrate promote _schemas --force --yes");
+    standby.ok("topic alter _schemas -c chronik.registry.owned=true");
+    standby.write("refund.avsc", &order(&[ID]).replace("Order", "Refund"));
+    assert_eq!(
+        standby.json("schema register refunds-value refund.avsc")["id"],
+        1_000_002
+    );
+}

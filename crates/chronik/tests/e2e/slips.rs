@@ -170,10 +170,8 @@ async fn a_late_commit_on_an_old_connection_does_not_end_the_next_transaction() 
     let producer = chronik_client::TransactionalProducer::init(client, "app", Default::default())
         .await
         .unwrap();
-    let (producer_id, producer_epoch) = (
-        producer.identity().id.get(),
-        producer.identity().epoch.get(),
-    );
+    let producer_id = producer.identity().id.get();
+    let producer_epoch = producer.identity().epoch.get();
     let begin = async |connection: &Connection| {
         let request = m::AddOffsetsToTxnRequest {
             transactional_id: "app".into(),

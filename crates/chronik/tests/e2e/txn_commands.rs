@@ -83,7 +83,14 @@ async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_
     producer.abort().await.unwrap();
     write(&mut producer, "c").await;
     assert_eq!(consume(&node, dir, COMMITTED), "a");
-    assert_eq!(consume(&node, dir, "--from-beginning"), "abc");
+    assert_eq!(
+        consume(
+            &node,
+            dir,
+            "--from-beginning --isolation-level read_uncommitted"
+        ),
+        "abc"
+    );
     // Offset 5 lies between the last stable offset and the high watermark, where a `read_committed` consumer cannot
     // read yet.
     assert_eq!(
@@ -157,7 +164,14 @@ async fn an_operator_finds_the_transaction_that_holds_consumers_back_and_aborts_
     assert_eq!(found, json!({"transactions": [], "unchecked": []}));
     // The log now ends with a transaction marker.
     assert_eq!(consume(&node, dir, COMMITTED), "a");
-    assert_eq!(consume(&node, dir, "--from-beginning"), "abc");
+    assert_eq!(
+        consume(
+            &node,
+            dir,
+            "--from-beginning --isolation-level read_uncommitted"
+        ),
+        "abc"
+    );
 }
 
 const ABORT_FIRST: &str = "txn abort --topic orders --partition 0 --start-offset 0";

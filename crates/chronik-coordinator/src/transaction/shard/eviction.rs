@@ -33,8 +33,7 @@ impl TransactionShard {
 
     pub(super) fn evict(&self, now: Now, plan: &EvictionPlan, ticket: Ticket) -> FollowUp {
         let chosen = self.entries.iter().filter(|(id, metadata)| {
-            !now.is_expiry_suspended
-                && plan.includes(metadata.owner, metadata.updated)
+            plan.includes(metadata.owner, metadata.updated)
                 && self.may_evict(now.wall, id, metadata)
         });
         let mut changes = Vec::new();

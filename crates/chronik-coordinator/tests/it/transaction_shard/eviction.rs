@@ -112,15 +112,12 @@ fn an_id_that_is_used_after_the_plan_was_made_stays() {
 }
 
 #[test]
-fn no_id_expires_or_is_evicted_until_the_wall_clock_is_trusted_again() {
+fn no_id_expires_until_the_wall_clock_is_trusted_again() {
     let mut coordinator = Coordinator::new(settings(0));
     coordinator.init_as("user", &["a1"]);
     coordinator.now.is_expiry_suspended = true;
     coordinator.advance(coordinator.settings.id_expiration * 2);
-    assert_eq!(
-        (coordinator.evict(1), coordinator.kept(&["a1"])),
-        (0, vec!["a1"])
-    );
+    assert_eq!(coordinator.kept(&["a1"]), ["a1"]);
     coordinator.now.is_expiry_suspended = false;
     coordinator.advance(coordinator.settings.id_expiration_check_interval);
     assert_eq!(coordinator.kept(&["a1"]), [""; 0]);

@@ -47,8 +47,8 @@ impl Handler for OffsetCommit {
         request.topics.clone_from(&known);
         let image = context.node.image();
         let is_restoring = |asked: &OffsetCommitRequestTopic| {
-            image
-                .topic(&asked.name)
+            context
+                .visible_topic(&image, TopicKey::Name(&asked.name))
                 .is_some_and(|topic| image.is_restoring(&topic.name))
         };
         let commit = Request::OffsetCommit(Commit {

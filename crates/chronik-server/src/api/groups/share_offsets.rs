@@ -196,9 +196,9 @@ impl Handler for AlterShareGroupOffsets {
             }
         });
         let responses = topics.collect();
-        let is_restoring = |id| {
-            image
-                .topic_by_id(id)
+        let is_restoring = |id: TopicId| {
+            context
+                .visible_topic(&image, TopicKey::Id(id.get()))
                 .is_some_and(|topic| image.is_restoring(&topic.name))
         };
         let is_restore = !offsets.is_empty() && offsets.keys().all(|(id, _)| is_restoring(*id));

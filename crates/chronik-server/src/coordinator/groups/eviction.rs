@@ -35,7 +35,12 @@ impl GroupCoordinator {
         let Some(mut next) = next.filter(|next| **next <= clock.now()) else {
             return;
         };
-        let Some(now) = clock.trusted_wall() else {
+        // After a jump of the clock, only the groups that were idle for long enough before it are evicted.
+        let Some(now) = clock.trusted_wall().or_else(|| {
+            clock
+                .jump_ms()
+                .map(|_| clock.steady_wall().min(clock.wall()))
+        }) else {
             return;
         };
         let wanted = used - percent * (START_PERCENT - ROUND_PERCENT);

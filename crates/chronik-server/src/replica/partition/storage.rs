@@ -47,7 +47,10 @@ impl Partition {
 
     /// Whether the topic was recovered so recently that none of its records expires.
     pub(crate) fn is_kept(&self) -> bool {
-        self.lock().rules.kept_until > Some(self.replication.clock.steady_wall())
+        let state = self.lock();
+        // An importing topic counts too, because it may be promoted before the caller deletes anything.
+        state.rules.is_importing
+            || state.rules.kept_until > Some(self.replication.clock.steady_wall())
     }
 
     /// `retention.ms` and `retention.bytes`, where they apply.
@@ -63,8 +66,8 @@ impl Partition {
         }
     }
 
-    /// See [`PartitionLog::expiries`](chronik_log::PartitionLog::expiries). A tiered partition has none, because it evicts
-    /// instead.
+    /// See [`PartitionLog::expiries`](chronik_log::PartitionLog::expiries). A tiered partition has none, because it
+    /// evicts instead.
     pub(crate) fn expiries(&self) -> Vec<(Timestamp, u64)> {
         match self.store() {
             Some(_) => Vec::new(),

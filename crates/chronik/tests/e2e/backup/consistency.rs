@@ -14,7 +14,8 @@ async fn a_restore_under_load_shows_each_transaction_whole_or_not_at_all() {
     let client = connect(&site.source).await;
     let topic = std::sync::Arc::new(Topic::create(&client, "ledger", 8).await);
     let writers = ["a", "b", "c", "d"].map(|name| {
-        let (client, topic) = (client.clone(), std::sync::Arc::clone(&topic));
+        let client = client.clone();
+        let topic = std::sync::Arc::clone(&topic);
         tokio::spawn(async move {
             let mut producer = producer(&client, name, TransactionVersion::V2).await;
             loop {
@@ -28,13 +29,21 @@ async fn a_restore_under_load_shows_each_transaction_whole_or_not_at_all() {
         let name = format!("ledger-{round}");
         site.restore(&format!("ledger --as {name}"));
         let mut counts = BTreeMap::<_, BTreeMap<_, usize>>::new();
-        let lines = site.target.run(&format!("consume {name} --from-beginning --format %v,%p\\n"), "");
+        let lines = site.target.run(
+            &format!("consume {name} --from-beginning --format %v,%p\\n"),
+            "",
+        );
         for (writer, partition) in lines.lines().map(|line| line.split_once(',').unwrap()) {
-            *counts.entry(writer).or_default().entry(partition).or_default() += 1;
+            *counts
+                .entry(writer)
+                .or_default()
+                .entry(partition)
+                .or_default() += 1;
         }
         assert!(round == 0 || !counts.is_empty());
         for of_writer in counts.values() {
-            let is_whole = of_writer.len() == PARTITIONS && of_writer.values().min() == of_writer.values().max();
+            let is_whole = of_writer.len() == PARTITIONS
+                && of_writer.values().min() == of_writer.values().max();
             assert!(is_whole, "{counts:?}");
         }
     }
@@ -59,21 +68,29 @@ async fn a_running_consumer_waits_for_its_offset_and_one_with_its_own_offset_ski
     let chunk = files(&site.store, "/chunks/").pop().unwrap();
     let aside = site.dir.path().join("aside");
     assert_eq!(site.source.terminate(), Some(0));
-    let (target, store, dir) = (site.target, site.store, site.dir);
+    let Site {
+        target, store, dir, ..
+    } = site;
     let restore = || {
         let options = ["--from", store.to_str().unwrap(), "-b", &target.kafka];
-        Running::start(dir.path(), "remote restore orders", &options).wait().code
+        Running::start(dir.path(), "remote restore orders", &options)
+            .wait()
+            .code
     };
     std::fs::rename(&chunk, &aside).unwrap();
     assert_eq!(restore(), Some(1));
     let consume = |options: &str| {
         let mut command = Command::new("timeout");
-        command.args(["50", "kcat", "-q", "-u", "-b", &target.kafka]).args(options.split(' '));
+        command
+            .args(["50", "kcat", "-q", "-u", "-b", &target.kafka])
+            .args(options.split(' '));
         command.stdout(Stdio::piped()).spawn().unwrap()
     };
     let member = consume("-Xauto.offset.reset=earliest -c 4 -G billing orders");
     let own = consume("-C -t orders -p 0 -o 1 -c 2");
-    until("the consumer joins", || target.run("group list", "").contains("Stable"));
+    until("the consumer joins", || {
+        target.run("group list", "").contains("Stable")
+    });
     std::fs::rename(&aside, &chunk).unwrap();
     assert_eq!(restore(), Some(0));
     let values = |mut child: std::process::Child| {
@@ -90,20 +107,21 @@ async fn a_running_consumer_waits_for_its_offset_and_one_with_its_own_offset_ski
 }
 
 #[test]
-fn restored_records_outlast_their_retention_until_it_is_changed() {
+fn restored_records_outlast_their_retention_until_it_is_lowered() {
     let site = Site::new();
     site.fill("orders", "a\n");
     site.backed_up();
     let options = ["--set", "log.retention.check.interval.ms=50"];
     let target = Node::start_with(&site.dir.path().join("eager"), &options);
-    site.restore_into(&target, "orders --config retention.ms=1").json(0);
+    site.restore_into(&target, "orders --config retention.ms=2")
+        .json(0);
     for topic in ["first", "second"] {
         target.run(&format!("topic create {topic} -c retention.ms=1"), "");
         target.run(&format!("produce {topic}"), "x\n");
         target.find_line(&format!("event=\"retention\" topic={topic}"));
     }
     assert_eq!(read(&target, "orders"), "0=a");
-    target.run("topic alter orders -c retention.ms=2 --yes", "");
+    target.run("topic alter orders -c retention.ms=1 --yes", "");
     target.find_line("event=\"retention\" topic=orders");
 }
 
@@ -112,13 +130,25 @@ fn a_clone_writes_nothing_into_the_backup_and_a_moved_node_takes_it_over() {
     let site = Site::new();
     site.fill("orders", "a\n");
     site.backed_up();
-    let Site { source, target, store, dir } = site;
+    let Site {
+        source,
+        target,
+        store,
+        dir,
+    } = site;
     assert_eq!(source.terminate(), Some(0));
     let [original, clone, moved] = ["source", "clone", "moved"].map(|name| dir.path().join(name));
-    assert!(Command::new("cp").arg("-a").args([&original, &clone]).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&original, &clone])
+            .status()
+            .unwrap()
+            .success()
+    );
     let start = |data: &Path| start_with_interval(data, &store, 86_400_000, 1_000);
     let source = start(&original);
-    source.run("remote flush", "");
+    source.run("remote status --wait 30s", "");
     let clone = start(&clone);
     clone.run("produce orders", "of the clone\n");
     until("the clone reports the original", || {
@@ -127,7 +157,12 @@ fn a_clone_writes_nothing_into_the_backup_and_a_moved_node_takes_it_over() {
     });
     assert_eq!(source.terminate(), Some(0));
     std::fs::rename(&original, &moved).unwrap();
-    let site = Site { source: start(&moved), target, store: store.clone(), dir };
+    let site = Site {
+        source: start(&moved),
+        target,
+        store: store.clone(),
+        dir,
+    };
     site.source.run("produce orders", "b\n");
     site.backed_up();
     site.restore("orders");

@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use chronik_client::{Assignor, Membership, MembershipOptions};
 use chronik_protocol::Codec;
 use chronik_types::TransactionVersion;
 use serde_json::{Value, json};
 
 use super::{Site, files, start_with_window};
-use crate::bench::{DEADLINE, connect};
+use crate::bench::connect;
 use crate::migrate::{commit, committed, read};
 use crate::node::{Node, data_dir};
 use crate::transactions::{Topic, producer};
@@ -121,7 +120,7 @@ fn damaged_chunks_cost_only_their_offsets_and_leave_topics_that_take_writes() {
     );
     site.target
         .run("produce orders --key-separator :", "k:new\n");
-    assert_eq!(read(&site.target, "orders"), "1=b 3=d 5=new");
+    assert_eq!(read(&site.target, "orders"), "1=b 3=d 1000000005=new");
     assert_eq!(read(&site.target, "intact"), "0=x");
 }
 
@@ -189,7 +188,11 @@ fn a_damaged_manifest_loses_no_chunk_with_or_without_an_older_one() {
     assert_eq!(damaged(&site.restore("--all --skip-damaged")), sorted(hit));
     for topic in ["missing", "corrupt", "none"] {
         site.target.run(&format!("produce {topic}"), "new\n");
-        assert_eq!(read(&site.target, topic), "0=a 1=b 2=c 3=new", "{topic}");
+        assert_eq!(
+            read(&site.target, topic),
+            "0=a 1=b 2=c 1000000003=new",
+            "{topic}"
+        );
     }
 }
 
@@ -285,7 +288,10 @@ async fn a_lost_marker_neither_shows_aborted_records_nor_hides_committed_ones() 
         .for_each(|path| std::fs::remove_file(path).unwrap());
     site.restore("orders --skip-damaged");
     site.target.run("produce orders", "new\n");
-    assert_eq!(read(&site.target, "orders"), "4=committed 12=last 14=new");
+    assert_eq!(
+        read(&site.target, "orders"),
+        "4=committed 12=last 1000000014=new"
+    );
 }
 
 #[test]
@@ -344,19 +350,20 @@ async fn a_restore_past_a_missing_manifest_resumes_after_the_source_has_replaced
     commit(&connect(&site.source).await, "billing", 1).await;
     site.backed_up();
     std::fs::remove_file(site.objects("orders", "manifests").pop().unwrap()).unwrap();
-    // An active member of the group makes the first restore fail.
+    // A share group with the same name makes the first restore fail.
     site.target.run("topic create other", "");
+    let starts = [(
+        ("other".to_owned(), crate::bench::FIRST),
+        chronik_types::Offset::ZERO,
+    )]
+    .into();
     let target = connect(&site.target).await;
-    let options = MembershipOptions {
-        topics: vec!["other".to_owned()],
-        assignors: vec![Assignor::Range],
-        timeout: DEADLINE,
-    };
-    let mut member = Membership::new("billing", options);
-    let coordinator = member.connect(&target).await.unwrap();
-    member.join(&coordinator).await.unwrap();
-    site.fails("orders --skip-damaged", "cannot get their offsets");
-    member.leave(&coordinator).await.unwrap();
+    target
+        .set_share_group_offsets("billing", &starts)
+        .await
+        .unwrap();
+    site.fails("orders --skip-damaged", "billing");
+    site.target.run("group delete billing", "");
     site.source.run("produce orders", "c\n");
     site.backed_up();
     site.restore("orders --skip-damaged");

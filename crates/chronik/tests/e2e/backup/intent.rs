@@ -149,7 +149,7 @@ fn a_future_time_is_refused_and_since_leaves_out_the_history() {
     site.target.run("produce orders", "new\n");
     assert_eq!(
         [read(&site.target, "orders"), read(&site.target, "state")],
-        ["2=recent 3=new", "0=old"]
+        ["2=recent 1000000003=new", "0=old"]
     );
     for state in ["restored", "already restored"] {
         assert_eq!(

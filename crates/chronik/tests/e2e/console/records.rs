@@ -240,3 +240,39 @@ async fn aborted_and_open_records_are_marked_and_not_copied() {
         "committed\ncommitted\nplain\n"
     );
 }
+
+#[test]
+fn a_copy_loses_only_the_refused_record_and_a_scan_stays_with_its_topic() {
+    let dir = data_dir();
+    let (node, browser) = start(&dir);
+    node.run("topic create mixed --partitions 1", "");
+    node.run(
+        "topic create compacted --partitions 1 -c cleanup.policy=compact",
+        "",
+    );
+    let line = |number| match number {
+        1_700 => "{\"value\":1}\n".to_owned(),
+        _ => format!("{{\"key\":\"{number}\",\"value\":1}}\n"),
+    };
+    node.run(
+        "produce mixed --json",
+        &(0..3_000).map(line).collect::<String>(),
+    );
+    let scan = json!({ "ranges": [{ "partition": 0, "start": 0, "end": 3_000 }], "window": 3_000 });
+    let copied = browser.ok(
+        "POST /topics/mixed/copy",
+        json!({ "scan": scan, "target": "compacted" }),
+    );
+    assert_eq!(
+        [&copied["sent"], &copied["failed"][0]["offset"]],
+        [2_999, 1_700]
+    );
+
+    node.run("topic delete mixed --yes", "");
+    node.run("produce mixed", "new\n");
+    let refusal = browser.error(
+        "POST /topics/mixed/scan",
+        json!({ "topic_id": copied["topic_id"] }),
+    );
+    assert_eq!(refusal, "409 TOPIC_REPLACED");
+}

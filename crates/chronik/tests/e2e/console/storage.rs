@@ -160,7 +160,7 @@ fn a_trim_refuses_a_topic_that_was_created_again_and_the_backup_lists_the_delete
         deleted["command"].as_str().unwrap().starts_with(&command),
         "{deleted}"
     );
-    assert_eq!(browser.get("/backup")["restore_window_ms"], 86_400_000);
+    assert_eq!(browser.get("/backup")["restore_window_ms"], 432_000_000);
 }
 
 #[test]

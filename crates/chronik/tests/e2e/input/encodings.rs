@@ -105,10 +105,9 @@ fn produce_converts_text_keeps_binary_data_and_reads_indented_json() {
         code == 1 && errors.contains("line 1 is not UTF-16LE text"),
         "{errors}"
     );
-    for unmarked in ["hello", "\u{43f}\nhello\nworld\n"] {
-        let warning = produce("", &utf16(unmarked)[2..]);
-        assert_eq!(warning.matches("resembles UTF-16").count(), 1, "{warning}");
-    }
+    let unmarked = &utf16("hello")[2..];
+    assert_eq!(produce("", unmarked), "");
+    assert_eq!(run("consume t --last 1", b"").1, [unmarked, b"\n"].concat());
     let (code, _, errors) = run("produce t --json", b"{}\n{\n\"value\": a\n}\n");
     assert!(
         code == 1 && errors.contains("line 3: invalid JSON"),

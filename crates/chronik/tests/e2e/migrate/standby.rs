@@ -39,7 +39,7 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
     assert_eq!(committed(&standby, "ahead").await, [2]);
     assert_eq!(committed(&standby, "behind").await, [1]);
     target.run("produce orders", "b\n");
-    assert_eq!(read(target, "orders"), "1=a 3=b");
+    assert_eq!(read(target, "orders"), "1=a 1000000003=b");
     let again = target.run("migrate promote --force --all", "");
     assert!(again.contains("already promoted: orders"), "{again}");
 

@@ -103,9 +103,17 @@ fn the_keys_of_a_source_that_has_grown_come_together_in_order() {
         let orders = orders().replace(':', &format!(":{round}-"));
         site.feed("produce grown -K :", &orders);
         site.feed("produce expected -K :", &orders);
-        site.ok(&format!("topic alter grown --partitions {}", [3, 4, 6][round]));
+        site.ok(&format!(
+            "topic alter grown --partitions {}",
+            [3, 4, 6][round]
+        ));
     }
-    assert_eq!(site.ok("consume grown --from-beginning --key key-7").lines().count(), 9);
+    assert_eq!(
+        site.ok("consume grown --from-beginning --key key-7")
+            .lines()
+            .count(),
+        9
+    );
     site.ok("topic copy grown target");
     assert_eq!(site.keys("target"), site.keys("expected"));
 }
@@ -117,7 +125,10 @@ fn records_that_are_older_than_the_targets_retention_are_copied_with_their_times
     site.ok("topic create recent");
     site.feed("produce old --json", r#"{"value":"old","timestamp":1000}"#);
     assert_eq!(site.json("topic copy old recent")["copied"], 1);
-    assert!(site.ok("consume recent --from-beginning --json").contains(r#""timestamp":1000,"#));
+    assert!(
+        site.ok("consume recent --from-beginning --json")
+            .contains(r#""timestamp":1000,"#)
+    );
 }
 
 #[test]
@@ -130,10 +141,19 @@ fn produce_places_keys_as_the_topics_application_does() {
     crate::kcat::produce(&site.node.kafka, "users", 0..60, 10);
     let tombstones: String = (0..60).map(|key| format!("{key}:-\n")).collect();
     site.feed("produce users -K : --null-value -", &tombstones);
-    assert!(site.keys("users").values().all(|(values, partitions)| (values.len(), partitions.len()) == (2, 1)));
+    assert!(
+        site.keys("users")
+            .values()
+            .all(|(values, partitions)| (values.len(), partitions.len()) == (2, 1))
+    );
 
     site.feed("produce pinned -K : --partition 0", &orders());
-    site.fails("produce pinned -k key-1", "x\n", 1, "Pass --partition, or --partitioner");
+    site.fails(
+        "produce pinned -k key-1",
+        "x\n",
+        1,
+        "Pass --partition, or --partitioner",
+    );
     site.ok("topic create alike --partitions 4");
     site.ok("topic copy pinned alike");
     assert_eq!(site.keys("alike"), site.keys("pinned"));
@@ -151,7 +171,12 @@ fn a_refused_record_is_named_and_costs_no_other() {
     };
     let lines: String = (0..3_000).map(line).collect();
     site.feed("produce source --json", &lines);
-    site.fails("topic copy source compacted --force", "", 1, "stopped at the record at offset 1700 of source-0");
+    site.fails(
+        "topic copy source compacted --force",
+        "",
+        1,
+        "stopped at the record at offset 1700 of source-0",
+    );
     assert_eq!(site.count("compacted"), 1_700);
     let refused = site.fails("produce piped --json", &lines, 1, "line 1701: ");
     assert!(refused.error.contains(" 1 failed)"), "{}", refused.error);
@@ -162,10 +187,17 @@ fn two_copies_cannot_share_a_group() {
     let site = RegistryNode::start();
     site.ok("topic create jobs target");
     site.feed("produce jobs", &"job\n".repeat(20_000));
-    let copies = [(); 2].map(|()| site.command("topic copy jobs target -g copier").spawn().unwrap());
+    let copies = [(); 2].map(|()| {
+        site.command("topic copy jobs target -g copier")
+            .spawn()
+            .unwrap()
+    });
     for ended in copies.map(|copy| copy.wait_with_output().unwrap()) {
         let error = String::from_utf8_lossy(&ended.stderr);
-        assert!(ended.status.success() || error.contains("give each copy a group of its own"), "{error}");
+        assert!(
+            ended.status.success() || error.contains("give each copy a group of its own"),
+            "{error}"
+        );
     }
     assert_eq!(site.count("target"), 20_000);
 }
@@ -174,7 +206,10 @@ fn two_copies_cannot_share_a_group() {
 fn a_command_that_follows_a_topic_fails_when_the_topic_is_created_again() {
     let site = RegistryNode::start();
     site.feed("produce orders", "old\n");
-    let mut consumer = site.command("consume orders --from-beginning --follow").spawn().unwrap();
+    let mut consumer = site
+        .command("consume orders --from-beginning --follow")
+        .spawn()
+        .unwrap();
     let mut first = [0; 4];
     std::io::Read::read_exact(consumer.stdout.as_mut().unwrap(), &mut first).unwrap();
     let pid = rustix::process::Pid::from_child(&consumer);
@@ -184,7 +219,10 @@ fn a_command_that_follows_a_topic_fails_when_the_topic_is_created_again() {
     rustix::process::kill_process(pid, rustix::process::Signal::CONT).unwrap();
     let ended = consumer.wait_with_output().unwrap();
     let error = String::from_utf8_lossy(&ended.stderr);
-    assert!(ended.stdout.is_empty() && error.contains("was deleted and created again"), "{ended:?}");
+    assert!(
+        ended.stdout.is_empty() && error.contains("was deleted and created again"),
+        "{ended:?}"
+    );
 }
 
 #[test]
@@ -196,8 +234,14 @@ fn numbers_that_resemble_schema_ids_are_neither_decoded_nor_changed() {
     source.write("order.avsc", &order(&[ID]));
     source.ok("schema register orders-value order.avsc");
     // The key is the long 26708596. Both parts begin like the id 1, and decode as an order.
-    source.feed("produce numbers --json", r#"{"key_base64":"AAAAAAGXinQ=","value_base64":"AAAAAAGBgYGBgYEB"}"#);
-    source.ok(&format!("topic copy numbers numbers --target-bootstrap {}", target.node.kafka));
+    source.feed(
+        "produce numbers --json",
+        r#"{"key_base64":"AAAAAAGXinQ=","value_base64":"AAAAAAGBgYGBgYEB"}"#,
+    );
+    source.ok(&format!(
+        "topic copy numbers numbers --target-bootstrap {}",
+        target.node.kafka
+    ));
     let read = |site: &RegistryNode| site.ok("consume numbers --from-beginning --decode --json");
     assert_eq!(read(&target), read(&source));
     assert!(!read(&source).contains("_decoded"), "{}", read(&source));

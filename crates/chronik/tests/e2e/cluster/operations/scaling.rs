@@ -269,7 +269,7 @@ fn only_a_topic_without_a_chosen_replication_factor_grows_with_the_cluster() {
     fleet.join(2);
     until_replicas(&fleet, 2);
     // A node that was only tried out can leave again.
-    fleet.ok("cluster remove-node 2 --yes --wait");
+    fleet.ok("cluster remove-node 2 --wait");
     until_replicas(&fleet, 1);
     fleet.join(3);
     fleet.join(4);
