@@ -23,7 +23,7 @@ enum Safer {
     False,
 }
 
-const DELETING: [(&str, Safer); 10] = [
+const DELETING: [(&str, Safer); 9] = [
     ("chronik.remote.restore.window.ms", Safer::Greater),
     ("chronik.table.wait.max.ms", Safer::Greater),
     ("delete.topic.enable", Safer::False),
@@ -33,7 +33,6 @@ const DELETING: [(&str, Safer); 10] = [
     ("log.retention.bytes", Safer::Greater),
     ("log.retention.ms", Safer::Greater),
     (OFFSETS_RETENTION, Safer::Greater),
-    ("producer.id.expiration.ms", Safer::Greater),
 ];
 
 impl Safer {

@@ -102,7 +102,7 @@ def shorter_window_asks(context: Context) -> None:
             return json.loads(chronik(here.context, "remote", "status", "--json"))["restore_window_ms"]
 
         code, said = set_window(7, b"\n")
-        assert code == 1 and "shrinks from 24 h to 400 ms" in said and "are lost: orders" in said, said
+        assert code == 1 and "shrinks from 120 h to 400 ms" in said and "are lost: orders" in said, said
         assert window() == 86_400_000
         assert set_window(604_800_000, b"\n") == (0, "")
         eventually("the longer window counts", lambda: window() == 604_800_000)

@@ -11,7 +11,11 @@ from steered import Steered
 from suites import confluent
 
 PROGRAM = os.path.join(INSTALLED, "go", "oldsarama")
-HOUR_MS = "3600000"
+
+
+def soon_ms() -> int:
+    """A time after the test's end. Only its timestamp keeps such a record young, as its arrival is past."""
+    return int(time.time() * 1000) + 600_000
 
 
 def produce(context: Context, topic: str, key: bytes, first_ms: int) -> None:
@@ -38,17 +42,19 @@ def lookup_by_time(context: Context) -> None:
 
 @test("old_sarama.retention", RECORDS, installed=PROGRAM, seconds_max=90)
 def retention(context: Context) -> None:
-    topic = confluent.create_topic(context, "old-sarama-retention", config={"retention.ms": HOUR_MS})
+    topic = confluent.create_topic(context, "old-sarama-retention", config={"segment.ms": "1"})
     produce(context, topic, b"key", START_MS)
-    eventually("yesterday's records are deleted", lambda: offsets_of(context, topic, OffsetSpec.earliest()) == [10], 60)
+    produce(context, topic, b"key", soon_ms())
+    confluent.set_config(context, "topic", topic, "retention.ms", "1")
+    eventually("only old records are deleted", lambda: offsets_of(context, topic, OffsetSpec.earliest()) == [10], 60)
 
 
 @test("old_sarama.min_compaction_lag", [*RECORDS, "IncrementalAlterConfigs"], installed=PROGRAM, seconds_max=90)
 def min_compaction_lag(context: Context) -> None:
-    config = {"min.compaction.lag.ms": HOUR_MS, "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
+    config = {"min.compaction.lag.ms": "1", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
     topic = confluent.create_topic(context, "old-sarama-lag", config=config)
     produce(context, topic, b"old", START_MS)
-    produce(context, topic, b"new", int(time.time() * 1000) - 20_000)
+    produce(context, topic, b"new", soon_ms())
     # Only now, so that the pass that compacts the old records also sees the new ones.
     confluent.set_config(context, "topic", topic, "cleanup.policy", "compact")
 

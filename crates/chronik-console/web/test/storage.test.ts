@@ -230,7 +230,7 @@ test("a cluster-wide setting names the topics that would lose records, and a sho
     .getByRole("button", { name: "Edit" })
     .click();
   await tab.submit({ value: "1" });
-  await tab.sees(/shrinks from 24 h to 2 s.*These deleted topics are lost: invoices/);
+  await tab.sees(/shrinks from 120 h to 2 s.*These deleted topics are lost: invoices/);
   await tab.submit({ value: "7d" });
   await tab.sees("Changed chronik.remote.restore.window.ms");
   await tab.go("settings/cluster");

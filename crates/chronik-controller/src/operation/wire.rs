@@ -244,3 +244,16 @@ impl AdvanceMovesResult {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_operation_of_level_28_is_read() {
+        assert_eq!(
+            Operation::read(&mut Reader::new(&[15])),
+            Ok(Operation::GrowTopics)
+        );
+    }
+}

@@ -31,6 +31,23 @@ fn long_lived(client: &str) -> chronik_coordinator::JoinGroup {
 }
 
 #[test]
+fn a_group_may_be_evicted_only_a_week_after_its_last_commit() {
+    let mut bench = Bench::new();
+    bench.commit(commit("orders", 0, 1));
+    let evictable = |after: Duration| {
+        let millis = bench.now().wall.as_millis() + i64::try_from(after.as_millis()).unwrap();
+        bench
+            .shard
+            .evictable(chronik_types::Timestamp::from_millis(millis))
+            .len()
+    };
+    assert_eq!(
+        [evictable(WEEK - seconds(1)), evictable(WEEK + seconds(1))],
+        [0, 1]
+    );
+}
+
+#[test]
 fn offsets_without_a_group_expire_a_week_after_their_commit() {
     let mut bench = Bench::new();
     bench.commit(commit("orders", 0, 1));

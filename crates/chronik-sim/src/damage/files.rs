@@ -30,7 +30,7 @@ const fn target(dir: &'static str, name: &'static str, which: Which) -> Target {
     Target { dir, name, which }
 }
 
-pub(super) const TARGETS: [Target; 32] = [
+pub(super) const TARGETS: [Target; 33] = [
     target("", ".lock", Which::Last),
     target("", ".kafka_cleanshutdown", Which::Last),
     target("", "meta.properties", Which::Last),
@@ -63,6 +63,7 @@ pub(super) const TARGETS: [Target; 32] = [
     target("keyed-0", "cleaner-offset", Which::Last),
     target("keyed-0", "removal-offset", Which::Last),
     target("keyed-0", "segment-gaps", Which::Last),
+    target("", "clock", Which::Last),
 ];
 
 /// The suffixes of the temporary files of a write, a deletion or a compaction in progress.

@@ -209,10 +209,14 @@ impl Schedule {
         let until_second = |second| Duration::ZERO..Duration::from_secs(second);
         let cannot_follow = Kind::Links(LinkFault::LargePacketsDropped, Direction::Inbound);
         match seed {
-            // A node can lead but not follow, and another node dies.
+            // A node can lead but not follow, and another node dies, whose partition the healthy node takes over.
             18 => {
-                add(from_second(0), all[1], cannot_follow, all);
-                schedule.kill = Some((Duration::from_secs(20), all[2]));
+                let of = replicas
+                    .iter()
+                    .find(|of| of[1] == all[0])
+                    .expect("each node is second in one partition");
+                add(from_second(0), of[2], cannot_follow, all);
+                schedule.kill = Some((Duration::from_secs(20), of[0]));
             }
             // The controller's disk stalls, and the other two nodes cannot open a connection to each other.
             19 => {

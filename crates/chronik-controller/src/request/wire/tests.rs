@@ -295,6 +295,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         (nodes(), vec(any::<String>(), 0..3))
             .prop_map(|(lost, topics)| Operation::RecreatePartitions { lost, topics }),
         Just(Operation::ContinueDrains),
+        Just(Operation::GrowTopics),
         vec(any::<(String, i16)>(), 0..3).prop_map(Operation::SetReplicationFactor),
         vec((any::<String>(), partition(), nodes()), 0..3).prop_map(Operation::Reassign),
         nodes().prop_map(|dead| Operation::Rebalance { dead }),

@@ -554,6 +554,18 @@ mod tests {
             is_stale: true,
         });
         assert_eq!(encode_parts(vec![part.clone()]).concat(), stored);
+        assert_eq!(
+            decode_parts(&stored.clone().into()).unwrap(),
+            [part.clone()]
+        );
+
+        let arrival_of_level_28 = b"\0\0\0\x01\0\0\0\0\0\0\0\0\0\0\x01\0\x01";
+        let stored = [&stored[..], arrival_of_level_28].concat();
+        part.arrival = Some(Arrival {
+            time: Timestamp::from_millis(256),
+            starts_segment: true,
+        });
+        assert_eq!(encode_parts(vec![part.clone()]).concat(), stored);
         assert_eq!(decode_parts(&stored.into()).unwrap(), [part]);
     }
 
