@@ -103,10 +103,10 @@ def shorter_window_asks(context: Context) -> None:
 
         code, said = set_window(7, b"\n")
         assert code == 1 and "shrinks from 120 h to 400 ms" in said and "are lost: orders" in said, said
-        assert window() == 86_400_000
+        assert window() == 432_000_000
         assert set_window(604_800_000, b"\n") == (0, "")
         eventually("the longer window counts", lambda: window() == 604_800_000)
-        assert "shrinks from 168 h to 24 h" in chronik(here.context, "config", "unset", "--cluster", WINDOW)
+        assert "shrinks from 168 h to 120 h" in chronik(here.context, "config", "unset", "--cluster", WINDOW)
         assert set_window(7, b"yes\n")[0] == 0
         eventually("the shorter window counts", lambda: window() == 400)
 
