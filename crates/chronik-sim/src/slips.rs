@@ -1,6 +1,8 @@
 //! One slip or fault under default settings, beside a producer with `acks=1`. Every acknowledged record must stay at
 //! its offset (I1, I25). The seed selects the slip, and draws the nodes, the times and the restarts around it.
 
+mod restore;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -60,6 +62,11 @@ struct Writes {
 /// Runs one seed.
 #[must_use]
 pub fn run(seed: u64, level: Level) -> Report {
+    if seed % 10 == 9 {
+        return steered::run(steered::with_defaults(seed), 3, level, |nodes| {
+            restore::run_steps(nodes, seed)
+        });
+    }
     let slip = SLIPS[usize::try_from(seed % 5).unwrap_or(0)];
     let may_be_alone = matches!(slip, Slip::ClocksJump | Slip::Backfill);
     let machines = if may_be_alone && seed.is_multiple_of(2) {

@@ -106,7 +106,7 @@ pub const CASES: &[Case] = &[
     case("arrival-ignored", BrokenVariant::ArrivalIgnored, Scenario::Slips, 20),
     case("empty-replica-elected", BrokenVariant::EmptyReplicaElected, Scenario::Slips, 20),
     case("late-end-txn-served", BrokenVariant::LateEndTxnServed, Transactions, 60),
-    case("restore-tears-transactions", BrokenVariant::RestoreTearsTransactions, Scenario::Backup, 60),
+    case("restore-tears-transactions", BrokenVariant::RestoreTearsTransactions, Scenario::Slips, 40),
     case("elects-without-log-ends", BrokenVariant::ElectsWithoutLogEnds, Scenario::LostTail, 40),
     case("committed-forgotten", BrokenVariant::CommittedForgotten, Scenario::LostTail, 20),
     case("addresses-not-remembered", BrokenVariant::AddressesNotRemembered, Scenario::Liveness, 100),

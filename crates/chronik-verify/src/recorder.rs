@@ -143,28 +143,6 @@ impl Recorder {
         let _ = acknowledged.wait_for(holds).await;
     }
 
-    /// Maps the partition and offset of each acknowledged transactional record of `topic` to its transaction.
-    pub fn transactions_of(
-        &self,
-        topic: &str,
-    ) -> std::collections::BTreeMap<(u32, u64), crate::history::Transaction> {
-        let state = self.lock();
-        let written = state
-            .history
-            .entries
-            .iter()
-            .filter_map(|entry| match &entry.operation {
-                Operation::Produce {
-                    at,
-                    offset,
-                    transaction,
-                    ..
-                } if at.topic == topic => Some(((at.partition, (*offset)?), (*transaction)?)),
-                _ => None,
-            });
-        written.collect()
-    }
-
     /// The recorded violations, followed by the anomalies that the checker finds in the history.
     pub fn check(&self) -> Vec<String> {
         let state = self.lock();

@@ -32,6 +32,8 @@ pub(crate) struct BackupClients {
     clients: Clients,
     store: SimStore,
     is_writing: Arc<AtomicBool>,
+    /// Whether the writers use transactions.
+    has_transactions: bool,
 }
 
 impl Observer for BackupClients {
@@ -49,8 +51,9 @@ impl Observer for BackupClients {
 }
 
 impl BackupClients {
-    pub(crate) fn new(clients: &Clients, store: &SimStore) -> Self {
+    pub(crate) fn new(clients: &Clients, store: &SimStore, has_transactions: bool) -> Self {
         Self {
+            has_transactions,
             clients: clients.clone(),
             store: store.clone(),
             is_writing: Arc::default(),
@@ -125,7 +128,7 @@ impl BackupClients {
         is_whole: bool,
     ) -> Result<(), String> {
         let recorder = &self.clients.recorder;
-        let mut outcome = Ok(false);
+        let mut outcome = Ok(());
         for _ in 0..ATTEMPTS {
             outcome = Box::pin(self.restore(at)).await;
             recorder.note(format_args!("the restore at {at:?} ends with {outcome:?}"));
@@ -134,9 +137,8 @@ impl BackupClients {
             }
             sleep(Duration::from_millis(200)).await;
         }
-        let is_complete = outcome?;
+        outcome?;
         let client = self.clients.connect().await;
-        let mut shown = BTreeSet::new();
         for partition in partitions() {
             let read = async |topic| {
                 read_all(&client, topic, partition, IsolationLevel::ReadCommitted)
@@ -145,22 +147,15 @@ impl BackupClients {
             };
             let restored = read(RESTORED).await?;
             let original = read(TOPIC).await?;
-            shown.extend(restored.iter().map(|record| {
-                (
-                    partition.get().unsigned_abs(),
-                    record.offset.get().unsigned_abs(),
-                )
-            }));
             // Only the common prefix is compared, because a new leader of the original topic may not yet expose all
             // committed records. A transaction that was decided after the cut leaves a hole.
-            let transactions = recorder.history().transactions_of(TOPIC);
             let end = original.last().map(|record| record.offset);
             let mut expected = original.iter();
             let is_prefix = restored
                 .iter()
                 .filter(|record| Some(record.offset) <= end)
                 .all(|a| {
-                    let next = expected.find(|b| b.offset >= a.offset || transactions.is_empty());
+                    let next = expected.find(|b| b.offset >= a.offset || !self.has_transactions);
                     next.is_some_and(|b| (a.offset, &a.value) == (b.offset, &b.value))
                 });
             if !is_prefix || (is_whole && restored.len() != original.len()) {
@@ -171,27 +166,11 @@ impl BackupClients {
                 ));
             }
         }
-        let transactions = recorder.history().transactions_of(TOPIC);
-        let (seen, hidden): (Vec<_>, Vec<_>) =
-            transactions.iter().partition(|(at, _)| shown.contains(*at));
-        let seen: BTreeSet<_> = seen
-            .into_iter()
-            .map(|(_, transaction)| transaction)
-            .collect();
-        let torn = hidden
-            .into_iter()
-            .find(|(_, transaction)| seen.contains(transaction));
-        if let Some((at, transaction)) = torn.filter(|_| is_complete) {
-            recorder.violation(format_args!(
-                "I18: the restore shows a part of {transaction:?}, but not its record at {at:?}"
-            ));
-        }
         recorder.note("the restored records are compared");
         Ok(())
     }
 
-    /// Returns whether the first backup of the topic was complete.
-    async fn restore(&self, at: Option<Timestamp>) -> Result<bool, String> {
+    async fn restore(&self, at: Option<Timestamp>) -> Result<(), String> {
         let options = RestoreOptions {
             selection: Selection {
                 names: Some(BTreeSet::from([TOPIC.to_owned()])),
@@ -212,25 +191,17 @@ impl BackupClients {
         let run = async {
             let mut restore = Restore::open(&store, &source, client, self).await?;
             let plan = restore.plan(&options).await?;
-            let is_complete = plan
-                .iter()
-                .all(|topic| topic.covered > Timestamp::default());
-            let restored = restore
+            restore
                 .run(
                     &plan,
                     &SecurityPlan::default(),
                     &Default::default(),
                     &options,
                 )
-                .await?;
-            Ok::<_, chronik_import::Error>((restored, is_complete))
+                .await
         };
-        let (restored, is_complete) = Box::pin(run).await.map_err(|error| error.to_string())?;
-        restored
-            .failed
-            .into_values()
-            .next()
-            .map_or(Ok(is_complete), Err)
+        let restored = Box::pin(run).await.map_err(|error| error.to_string())?;
+        restored.failed.into_values().next().map_or(Ok(()), Err)
     }
 
     pub(crate) fn set_writing(&self, is_writing: bool) {

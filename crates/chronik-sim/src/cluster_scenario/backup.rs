@@ -68,7 +68,7 @@ pub fn run(seed: u64, only: Option<Kind>, level: Level) -> Report {
                     .set_skew(world.rng.below(600).cast_signed() - 300);
             }
         }
-        let own = BackupClients::new(clients, &store);
+        let own = BackupClients::new(clients, &store, seed.is_multiple_of(2));
         let restorer = own.clone();
         world.start_in_background("restorer", move || restorer.clone().restore_repeatedly());
         let is_tiered = seed / 2 % 3 != 2;
