@@ -196,6 +196,15 @@ impl Comparison<'_> {
             }
             _ => self.different_kinds(reader, writer)?,
         }
+        if self.findings.is_empty()
+            && (reads.is_typed(), writes.is_typed()) == (Some(true), Some(false))
+        {
+            self.broken(
+                "TYPE_NARROWED",
+                "/type",
+                "only the reader has 'type', so the writer allows values of other types",
+            );
+        }
         self.unevaluated(reader, writer)?;
         self.budget.spend_many(self.findings.len() * ENTRY_STEPS)?;
         Ok(std::mem::take(&mut self.findings))

@@ -63,6 +63,17 @@ pub(super) enum Shape {
 }
 
 impl Shape {
+    /// For the keywords of one type, whether `type` names it. Otherwise they accept the values of all other types.
+    pub(super) fn is_typed(&self) -> Option<bool> {
+        match self {
+            Self::String(strings) => Some(strings.is_typed),
+            Self::Number(numbers) => Some(numbers.is_typed),
+            Self::Array(arrays) => Some(arrays.is_typed),
+            Self::Object(objects) => Some(objects.is_typed),
+            _ => None,
+        }
+    }
+
     pub(super) fn checks_only_type(&self) -> bool {
         let is_open = |range: &Range| range.min.is_none() && range.max.is_none();
         match self {
