@@ -40,6 +40,8 @@ const TYPE_NAME_CHARS_MAX: usize = 500;
 enum Source {
     Key(SchemaId),
     Value(SchemaId),
+    /// The source for a key that [may be plain](wire::may_be_plain). It has no schema if the id is another topic's.
+    DoubtfulKey(SchemaId),
     /// The source for a value without a schema id: the latest version of the topic's subject, if that is a JSON Schema.
     Latest,
 }
@@ -265,7 +267,7 @@ impl<'a> Converter<'a> {
             Err(reason) => return Ok(Err(reason)),
         };
         let name = || match source {
-            Source::Key(id) | Source::Value(id) => format!("schema {id}"),
+            Source::Key(id) | Source::DoubtfulKey(id) | Source::Value(id) => format!("schema {id}"),
             Source::Latest => "the subject's latest schema".to_owned(),
         };
         let (id, schema) = match self.look_up(registry, source).await? {
@@ -346,6 +348,9 @@ fn source_of(record: &FetchedRecord, is_key: bool) -> Result<Option<Sourced<'_>>
     };
     Ok(
         match Framed::detect(header(record, name), bytes).transpose()? {
+            Some(framed) if is_key && wire::may_be_plain(header(record, name), bytes) => {
+                Some((Source::DoubtfulKey(framed.id), framed.payload()))
+            }
             Some(framed) if is_key => Some((Source::Key(framed.id), framed.payload())),
             Some(framed) => Some((Source::Value(framed.id), framed.payload())),
             None if is_key => None,
@@ -365,6 +370,10 @@ async fn fetch(
     match source {
         Source::Key(id) => Ok(Some((id, registry.schema_of_record(id, &key).await?))),
         Source::Value(id) => Ok(Some((id, registry.schema_of_record(id, &value).await?))),
+        Source::DoubtfulKey(id) => {
+            let schema = registry.schema_of_record(id, &key).await?;
+            Ok((!registry.is_foreign(id, &key).await?).then_some((id, schema)))
+        }
         Source::Latest => {
             let version = registry.version(&value, None, Deleted::Hidden).await?;
             let latest = version.definition;

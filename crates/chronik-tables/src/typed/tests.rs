@@ -27,6 +27,18 @@ struct Schemas {
 impl Transport for Schemas {
     fn send(&self, request: Request) -> BoxFuture<'_, Result<Response, String>> {
         let path = request.path.split('?').next().unwrap();
+        if path.starts_with("/schemas/ids/") && path.ends_with("/versions") {
+            // Only the first schema is one for keys.
+            let subject = if path == "/schemas/ids/1/versions" {
+                "t-key"
+            } else {
+                "t-value"
+            };
+            let body = json!([{"subject": subject, "version": 1}])
+                .to_string()
+                .into();
+            return Box::pin(async move { Ok(Response { status: 200, body }) });
+        }
         let id = match path.strip_prefix("/schemas/ids/") {
             Some(id) => id.parse().unwrap(),
             None => self.all.len(),
@@ -280,7 +292,12 @@ async fn only_the_widest_parts_of_a_change_event_lack_columns() {
 
 #[tokio::test]
 async fn a_key_that_may_be_a_plain_integer_keeps_its_bytes() {
-    let mut topic = Topic::new(&[(Format::Avro, r#""string""#)]);
+    let mut topic = Topic::new(&[(Format::Avro, r#""string""#); 2]);
+    let row = topic.write(Some(frame(2, b"\x04ab")), b"v".into()).await;
+    assert_eq!(
+        row.unwrap(),
+        r#"kafka_key_bytes=[0, 0, 0, 0, 2, 4, 97, 98] kafka_value="v""#
+    );
     let row = topic.write(Some(frame(1, b"\x04ab")), b"v".into()).await;
     assert_eq!(
         row.unwrap(),
