@@ -151,6 +151,13 @@ pub(crate) fn command() -> Command {
                        get the current time"),
         )
         .arg(
+            Arg::new("force")
+                .long("force")
+                .action(ArgAction::SetTrue)
+                .requires("json")
+                .help("Keep the partitions and schema ids of consumed records, even if they do not fit this topic"),
+        )
+        .arg(
             Arg::new("null-value")
                 .long("null-value")
                 .value_name("TEXT")
@@ -258,10 +265,9 @@ impl Common {
             key: args.get_one::<String>("key").cloned().map(Bytes::from),
             encoding: Encoding::default(),
             partition: args.get_one("partition").copied(),
-            partitioner: Partitioner::ALL.into_iter().find(|known| {
-                args.get_one::<String>("partitioner")
-                    .is_some_and(|name| name == known.name())
-            }),
+            partitioner: args
+                .get_one::<String>("partitioner")
+                .and_then(|name| Partitioner::named(name)),
             headers: headers.into_iter().flatten().map(header).collect(),
         }
     }
@@ -334,10 +340,13 @@ async fn produce(args: &ArgMatches) -> Outcome {
     let is_failed = has_failed.clone();
     let (collected, deliveries) = mpsc::unbounded_channel();
     let collector = chronik_io::task::spawn(collect(deliveries, limit, failed));
+    let keeps_bytes = common.encoding.encoders().value.is_none();
+    let pitfalls =
+        (!args.get_flag("force")).then(|| Pitfalls::new((&client, &topic), &target, keeps_bytes));
     let stopped = tokio::select! {
         // A failure also ends the wait for more input.
         _ = has_failed.changed() => Ok(()),
-        sent = send_all(input(args), &common, (&client, &topic), &producer, limit, &collected, &is_failed) => sent,
+        sent = send_all(input(args), (&common, pitfalls), (&client, &topic), &producer, limit, &collected, &is_failed) => sent,
     };
     drop(collected);
     let mut summary = collector.await.map_err(|error| {
@@ -379,7 +388,7 @@ type Sent = (InputLocation, Instant, Delivery);
 /// Passes the input to the producer, and stops at the first line that fails.
 async fn send_all(
     input: Input,
-    common: &Common,
+    (common, mut pitfalls): (&Common, Option<Pitfalls<'_>>),
     (client, topic): (&Client, &str),
     producer: &Producer,
     limit: Duration,
@@ -391,7 +400,6 @@ async fn send_all(
     let mut is_first = true;
     let mut has_warned = false;
     let mut has_uncommitted = false;
-    let mut pitfalls = Pitfalls::new(client, topic, common.encoding.encoders().value.is_none());
     let mut placement = Placement::new(client, topic, common.partitioner);
     while let Some(batch) = pieces.recv().await {
         for (location, piece) in batch {
@@ -419,13 +427,21 @@ async fn send_all(
                 ));
             }
             let is_consumed = given.is_consumed;
+            let source = given.topic.clone();
             let consumed_from = given.partition.filter(|id| is_consumed && *id >= 0);
             let (partition, record) = common.apply(given, now);
-            if is_consumed {
+            if let Some(pitfalls) = pitfalls.as_mut().filter(|_| is_consumed) {
                 let kept = consumed_from.map(PartitionId::new);
-                pitfalls
-                    .check(&location, (kept, &record), Timestamp::from_millis(now))
-                    .await;
+                if let Err(reason) = pitfalls
+                    .check(
+                        &location,
+                        (source.as_deref(), kept, &record),
+                        Timestamp::from_millis(now),
+                    )
+                    .await
+                {
+                    return Err((location, reason));
+                }
             }
             let sending = send(
                 producer,

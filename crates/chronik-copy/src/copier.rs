@@ -229,12 +229,17 @@ impl Copier {
         };
         let mut is_key_changed = false;
         if let Some(schemas) = &mut self.schemas {
-            let serialized_for = match self.options.route {
+            let serialized_for: &str = match self.options.route {
                 Route::Topic(_) => &record.topic,
                 Route::Redrive { .. } => &outgoing.topic,
             };
+            let origin =
+                DeadLetter::read(record, u32::MAX).map_or(serialized_for, |letter| letter.topic);
             is_key_changed = schemas
-                .translate(&mut outgoing.record, [serialized_for, &outgoing.topic])
+                .translate(
+                    &mut outgoing.record,
+                    [serialized_for, &outgoing.topic, origin],
+                )
                 .await?;
         }
         let destination = self

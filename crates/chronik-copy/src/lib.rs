@@ -21,4 +21,4 @@ pub use limits::TopicLimits;
 pub use partitioner::Partitioner;
 pub use placement::PartitionChoice;
 pub use redrive::{OtherReaders, REDRIVES_MAX_DEFAULT, Skip};
-pub use schemas::{Schemas, has_schema_id};
+pub use schemas::{SchemaCheck, Schemas, has_schema_id};

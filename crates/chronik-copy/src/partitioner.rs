@@ -29,24 +29,36 @@ impl Partitioner {
         }
     }
 
+    /// The partitioner with this [name](Self::name).
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|known| known.name() == name)
+    }
+
     /// Finds the partitioner that has placed a topic's newest keys: the Java client's if they allow for it, or if the
-    /// user may not read them. Returns `None` if no default partitioner has placed them.
-    pub async fn of_topic(client: &Client, name: &str, topic: &Topic) -> Option<Self> {
+    /// user may not read them. The error says why it is unknown.
+    pub async fn of_topic(client: &Client, name: &str, topic: &Topic) -> Result<Self, String> {
         /// Kafka's code of the ACL operation Read.
         const READ_OPERATION: i8 = 3;
         if topic.partitions.len() == 1 {
-            return Some(Self::Java);
+            return Ok(Self::Java);
         }
         let rights = client
             .topic_rights(&[name.to_owned()])
             .await
             .unwrap_or_default();
         if rights.values().any(|rights| rights.lacks(READ_OPERATION)) {
-            return Some(Self::Java);
+            return Ok(Self::Java);
         }
         let sample = Sample::take(client, (name, topic), Ends::Newest).await;
-        let first = sample.matching.first().copied().unwrap_or(Self::Java);
-        (!sample.has_custom_partitioner()).then_some(first)
+        if sample.has_custom_partitioner() {
+            Err(format!(
+                "the keys in {name} are not all where one default partitioner puts them"
+            ))
+        } else if !sample.is_complete && sample.identified().is_none() {
+            Err(format!("the newest keys in {name} cannot be read"))
+        } else {
+            Ok(sample.matching.first().copied().unwrap_or(Self::Java))
+        }
     }
 
     /// The partition of a key in a topic with `count` partitions.

@@ -38,7 +38,7 @@ pub(crate) enum Ends {
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) partition_count: usize,
-    is_complete: bool,
+    pub(crate) is_complete: bool,
     /// The partitions in which each key was seen, each with the key's newest timestamp there.
     keys: BTreeMap<Bytes, BTreeMap<PartitionId, Timestamp>>,
     /// The partitioners that put every key where it is.

@@ -3,6 +3,7 @@
 //! The same id usually means another schema in another registry, so an unchanged copy could decode as other data.
 //! Out of scope: the ids that Apicurio's serializers put into headers.
 
+mod check;
 mod subjects;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use chronik_registry_client::Registry;
 use chronik_schema::Schema;
 use chronik_schema::wire::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER, frame, may_be_plain};
 
+pub use self::check::SchemaCheck;
 use self::subjects::{Original, Subjects};
 use crate::{CopyError, CopyOptions};
 
@@ -135,12 +137,12 @@ impl Schemas {
         Ok(is_foreign)
     }
 
-    /// Gives the record the target's ids. `topics` has the topic that it was serialized for, and its destination.
-    /// Returns whether the key has changed.
+    /// Gives the record the target's ids. `topics` has the topic whose subjects are copied, the destination, and the
+    /// topic that the record was serialized for, which differs for a dead letter. Returns whether the key has changed.
     pub(crate) async fn translate(
         &mut self,
         record: &mut ProducerRecord,
-        topics: [&str; 2],
+        topics: [&str; 3],
     ) -> Result<bool, CopyError> {
         let ProducerRecord {
             key,
@@ -159,7 +161,7 @@ impl Schemas {
         part: Part,
         data: &mut Option<Bytes>,
         headers: &mut [RecordHeader],
-        topics: [&str; 2],
+        [from, to, origin]: [&str; 3],
     ) -> Result<bool, CopyError> {
         let Some((framed, may_be_plain)) = part.framed(data.as_ref(), headers) else {
             return Ok(false);
@@ -172,11 +174,14 @@ impl Schemas {
             self.untranslated += u64::from(!may_be_plain);
             return Ok(false);
         }
-        // The topic's subjects decide. An id of another topic counts only if the data cannot be a number or a UUID, and
-        // matches the schema, as a dead letter does.
-        let is_foreign = part.header_index(headers).is_none()
-            && Box::pin(self.is_foreign(old, format!("{}-{}", topics[0], part.name))).await?;
-        let cache_key = (format!("{}-{}", topics[1], part.name), old);
+        // The subjects of the topic, or of a dead letter's origin, decide. An id of another topic counts only if the
+        // data cannot be a number or a UUID, and matches the schema.
+        let mut is_foreign = part.header_index(headers).is_none();
+        for topic in std::iter::once(from).chain((origin != from).then_some(origin)) {
+            is_foreign = is_foreign
+                && Box::pin(self.is_foreign(old, format!("{topic}-{}", part.name))).await?;
+        }
+        let cache_key = (format!("{to}-{}", part.name), old);
         let is_known = self.translated.contains_key(&cache_key);
         if is_foreign && may_be_plain && !is_known {
             return Ok(false);
@@ -184,7 +189,7 @@ impl Schemas {
         let may_be_plain = may_be_plain || is_foreign;
         if !is_known {
             let payload = may_be_plain.then(|| framed.payload().into_owned());
-            let Some(found) = Box::pin(self.resolve(old, part, topics, payload)).await? else {
+            let Some(found) = Box::pin(self.resolve(old, part, [from, to], payload)).await? else {
                 return Ok(false);
             };
             if self.translated.len() >= IDS_MAX {

@@ -41,6 +41,8 @@ pub struct InputRecord {
     /// Whether the line has an offset. Such a line was consumed from a topic, so `partition` is a partition of that
     /// source topic.
     pub is_consumed: bool,
+    /// The topic that the line was consumed from.
+    pub topic: Option<String>,
     /// Whether the line marks the record's transaction as not committed.
     pub is_uncommitted: bool,
     /// Milliseconds since 1970.
@@ -70,8 +72,8 @@ fn not_a_number<E: serde::de::Error>(field: &str) -> E {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
-    #[serde(default, rename = "topic")]
-    _topic: Option<String>,
+    #[serde(default)]
+    topic: Option<String>,
     #[serde(default)]
     transaction: Option<String>,
     #[serde(default, deserialize_with = "offset_field")]
@@ -170,6 +172,7 @@ pub fn read_with(line: &[u8], now: i64, encoders: Encoders<'_>) -> Result<InputR
     Ok(InputRecord {
         partition: line.partition,
         is_consumed: line.offset.is_some(),
+        topic: line.topic,
         is_uncommitted: line.transaction.is_some_and(|state| state != "committed"),
         timestamp,
         key: key.into_bytes(encoders.key)?,

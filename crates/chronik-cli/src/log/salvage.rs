@@ -14,7 +14,7 @@ pub(super) fn command() -> Command {
         .about("Rebuild a corrupt journal and offline logs from the segments of a stopped node; the newest records \
                 may be lost")
         .after_help("For logs without another replica. Copy the data directory first: each salvaged log ends before \
-                     the first bad batch of its last segments, and new records get the offsets from there on. If the \
+                     the first bad batch of its last segments, and new records skip the lost offsets. If the \
                      node has a backup, its next start first appends the records that the backup has. Intact logs \
                      stay as they are.")
         .arg(Arg::new("DATA_DIR").required(true).help("The node's data directory"))

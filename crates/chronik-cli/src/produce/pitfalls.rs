@@ -1,16 +1,16 @@
-//! Warns of consumed records that `produce --json` would misplace or lose, or that would be misread.
-//!
-//! Each warning is printed once, and none stops the command. `chronik topic copy` avoids all three cases.
+//! Stops `produce --json` at a consumed record whose key it would misplace, or that consumers would decode with another
+//! schema. What is merely possible gets one warning. `chronik topic copy` avoids all of these cases.
 
 use std::time::Duration;
 
 use chronik_client::{Client, IfMissing, ProducerRecord};
-use chronik_copy::{Partitioner, TopicLimits, has_schema_id};
+use chronik_copy::{Partitioner, SchemaCheck, TopicLimits, has_schema_id};
 use chronik_types::words::span;
 use chronik_types::{PartitionId, Timestamp};
 use tokio::time::timeout;
 
 use super::InputLocation;
+use crate::connection::Target;
 use crate::output::note;
 
 /// The longest time for which the lookup of the topic may delay a record.
@@ -19,34 +19,43 @@ const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Pitfalls<'a> {
     client: &'a Client,
     topic: &'a str,
+    cluster: &'a Target,
     /// The topic's partition count and limits. They are read at the first consumed record.
     target: Option<(usize, TopicLimits)>,
     /// The partitioners that put all keys so far into the partitions that the records keep.
     partitioners: Vec<Partitioner>,
-    checks_schema_ids: bool,
+    /// Whether the cluster's registry is still to be found, at the first record with a schema id.
+    seeks_registry: bool,
+    schemas: Option<SchemaCheck>,
     checks_retention: bool,
 }
 
 impl<'a> Pitfalls<'a> {
     /// `keeps_bytes` is false if the command encodes the records with the schemas of this cluster.
-    pub(super) fn new(client: &'a Client, topic: &'a str, keeps_bytes: bool) -> Self {
+    pub(super) fn new(
+        (client, topic): (&'a Client, &'a str),
+        cluster: &'a Target,
+        keeps_bytes: bool,
+    ) -> Self {
         Self {
             client,
             topic,
             target: None,
             partitioners: Partitioner::ALL.to_vec(),
-            checks_schema_ids: keeps_bytes,
+            cluster,
+            seeks_registry: keeps_bytes,
+            schemas: None,
             checks_retention: true,
         }
     }
 
-    /// `partition` is the partition from which the record was consumed, if it keeps that.
+    /// `source` is the topic from which the record was consumed, and `partition` its partition if it keeps that.
     pub(super) async fn check(
         &mut self,
         location: &InputLocation,
-        (partition, record): (Option<PartitionId>, &ProducerRecord),
+        (source, partition, record): (Option<&str>, Option<PartitionId>, &ProducerRecord),
         now: Timestamp,
-    ) {
+    ) -> Result<(), String> {
         let topic = self.topic;
         let warn = |text: String| note(&format!("chronik: warning: {location}: {text}"));
         let (count, limits) = match self.target {
@@ -56,12 +65,24 @@ impl<'a> Pitfalls<'a> {
                 *self.target.insert(found.ok().flatten().unwrap_or_default())
             }
         };
-        if self.checks_schema_ids && has_schema_id(record) {
-            self.checks_schema_ids = false;
+        if self.seeks_registry && has_schema_id(record) {
+            self.seeks_registry = false;
+            let registry = Box::pin(self.cluster.registry.connect_if_present(self.cluster)).await;
+            let registry = registry
+                .map_err(|failure| format!("{}; --force needs no registry", failure.message))?;
+            self.schemas = registry.map(SchemaCheck::new);
             warn(
                 "this record keeps its schema id, which may mean another schema if it comes from another cluster; \
                  `chronik topic copy` translates ids".to_owned(),
             );
+        }
+        if let Some(schemas) = &mut self.schemas {
+            let checked = schemas
+                .check([source.unwrap_or(topic), topic], record)
+                .await;
+            checked.map_err(|cause| {
+                format!("{cause}. Use `chronik topic copy`, which translates ids, or pass --force")
+            })?;
         }
         if let Some((key, partition)) = record
             .key
@@ -74,9 +95,10 @@ impl<'a> Pitfalls<'a> {
             self.partitioners
                 .retain(|partitioner| partitioner.partition(key, count) == partition);
             if self.partitioners.is_empty() {
-                warn(format!(
-                    "this record keeps partition {partition}, but the clients' default partitioners send its key to \
-                     another partition of {topic}; pass --ignore partition, or use `chronik topic copy`"
+                return Err(format!(
+                    "this record would keep partition {partition}, but the clients' default partitioners send its key \
+                     to another partition of {topic}. Pass --ignore partition, or --force if the application has its \
+                     own partitioner"
                 ));
             }
         }
@@ -91,6 +113,7 @@ impl<'a> Pitfalls<'a> {
                 span(retention)
             ));
         }
+        Ok(())
     }
 
     async fn look_up(&self) -> Option<(usize, TopicLimits)> {

@@ -47,14 +47,13 @@ impl<'a> Placement<'a> {
         let count = topic.partitions.len();
         let partitioner = match self.chosen {
             None => Partitioner::of_topic(self.client, name, &topic).await,
-            chosen => chosen,
+            Some(chosen) => Ok(chosen),
         };
-        let unknown = || {
+        let unknown = |cause| {
             format!(
-                "the keys in {name} are not all where one default partitioner puts them, so this key's partition is \
-             unknown. Pass --partition, or --partitioner"
+                "{cause}, so this key's partition is unknown. Pass --partition, or --partitioner"
             )
         };
-        Ok((partitioner.ok_or_else(unknown)?, count))
+        Ok((partitioner.map_err(unknown)?, count))
     }
 }

@@ -91,7 +91,7 @@ pub(super) async fn scan(call: &Call) -> Outcome {
 }
 
 /// Creates the scan state (a [`Lane`]) for each requested range, clamped to the partition's start and end offsets. Also
-/// returns the topic's partition count.
+/// returns the topic's partition count and its id.
 async fn lanes(call: &Call, request: &Scan) -> Result<(Vec<Lane>, usize, String), ApiError> {
     let name = &call.topic;
     let cluster = &call.cluster;
@@ -231,9 +231,7 @@ async fn partition_of(call: &Call, key: &[u8]) -> Result<PartitionId, ApiError> 
     let client = &call.cluster.client;
     let topic = client.topic(&call.topic, IfMissing::Fail).await?;
     let partitioner = Box::pin(Partitioner::of_topic(client, &call.topic, &topic)).await;
-    let unknown =
-        "the topic's keys are not all where one default partitioner puts them; choose a partition";
     Ok(partitioner
-        .ok_or_else(|| ApiError::invalid(unknown))?
+        .map_err(|cause| ApiError::invalid(format!("{cause}; choose a partition")))?
         .partition(key, topic.partitions.len()))
 }

@@ -56,6 +56,7 @@ impl ApiRecord {
         Ok(InputRecord {
             partition: Some(self.partition),
             is_consumed: true,
+            topic: None,
             is_uncommitted: self.transaction.is_some_and(|state| state != "committed"),
             timestamp: Some(self.timestamp_ms),
             key: self.key.map(Part::into_bytes).transpose()?,

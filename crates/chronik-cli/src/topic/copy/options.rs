@@ -164,9 +164,7 @@ pub(super) fn copy_options(args: &ArgMatches) -> CopyOptions {
         },
     };
     let partitions = text("partitioner").map_or(PartitionChoice::Detect, |name| {
-        let named = Partitioner::ALL
-            .into_iter()
-            .find(|partitioner| partitioner.name() == name);
+        let named = Partitioner::named(name);
         named.map_or(PartitionChoice::Keep, PartitionChoice::With)
     });
     CopyOptions {

@@ -60,19 +60,21 @@ fn keys_go_where_a_producer_sends_them_and_keep_their_order() {
     );
     assert_eq!(site.keys("six"), site.keys("expected"));
 
-    let piped = site.run(
+    let exported = site.ok("consume three --from-beginning --json");
+    site.fails(
         "produce piped --json",
-        &site.ok("consume three --from-beginning --json"),
-    );
-    assert_eq!(
-        piped
-            .error
-            .matches("send its key to another partition of piped")
-            .count(),
+        &exported,
         1,
-        "{}",
-        piped.error
+        "send its key to another partition of piped",
     );
+    let misplaced = site
+        .keys("piped")
+        .into_iter()
+        .filter(|(key, (_, at))| *at != site.keys("expected")[key].1);
+    assert_eq!(misplaced.count(), 0);
+    let before = site.count("piped");
+    site.feed("produce piped --json --force", &exported);
+    assert_eq!(site.count("piped"), before + 180);
 
     site.feed("produce custom -K : --partition 2", &orders());
     site.ok("topic create empty --partitions 6");
@@ -246,6 +248,20 @@ fn numbers_that_resemble_schema_ids_are_neither_decoded_nor_changed() {
     assert_eq!(read(&target), read(&source));
     assert!(!read(&source).contains("_decoded"), "{}", read(&source));
 
+    // The same key in a dead letter of `orders` is a record with that schema.
+    source.ok("schema register orders-key order.avsc");
+    source.feed(
+        "produce letters --json",
+        r#"{"key_base64":"AAAAAAGXinQ=","headers":{"__dlq.errors.topic":"orders"}}"#,
+    );
+    target.ok("topic create letters");
+    source.ok(&format!(
+        "topic copy letters letters --target-bootstrap {}",
+        target.node.kafka
+    ));
+    let letter = target.ok("consume letters --from-beginning --json");
+    assert!(letter.contains("AAAAAAKXinQ="), "{letter}");
+
     source.feed("produce orders --encode", r#"{"id":8}"#);
     source.ok("topic create archive");
     source.ok("topic copy orders archive");
@@ -358,10 +374,14 @@ fn schema_ids_are_translated_for_another_cluster() {
     );
     source.fails(&filtered, "", 1, "the filter cannot read it");
 
-    let piped = target.run(
+    let exported = source.ok("consume early --from-beginning --json");
+    target.fails(
         "produce sales --json",
-        &source.ok("consume orders --from-beginning --json"),
+        &exported,
+        1,
+        "which sales-value does not have",
     );
+    let piped = source.run("produce orders --json", &exported);
     assert_eq!(
         piped.error.matches("keeps its schema id").count(),
         1,
