@@ -4,6 +4,7 @@
 //! target. Records are copied independently. Everything else is copied in periodic rounds, one step after the other, so
 //! a slow step delays the other steps but never the records.
 
+mod group_settings;
 mod offsets;
 mod security;
 mod settings;
@@ -23,6 +24,7 @@ use crate::observer::{Followed, Observer};
 use crate::selection::Selection;
 use crate::topic_copy::TopicCopy;
 use crate::topics::{IfAbsent, refuse_unusable};
+pub(crate) use group_settings::GroupSettings;
 use offsets::{Offsets, Outcome};
 use security::Security;
 use topics::Topics;
@@ -91,6 +93,7 @@ struct Follower<'a> {
     security: Security,
     warnings: Warnings<'a>,
     offsets: Offsets,
+    group_settings: GroupSettings,
     groups_copied_at: Option<Timestamp>,
     /// The number of consecutive rounds that had to postpone some group's offsets to the next round.
     delayed_rounds: u32,
@@ -115,6 +118,9 @@ impl Follower<'_> {
                 .follow_settings(migration, reads_all_settings, is_service)
                 .await;
             self.report("changed settings are not copied", followed);
+            if reads_all_settings {
+                Box::pin(self.copy_group_settings()).await;
+            }
             let is_final = self.copy_offsets().await;
             self.delayed_rounds = if is_final {
                 0
@@ -134,6 +140,15 @@ impl Follower<'_> {
                 groups_copied_at: self.groups_copied_at,
             });
             tokio::time::sleep(self.options.interval).await;
+        }
+    }
+
+    async fn copy_group_settings(&mut self) {
+        if self.options.brings_groups {
+            let copied = self.group_settings.copy(self.migration).await;
+            let copied =
+                copied.map(|refused| refused.into_iter().for_each(|text| self.warnings.add(text)));
+            self.report("the settings of groups are not copied", copied);
         }
     }
 
@@ -216,6 +231,7 @@ impl<'a> CopyRun<'a> {
             security,
             warnings,
             offsets: Offsets::default(),
+            group_settings: GroupSettings::default(),
             groups_copied_at: None,
             delayed_rounds: 0,
         };
@@ -239,6 +255,7 @@ impl<'a> CopyRun<'a> {
             };
         }
         copier.run().await;
+        Box::pin(follower.copy_group_settings()).await;
         let target = &follower.migration.target;
         let deadline = target.clock.now() + target.client.options().patience;
         while !Box::pin(follower.copy_offsets()).await {

@@ -19,6 +19,7 @@ use crate::comparison::{Scope, compare};
 use crate::copy::{Copier, StoppedPartition, Until};
 use crate::error::Error;
 use crate::finding::Finding;
+use crate::follow::GroupSettings;
 use crate::groups::Groups;
 use crate::migration::Migration;
 use crate::quiet::{Pending, QuietOptions, Wait};
@@ -109,6 +110,8 @@ impl Migration<'_> {
             if options.quiet.brings_groups {
                 Box::pin(self.delete_vanished_offsets(&pending.topics, &groups.commits)).await?;
                 self.warn_of_share_groups(&pending, bounds, groups);
+                let refused = Box::pin(GroupSettings::default().copy(self)).await?;
+                refused.into_iter().for_each(|text| self.warn_once(text));
             }
             if options.brings_transactions {
                 promoted.transactions = Box::pin(self.copy_transactions()).await.map_err(|error| {

@@ -8,6 +8,19 @@ use super::{Pair, commit, committed, read};
 use crate::bench::connect;
 use crate::transactions::{Topic, producer};
 
+async fn standby_settings(node: &crate::node::Node, group: &str) -> Vec<String> {
+    let group = chronik_client::ConfigTarget::Group(group.to_owned());
+    let entries = connect(node).await.describe_configs(&group).await.unwrap();
+    let own = entries
+        .into_iter()
+        .filter(|entry| entry.source == chronik_client::ConfigSource::Group);
+    let mut texts: Vec<_> = own
+        .map(|entry| format!("{}={}", entry.name, entry.value.unwrap()))
+        .collect();
+    texts.sort();
+    texts
+}
+
 #[tokio::test]
 async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_back() {
     let pair = Pair::new();
@@ -20,8 +33,18 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
     target.run("topic create own", "");
     commit(&source, "ahead", 9).await;
     commit(&source, "behind", 1).await;
+    pair.source.run(
+        "config set --group mailer chronik.share.order=key share.delivery.count.limit=7",
+        "",
+    );
+    target.run("config set --group mailer share.delivery.count.limit=9", "");
     pair.succeeds("copy --all --once");
     assert_eq!(read(target, "orders"), "");
+    let settings = standby_settings(target, "mailer").await;
+    assert_eq!(
+        settings,
+        ["chronik.share.order=key", "share.delivery.count.limit=9"]
+    );
 
     pair.source.signal(rustix::process::Signal::STOP);
     let (code, printed) = target.command(&["migrate", "promote", "--force", "--all"]);
@@ -50,7 +73,7 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
     target.run("config set --group workers chronik.share.order=key", "");
     let warnings = pair.succeeds("back orders --idle 0").stderr;
     assert!(
-        warnings.contains("will be lost for these share groups: workers"),
+        warnings.contains("will be lost for these share groups: mailer, workers"),
         "{warnings}"
     );
     assert_eq!(read(&pair.source, "orders"), "1=a 3=b");
