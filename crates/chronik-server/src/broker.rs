@@ -260,6 +260,20 @@ impl Broker {
             || tokio::time::timeout(SLOW_READ_BARRIER_MAX, self.apply_committed()).await == Ok(true)
     }
 
+    /// A stronger [`Self::confirm_metadata`]: a controller on another node confirms its leadership too.
+    pub(crate) async fn confirm_metadata_with_majority(self: &Arc<Self>) -> bool {
+        let confirmed = async {
+            let last = self.quorum.last_confirmed().await?;
+            self.published(last).await;
+            Some(())
+        };
+        match tokio::time::timeout(SLOW_READ_BARRIER_MAX, confirmed).await {
+            Ok(Some(())) => true,
+            Ok(None) => self.confirm_metadata().await,
+            Err(_) => false,
+        }
+    }
+
     /// Waits until the image has every committed entry. Returns false if no controller responds.
     async fn apply_committed(&self) -> bool {
         let Some(last) = self.quorum.last_committed().await else {

@@ -64,6 +64,8 @@ pub(crate) enum PeerApiKey {
     ReserveRecovery,
     /// The quorum's state, from the leader of the metadata log.
     DescribeQuorum,
+    /// Like [`Self::DescribeQuorum`], but a majority first confirms the leader. It needs feature level 28.
+    ConfirmQuorum,
     /// A node's version, disk and replica sizes.
     NodeReport,
     /// Requests the state of a node's TLS files, or checks whether the node would accept a certificate.
@@ -114,6 +116,7 @@ impl PeerApiKey {
             Self::Survey => 10_140,
             Self::ReserveRecovery => 10_141,
             Self::DescribeQuorum => 10_110,
+            Self::ConfirmQuorum => 10_111,
             Self::NodeReport => 10_120,
             Self::TlsReport => 10_121,
             Self::RangeFetch => 10_130,
@@ -133,7 +136,8 @@ impl PeerApiKey {
         }
     }
 
-    const OWN: [Self; 25] = [
+    const OWN: [Self; 26] = [
+        Self::ConfirmQuorum,
         Self::Introduce,
         Self::Form,
         Self::Submit,

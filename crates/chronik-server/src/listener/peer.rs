@@ -503,6 +503,14 @@ async fn control(context: &PeerContext, peer: Identity, request: Request) -> Res
             membership::handle_join(&context.raft, &context.peers, join).await
         }
         Some(PeerApiKey::DescribeQuorum) => quorum::answer(&context.raft, &context.peers),
+        Some(PeerApiKey::ConfirmQuorum) => {
+            context
+                .raft
+                .read_barrier()
+                .await
+                .map_err(|error| error.to_string())?;
+            quorum::answer(&context.raft, &context.peers)
+        }
         Some(PeerApiKey::Raft(_) | PeerApiKey::ReplicaFetch | PeerApiKey::Probe) | None => {
             Err(unexpected(&request))
         }

@@ -148,7 +148,7 @@ impl QuorumClient {
                 && leader != self.raft.member()
             {
                 tokio::select! {
-                    reported = self.request_from_leader(leader, &state) => if reported.is_some() {
+                    reported = self.request_from_leader(PeerApiKey::DescribeQuorum, leader, &state) => if reported.is_some() {
                         return reported;
                     },
                     // Retries as soon as the leadership changes, because the request would never complete if the old
@@ -164,11 +164,15 @@ impl QuorumClient {
         }
     }
 
-    async fn request_from_leader(&self, leader: Member, state: &QuorumState) -> Option<Quorum> {
+    async fn request_from_leader(
+        &self,
+        key: PeerApiKey,
+        leader: Member,
+        state: &QuorumState,
+    ) -> Option<Quorum> {
         let known = state.members.iter().find(|known| known.member == leader)?;
         let address = address_of(known, &self.peers);
         let channel = Channel::Control;
-        let key = PeerApiKey::DescribeQuorum;
         let call = self
             .peers
             .call(leader.node_id, &address, channel, key, Bytes::new());
@@ -196,7 +200,8 @@ impl QuorumClient {
             Some(own) => own,
             None => {
                 let other = live_remote_leader(&state, self.raft.member())?;
-                self.request_from_leader(other, &state).await?
+                self.request_from_leader(PeerApiKey::DescribeQuorum, other, &state)
+                    .await?
             }
         };
         quorum.high_watermark.checked_sub(1).map(LogIndex::new)
@@ -209,6 +214,26 @@ impl QuorumClient {
         while self.is_led_here() && self.raft.read_barrier().await.is_err() {
             tokio::time::sleep(RETRY).await;
         }
+    }
+
+    /// Like [`Self::last_committed`], but a majority confirms the leader, which may be on this node's side of a network
+    /// partition. Returns `None` once there is no leader on another node that can be asked for this.
+    pub(crate) async fn last_confirmed(&self) -> Option<LogIndex> {
+        while self
+            .committed_image()
+            .has_level(chronik_types::ChronikVersion::SafeDefaults)
+        {
+            let state = self.raft.metrics();
+            let leader = live_remote_leader(&state, self.raft.member())?;
+            if let Some(quorum) = self
+                .request_from_leader(PeerApiKey::ConfirmQuorum, leader, &state)
+                .await
+            {
+                return quorum.high_watermark.checked_sub(1).map(LogIndex::new);
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+        None
     }
 
     /// Whether this node leads the metadata log and has had recent contact with a majority.

@@ -74,7 +74,7 @@ impl Broker {
     /// replaced, or the barrier fails.
     pub(crate) async fn confirm_stable_offsets(self: &Arc<Self>) -> bool {
         let has_transactions = self.image().topic(TRANSACTION_STATE).is_some();
-        !has_transactions || self.confirm_metadata().await
+        !has_transactions || Box::pin(self.confirm_metadata_with_majority()).await
     }
 
     /// Sends the check to the transaction's coordinator, on this node or another one. Returns `None` if there is no

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chronik_client::GroupOffsets;
+use chronik_client::{Connection, GroupOffsets};
+use chronik_protocol::generated::OffsetFetchRequest;
+use chronik_protocol::generated::offset_fetch_request::OffsetFetchRequestGroup;
 use chronik_sim::Stuck;
 use chronik_sim::steered::Nodes;
 use chronik_types::Offset;
@@ -94,6 +96,47 @@ fn a_group_coordinator_far_from_the_controller_returns_stable_offsets() {
         })?;
         assert!(slowest > ROUND_TRIP, "the far node coordinates no group");
         assert!(slowest < ROUND_TRIP * 3, "a fetch took {slowest:?}");
+        Ok(())
+    });
+}
+
+/// The majority may have elected another controller and another coordinator, and accepted later commits.
+#[test]
+fn a_coordinator_on_the_controllers_side_of_a_partition_returns_no_stable_offsets() {
+    run(1, 5, Level::INFO, |nodes| {
+        nodes.set("offsets.topic.num.partitions", "5");
+        nodes.start_all()?;
+        let addresses = nodes.addresses();
+        nodes.run_client("the internal topics are not created", async move {
+            let client = connect(&addresses).await;
+            client.fence_producer("application").await.unwrap();
+            client.stable_group_offsets("any").await.unwrap();
+        })?;
+        nodes.until_healthy()?;
+        let controller = nodes.controller()?;
+        let mut others = nodes.voters();
+        others.retain(|node| *node != controller);
+        let address = nodes.address(others.pop().unwrap());
+        let answered = |nodes: &mut Nodes<'_, '_>| {
+            let address = address.clone();
+            nodes.run_client("the coordinator does not respond", async move {
+                let groups = (0..20).map(|number| OffsetFetchRequestGroup {
+                    group_id: format!("group-{number}").into(),
+                    ..Default::default()
+                });
+                let request = OffsetFetchRequest {
+                    groups: groups.collect(),
+                    require_stable: true,
+                    ..Default::default()
+                };
+                let connection = Connection::connect(&address).await.unwrap();
+                let response = connection.call(&request, 8).await.unwrap();
+                response.groups.iter().any(|group| group.error_code == 0)
+            })
+        };
+        assert!(answered(nodes)?);
+        others.into_iter().for_each(|node| nodes.cut_power(node));
+        assert!(!answered(nodes)?);
         Ok(())
     });
 }
