@@ -122,8 +122,9 @@ def compare(name: str, measure: Callable[[str], Figures], binaries: list[str], r
 class QuietProducer:
     """Writes 100 records a second to the partitions of a topic in turn, and reads them back at the end."""
 
-    def __init__(self, topic: str):
-        settings = {"bootstrap.servers": ADDRESS, "linger.ms": 0, "enable.idempotence": True, "log_level": 0}
+    def __init__(self, topic: str, acks: str = "all"):
+        settings = {"bootstrap.servers": ADDRESS, "linger.ms": 0, "log_level": 0}
+        settings |= {"acks": acks, "enable.idempotence": acks == "all"}
         self.topic, self.producer = topic, Producer(settings)
         self.partitions = list(self.producer.list_topics(topic, 60).topics[topic].partitions)
         self.latencies, self.sent, self.is_over = list[float](), 0, False

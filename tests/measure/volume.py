@@ -69,6 +69,19 @@ def steady(binary: str, loads: dict[str, tuple[int, str]]) -> Figures:
     return {f"{name}, {figure}": value for name in runs for figure, value in runs[name].items()}
 
 
+def acks(binary: str) -> Figures:
+    """The time until a quiet producer's record is acknowledged."""
+    medians = {}
+    with cluster(binary) as nodes:
+        settle(nodes)
+        for level in ["1", "all"]:
+            create(ADDRESS, topic := f"acks-{level}", 12, 3)
+            with QuietProducer(topic, level) as quiet:
+                time.sleep(SECONDS / 2)
+            medians[f"acks={level}, p50 ms"] = quiet.millis(50)
+    return medians | {"acks=1 against all": medians["acks=1, p50 ms"] / medians["acks=all, p50 ms"]}
+
+
 def idle(binary: str) -> Figures:
     with cluster(binary) as nodes:
         create(ADDRESS, "live", 12, 3)
@@ -128,4 +141,4 @@ def catch_up(binary: str) -> Figures:
 
 if __name__ == "__main__":
     parts = {"steady": lambda binary: steady(binary, LOADS), "busy": lambda binary: steady(binary, BUSY_LOADS)}
-    main(parts | {"idle": idle, "bulk": bulk, "catch-up": catch_up})
+    main(parts | {"acks": acks, "idle": idle, "bulk": bulk, "catch-up": catch_up})
