@@ -15,6 +15,7 @@ pub mod broker_config;
 mod config_def;
 mod controller;
 mod credentials;
+mod deleted_topics;
 mod durability;
 mod election;
 mod entry;
@@ -55,6 +56,7 @@ pub use credentials::{
     AlterScramCredentials, AlterToken, CreateAdmin, CredentialRecord, Credentials, DelegationToken,
     ScramAlteration, ScramCredential, ScramCredentials, ScramMechanism, SecretBytes, TokenChange,
 };
+pub use deleted_topics::Deletion;
 pub use durability::effective_min_isr;
 pub use entry::{EntryTooLarge, MetadataEntry};
 pub use error::{ApiError, ItemResult};

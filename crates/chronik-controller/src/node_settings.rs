@@ -11,7 +11,7 @@
 use chronik_types::NodeId;
 
 use crate::image::MetadataImage;
-use crate::record::{ConfigResource, MetadataRecord};
+use crate::record::MetadataRecord;
 use crate::registry_topic::metadata_log;
 use crate::request::{AlterConfigOp, ConfigAlteration};
 
@@ -27,6 +27,12 @@ impl<'a> NodeSettings<'a> {
     pub fn get(self, name: &str) -> Option<&'a str> {
         let mut values = self.0.split(';');
         values.find_map(|value| value.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    /// All values, as they are stored.
+    #[must_use]
+    pub const fn text(self) -> &'a str {
+        self.0
     }
 }
 
@@ -59,18 +65,12 @@ impl MetadataImage {
     }
 }
 
-/// Whether a change of this resource can change the result of [`MetadataImage::node_settings`].
-#[must_use]
-pub fn are_stored_in(resource: &ConfigResource) -> bool {
-    *resource == metadata_log()
-}
-
 /// Returns the record for a change built by [`MetadataImage::share_node_settings`], or `None` for any other change.
 pub(crate) fn decide(alteration: &ConfigAlteration) -> Option<MetadataRecord> {
     let [(name, AlterConfigOp::Set(value))] = &alteration.ops[..] else {
         return None;
     };
-    (are_stored_in(&alteration.resource) && name.starts_with(PREFIX)).then(|| {
+    (alteration.resource == metadata_log() && name.starts_with(PREFIX)).then(|| {
         MetadataRecord::ConfigChanged {
             resource: metadata_log(),
             name: name.clone(),

@@ -30,7 +30,8 @@ pub const SETTINGS: &str = "chronik.import.settings";
 /// uses it to detect that a group was deleted in the source cluster, and to copy that deletion.
 pub const GROUPS: &str = "chronik.import.groups";
 /// The topic configuration that marks a topic whose original may have had more records: after a restore or a forced
-/// promotion. It holds the time of the promotion in milliseconds, or 0 once `retention.ms` has been lowered.
+/// promotion. Its value is `TIME;END`: the time of the promotion in milliseconds, or 0 once `retention.ms` has been
+/// lowered, and the greatest end offset of the topic's partitions.
 pub const RECOVERED: &str = "chronik.import.recovered";
 /// The names of all import configurations. They store internal state rather than a user's settings, and are never
 /// copied to another topic.
@@ -43,8 +44,6 @@ const SOURCE_BYTES_MAX: usize = 1_000;
 
 /// How long no record of a recovered topic is deleted by age.
 const KEPT_MS: i64 = 24 * 3_600_000;
-/// The offsets that a recovered partition skips. One batch can hold about twice as many.
-const SKIPPED: i64 = 1_000_000_000;
 
 type Configs = BTreeMap<String, String>;
 
@@ -102,27 +101,31 @@ impl MetadataImage {
     /// For a topic with [`RECOVERED`], the time before which retention deletes none of its records by age.
     #[must_use]
     pub fn kept_until(&self, topic: &TopicName) -> Option<Timestamp> {
-        let promoted: i64 = self
-            .config(&ConfigResource::Topic(topic.clone()), RECOVERED)?
-            .parse()
-            .ok()?;
+        let promoted: i64 = self.recovered(topic)?.0.parse().ok()?;
         Some(Timestamp::from_millis(promoted.saturating_add(KEPT_MS)))
     }
 
-    /// For a topic with [`RECOVERED`], the offset of a partition's first new record. It lies beyond the offsets that
-    /// the original's lost records probably had, because a consumer that stores such an offset would skip new records.
+    /// For a topic with [`RECOVERED`], where a partition ended at the promotion, or a greater offset if its own end is
+    /// not recorded. The original's lost records had the following offsets.
     #[must_use]
-    pub fn first_new_offset(&self, topic: &TopicName, partition: PartitionId) -> Option<Offset> {
-        self.kept_until(topic)?;
+    pub fn recovered_end(&self, topic: &TopicName, partition: PartitionId) -> Option<Offset> {
+        let (_, greatest) = self
+            .recovered(topic)
+            .filter(|_| topic.as_str() != registry_topic::TOPIC)?;
         let promoted = self.config(&ConfigResource::Topic(topic.clone()), PROMOTED)?;
-        let ends = promoted.split(';').nth(1)?;
-        let end: i64 = ends
-            .split(',')
-            .nth(usize::try_from(partition.get()).ok()?)?
-            .parse()
-            .ok()?;
-        let first = end.checked_add(SKIPPED)?;
-        (topic.as_str() != registry_topic::TOPIC).then_some(Offset::new(first))
+        // This is called for each partition, so it parses only that partition's part of the promotion.
+        let end = match promoted.split(';').nth(1)? {
+            "" => greatest,
+            ends => ends
+                .split(',')
+                .nth(usize::try_from(partition.get()).ok()?)?,
+        };
+        end.parse().ok().map(Offset::new)
+    }
+
+    fn recovered(&self, topic: &TopicName) -> Option<(&str, &str)> {
+        self.config(&ConfigResource::Topic(topic.clone()), RECOVERED)?
+            .split_once(';')
     }
 
     /// Which records of a topic are from another cluster; `None` if it was never imported.
@@ -218,9 +221,10 @@ pub(crate) fn check_change(
         None => 604_800_000,
     };
     if retention(after) < retention(before)
-        && let Some(time) = after.get_mut(RECOVERED)
+        && let Some(value) = after.get_mut(RECOVERED)
+        && let Some(length) = value.find(';')
     {
-        "0".clone_into(time);
+        value.replace_range(..length, "0");
     }
     let promotion = after.get(PROMOTED);
     let is_promotion = |source: &String| {

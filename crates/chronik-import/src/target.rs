@@ -76,17 +76,18 @@ impl Endpoint {
         let mut ends = bounds.iter().map(|bounds| bounds.end);
         let changes = topics.iter().map(|topic| {
             let count = usize::try_from(topic.partitions).unwrap_or(0);
+            let ends: Vec<_> = ends.by_ref().take(count).collect();
+            let recovered = format!("{now};{}", ends.iter().max().unwrap_or(&0));
             let promotion = Promotion {
                 source: topic.identity.clone(),
-                ends: Some(ends.by_ref().take(count).collect()),
+                ends: Some(ends),
             };
             let mut changes = vec![
                 ConfigChange::Delete(topic_import::SOURCE.to_owned()),
                 ConfigChange::Set(topic_import::PROMOTED.to_owned(), promotion.encode()),
             ];
             changes.extend(
-                is_marked
-                    .then(|| ConfigChange::Set(topic_import::RECOVERED.to_owned(), now.clone())),
+                is_marked.then(|| ConfigChange::Set(topic_import::RECOVERED.to_owned(), recovered)),
             );
             (topic.name.clone(), changes)
         });

@@ -89,12 +89,9 @@ pub enum WallReference {
     },
 }
 
-/// If the wall clock differs from its reference by more than this, no data is deleted by time.
+/// If the wall clock differs by more than this from its reference, or from the time that was last accepted plus the
+/// uptime since, no data is deleted by time.
 const SKEW_MS_MAX: i64 = 5 * 60 * 1000;
-
-/// If the wall clock differs by more than this from the time that was last accepted plus the uptime since, no data is
-/// deleted by time. An ordinary restart takes less.
-const JUMP_MS_MAX: i64 = 60 * 60 * 1000;
 
 impl Clock {
     /// The machine's own clocks.
@@ -171,7 +168,7 @@ impl Clock {
         )
     }
 
-    /// How far the wall clock has jumped ahead, in milliseconds, if that is too far to trust it.
+    /// How far the wall clock has jumped, in milliseconds, if that is too far to trust it. A jump back is negative.
     #[must_use]
     pub fn jump_ms(&self) -> Option<i64> {
         self.jump_of(self.wall())
@@ -180,7 +177,7 @@ impl Clock {
     fn jump_of(&self, wall: Timestamp) -> Option<i64> {
         let accepted_ms = self.checks.lock().accepted_ms?;
         let jump = self.offset_ms(wall).saturating_sub(accepted_ms);
-        (jump.saturating_abs() > JUMP_MS_MAX).then_some(jump)
+        (jump.saturating_abs() > SKEW_MS_MAX).then_some(jump)
     }
 
     /// Whether another clock with this [offset](Self::offset_ms) shows about the same time as the wall clock.

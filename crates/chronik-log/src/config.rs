@@ -35,6 +35,8 @@ pub struct LogConfig {
     pub max_compaction_lag_ms: Option<u64>,
     /// `delete.retention.ms`: how long a tombstone is kept after compaction first processes it.
     pub delete_retention_ms: u64,
+    /// The least compaction lag of a log that has transactions.
+    pub transaction_lag_ms: u64,
 }
 
 impl Default for LogConfig {
@@ -52,6 +54,7 @@ impl Default for LogConfig {
             cleanup_compact: false,
             min_cleanable_dirty_millionths: 500_000,
             min_compaction_lag_ms: 0,
+            transaction_lag_ms: 0,
             max_compaction_lag_ms: None,
             delete_retention_ms: 24 * 3_600_000,
         }

@@ -142,6 +142,7 @@ pub struct PartitionLog {
     rewriting: tokio::sync::Mutex<()>,
     /// The greatest operation number the journal writer has put into a frame.
     written: AtomicU64,
+    salvaged_end: std::sync::OnceLock<Offset>,
 }
 
 impl PartitionLog {
@@ -163,7 +164,19 @@ impl PartitionLog {
             shared,
             rewriting: tokio::sync::Mutex::default(),
             written: AtomicU64::new(0),
+            salvaged_end: std::sync::OnceLock::new(),
         }
+    }
+
+    /// Records that a salvage may have removed records behind the current end of the log.
+    pub fn note_salvaged(&self) {
+        self.salvaged_end.get_or_init(|| self.offsets().log_end);
+    }
+
+    /// The end of the log at [`Self::note_salvaged`].
+    #[must_use]
+    pub fn salvaged_end(&self) -> Option<Offset> {
+        self.salvaged_end.get().copied()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

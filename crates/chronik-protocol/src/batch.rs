@@ -28,7 +28,9 @@ mod rewrite;
 mod stream;
 mod validate;
 
-pub use builder::{BatchBuilder, ProducerStamp, empty_batch, filler_batch, marker_batch};
+pub use builder::{
+    BatchBuilder, ProducerStamp, RECOVERY_GAP, empty_batch, filler_batch, marker_batch,
+};
 pub use contents::{Excerpt, RecordContents, inspect_contents};
 pub use error::{BatchError, RecordProblem};
 pub use header::{

@@ -26,7 +26,7 @@ mod wire;
 
 pub use assignment::{as_classic_description, decode_assignment, encode_assignment};
 pub use batch::{
-    BatchBuilder, BatchError, BatchHeader, BatchIter, Excerpt, ProducerStamp, Record,
+    BatchBuilder, BatchError, BatchHeader, BatchIter, Excerpt, ProducerStamp, RECOVERY_GAP, Record,
     RecordContents, RecordHeader, RecordInfo, RecordIter, RecordProblem, RecordSummary,
     StoredRecord, TimestampType, empty_batch, filler_batch, find_record, for_each_record,
     inspect_contents, inspect_records, is_abort_marker, marker_batch, read_demand, recompress,

@@ -276,6 +276,8 @@ pub(crate) struct ConnectionInfo {
     pub(crate) protocol: SecurityProtocol,
     /// The client's address.
     pub(crate) peer: SocketAddr,
+    /// The last metadata entry that the node had applied when the client connected.
+    pub(crate) connected_after: Option<chronik_types::LogIndex>,
     /// Set while a quota keeps the connection from reading requests.
     pub(crate) mute: Mute,
     /// Name and version of the client's software, from its ApiVersions request.

@@ -19,3 +19,4 @@ pub(crate) mod quorum;
 pub(crate) mod read_barrier;
 pub(crate) mod recovery;
 pub(crate) mod successor;
+pub(crate) mod time_file;

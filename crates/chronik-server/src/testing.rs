@@ -62,7 +62,7 @@ pub(crate) fn rules() -> ProduceConfig {
         min_isr: MinIsr(1),
         is_importing: false,
         kept_until: None,
-        first_new_offset: None,
+        recovered_end: None,
         backup_wait_max: None,
         table_wait_limit: None,
         tiering: None,

@@ -26,8 +26,8 @@ pub struct ProduceConfig {
     pub is_importing: bool,
     /// See [`MetadataImage::kept_until`].
     pub kept_until: Option<Timestamp>,
-    /// See [`MetadataImage::first_new_offset`].
-    pub first_new_offset: Option<Offset>,
+    /// See [`MetadataImage::recovered_end`].
+    pub recovered_end: Option<Offset>,
     /// How long the topic's tombstones are kept for a backup that makes no progress. `None` if the topic is not backed
     /// up.
     pub backup_wait_max: Option<Duration>,
@@ -240,6 +240,12 @@ pub fn log_config(image: &MetadataImage, config: &NodeConfig, topic: &TopicName)
             .limit("max.compaction.lag.ms")
             .filter(|lag| *lag < i64::MAX.unsigned_abs()),
         delete_retention_ms: read.size("delete.retention.ms", default.delete_retention_ms),
+        // A restore aborts the transactions of up to one interval, and then needs the values that they replaced.
+        transaction_lag_ms: if config.remote_url.is_some() && image.is_backed_up(topic) {
+            u64::try_from(2 * config.upload_interval.as_millis()).unwrap_or(u64::MAX)
+        } else {
+            0
+        },
     }
 }
 
@@ -309,7 +315,7 @@ pub fn produce_rules(
         min_isr: MinIsr(min_isr),
         is_importing: image.is_importing(&topic.name),
         kept_until: image.kept_until(&topic.name),
-        first_new_offset: image.first_new_offset(&topic.name, partition),
+        recovered_end: image.recovered_end(&topic.name, partition),
         backup_wait_max: (config.remote_url.is_some() && image.is_backed_up(&topic.name))
             .then(|| Duration::from_secs(3_600) + 2 * config.upload_interval),
         table_wait_limit: image
@@ -406,6 +412,7 @@ mod tests {
             cleanup_compact: true,
             min_cleanable_dirty_millionths: 800_000,
             min_compaction_lag_ms: 9,
+            transaction_lag_ms: 0,
             max_compaction_lag_ms: Some(10),
             delete_retention_ms: 11,
         };

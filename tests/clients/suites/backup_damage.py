@@ -74,7 +74,7 @@ def worst_day(context: Context) -> None:
         before["orders"] = [it for it in before["orders"] if it[0] not in lost]
         for topic, records in before.items():
             confluent.produce(target, topic, [Record(None, b"new", [], int(time.time() * 1000))])
-            expected = [*records, (24, b"new")]
+            expected = [*records, (1_000_000_024, b"new")]
             assert values(target, topic) == expected
             assert read_with_java(target, topic, len(expected)) == [value for _, value in expected]
 

@@ -54,11 +54,10 @@ impl Cursor {
     }
 
     /// Advances past a batch without decoding it. Any gap before the batch is recorded as missing. If the batch is
-    /// empty, its own offsets are recorded as missing too, unless it is the huge gap that follows a restore.
+    /// empty, its own offsets are recorded as missing too, unless it is the gap that follows a recovery.
     pub(super) fn pass(&mut self, header: &BatchHeader) {
-        const RESTORE_GAP_MIN: i32 = 500_000_000;
         self.skip_to(Offset::new(
-            if header.count == 0 && header.last_offset_delta < RESTORE_GAP_MIN {
+            if header.count == 0 && header.last_offset_delta != chronik_protocol::RECOVERY_GAP - 1 {
                 header.next_offset()
             } else {
                 header.base_offset

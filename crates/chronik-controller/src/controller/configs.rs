@@ -94,8 +94,9 @@ fn alter_one(
     }
     check_resource(image, resource)?;
     let mut before = image.configs(resource).cloned().unwrap_or_default();
-    // No client sees this mark, so no change of the configurations removes it.
+    // No client sees these marks, so no change of the configurations removes them.
     before.remove(crate::growth::MARK);
+    before.remove(crate::deleted_topics::MARK);
     let mut after = if alteration.replace {
         BTreeMap::new()
     } else {

@@ -119,6 +119,9 @@ fn create_one(
     let epoch = crate::topic_import::first_epoch(
         image.config(&resource, crate::topic_import::LEADER_EPOCH),
     );
+    let epoch = image
+        .deletion_before(&topic.name)
+        .map_or(epoch, |deletion| deletion.next_epoch);
     records.extend(new_partitions(image, (topic.id, epoch), first, placements));
     Ok(())
 }

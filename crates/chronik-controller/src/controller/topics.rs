@@ -190,7 +190,15 @@ fn create_one(
         });
     }
     let epoch = created.configs.get(crate::topic_import::LEADER_EPOCH);
-    let epoch = crate::topic_import::first_epoch(epoch.map(String::as_str));
+    // An imported topic continues its original, so the offsets of that stay valid.
+    let deletion = image
+        .last_deletion(&name)
+        .filter(|_| !created.configs.contains_key(crate::topic_import::SOURCE));
+    records.extend(deletion.map(|deletion| deletion.mark(&name)));
+    let epoch = deletion.map_or_else(
+        || crate::topic_import::first_epoch(epoch.map(String::as_str)),
+        |deletion| deletion.next_epoch,
+    );
     let new = new_partitions(image, (id, epoch), PartitionId::new(0), replicas);
     records.extend(new);
     Ok((records, created))
@@ -455,6 +463,7 @@ pub(super) fn delete(
         *counts.entry(topic).or_default() += 1;
     }
     let mut responded = BTreeSet::new();
+    let mut deleted = Vec::new();
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         if !responded.insert(topic) {
@@ -474,6 +483,7 @@ pub(super) fn delete(
                 ));
             }
             records.push(MetadataRecord::TopicDeleted { id: found.id });
+            deleted.push(found);
             Ok(DeletedTopic {
                 id: found.id,
                 name: found.name.clone(),
@@ -481,6 +491,7 @@ pub(super) fn delete(
         });
         results.push((topic.clone(), result));
     }
+    records.extend(crate::deleted_topics::remember(image, &deleted));
     results
 }
 

@@ -22,7 +22,7 @@ pub enum ShareRequest {
     Operate(Vec<(TopicId, PartitionId, ShareOperation)>),
     /// List the offsets.
     Describe,
-    /// Set the start offsets of a group that has no members. The group need not exist.
+    /// Set the start offsets of a group, which need not exist. Except in a restore, it must have no members.
     Reset {
         /// The new start offsets.
         offsets: Vec<(TopicId, PartitionId, Offset)>,

@@ -337,6 +337,10 @@ impl PartitionLog {
             0 => self.shared.env.clock.latest_wall().as_millis(),
             _ => 0,
         };
+        // Without a trusted clock, a lag would stop compaction altogether.
+        let transaction_lag = Some(self.lock().config.transaction_lag_ms);
+        let transaction_lag =
+            transaction_lag.filter(|lag| *lag > 0 && now > 0 && self.has_transactional_producer());
         let mut state = self.lock();
         let may = state.config.cleanup_compact && state.cleaning.uncleanable.is_none();
         if state.gate != Gate::Open || !may {
@@ -345,6 +349,10 @@ impl PartitionLog {
         state.snapshots.note_committed(stable);
         let end = state.end_of_aborted_max();
         let mut limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
+        let transaction_lag = transaction_lag
+            .unwrap_or(0)
+            .min(limits.lag_ms_max.unwrap_or(u64::MAX));
+        limits.lag_ms_min = limits.lag_ms_min.max(transaction_lag);
         // Cap the size of a rewritten segment, because a larger one would not fit into the disk space that is reserved
         // for it.
         limits.segment_bytes = limits

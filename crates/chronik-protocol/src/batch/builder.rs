@@ -67,6 +67,10 @@ pub fn marker_batch(marker: &TransactionMarker, now: Timestamp) -> Bytes {
     built.expect("a batch can hold one small record")
 }
 
+/// The size of the [`filler_batch`] with which a partition skips the offsets that its lost records may have had. One
+/// batch can hold about twice as many.
+pub const RECOVERY_GAP: i32 = 1_000_000_000;
+
 /// Returns a batch without records that occupies `offsets` offsets, starting at 0.
 pub fn filler_batch(offsets: i32) -> Bytes {
     BatchBuilder::new(Codec::None)

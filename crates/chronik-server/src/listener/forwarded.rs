@@ -270,6 +270,7 @@ async fn admit(node: &Arc<Services>, caller: Caller<'_>, bytes: Bytes) -> Result
         listener: caller.listener.into(),
         protocol: SecurityProtocol::Plaintext,
         peer: caller.peer,
+        connected_after: node.image().applied(),
         mute: Mute::default(),
         software: OnceLock::new(),
         principal: Mutex::new(caller.principal.clone()),

@@ -158,6 +158,7 @@ pub(crate) async fn accept(node: Arc<Services>, listener: TcpListener, name: Arc
             listener: Arc::clone(&name),
             protocol,
             peer,
+            connected_after: node.image().applied(),
             software: OnceLock::new(),
             share: OnceLock::new(),
             mute: Mute::default(),

@@ -4,27 +4,26 @@
 //! ```text
 //! steady ─(the clock steps, or a start finds a long gap)─► waiting
 //! waiting ─(the clock returns; another voter has the same time; six hours of uptime pass)─► steady
-//!
-//! file `clock`: the line `1 <accepted time in ms, 20 digits> <CRC-32C of the text before it, 8 hex digits>`
 //! ```
 //! A node cannot tell a wrong clock from a long absence, so it treats both alike. Out of scope: detecting the jump
 //! ([`Clock::jump_ms`]), and the comparison with the voters' median (`clock_check`).
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use chronik_io::fs::{OpenMode, read_up_to};
-use chronik_io::{Clock, Env, task};
+use chronik_io::{Clock, Env};
 use chronik_types::{Instant, Timestamp};
 use chronik_variants::BrokenVariant;
 
+use super::time_file;
+
+/// The file with the accepted time.
 const FILE: &str = "clock";
 /// The uptime after which a jump is accepted. It leaves an operator time to react to the alert.
 const WAIT: Duration = Duration::from_secs(6 * 3600);
-/// The interval at which the accepted time is stored. It is far below the smallest jump that counts.
+/// A start that finds a longer gap since the stored time counts as a jump. An ordinary restart takes less.
+const GAP_MAX: Duration = Duration::from_secs(3600);
+/// The interval at which the accepted time is stored. It is far below [`GAP_MAX`].
 const STORE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The state of one node's clock.
@@ -73,47 +72,28 @@ impl ClockJumps {
     }
 }
 
-/// Makes the clock continue from the time that the previous process stored. Without a readable file, the current time
-/// is accepted.
+/// Makes the clock continue from the time that the previous process stored. After a short gap, or without a readable
+/// file, the current time is accepted.
 pub(crate) fn load(env: &Env, data_dir: &Path) {
-    let file = env.disk.open(&data_dir.join(FILE), OpenMode::Read);
-    let bytes = file.and_then(|file| read_up_to(&*file, 0, 64));
-    let stored = bytes.ok().and_then(|bytes| decode(&bytes));
-    env.clock.accept(stored.unwrap_or_else(|| env.clock.wall()));
+    let stored = time_file::read(env, &data_dir.join(FILE));
+    let now = env.clock.wall();
+    let is_far = |stored: &Timestamp| {
+        Duration::from_millis(stored.as_millis().abs_diff(now.as_millis())) > GAP_MAX
+    };
+    env.clock.accept(stored.filter(is_far).unwrap_or(now));
 }
 
 /// Stores the accepted time periodically. Never returns.
 pub(crate) async fn keep_storing(env: Env, data_dir: PathBuf) {
     loop {
         // A debug message is enough. A full disk has its own warning, and an older time only makes the next start wait.
-        if let Err(error) = store(&env, &data_dir).await {
+        if let Err(error) =
+            time_file::write(&env, data_dir.join(FILE), env.clock.steady_wall()).await
+        {
             tracing::debug!(%error, "cannot write the file with the accepted time");
         }
         tokio::time::sleep(STORE_INTERVAL).await;
     }
-}
-
-/// Overwrites the file in place, which needs no free space. The line has a fixed length.
-async fn store(env: &Env, data_dir: &Path) -> io::Result<()> {
-    let disk = Arc::clone(&env.disk);
-    let path = data_dir.join(FILE);
-    let line = Bytes::from(encode(env.clock.steady_wall()));
-    let write = move || {
-        let file = disk.open(&path, OpenMode::CreateOrOpen)?;
-        file.write_at(&[line], 0).map(|()| file)
-    };
-    task::blocking(write).await?.sync().await
-}
-
-fn encode(time: Timestamp) -> String {
-    let text = format!("1 {:020} ", time.as_millis());
-    format!("{text}{:08x}\n", chronik_log::checksum(text.as_bytes()))
-}
-
-fn decode(bytes: &[u8]) -> Option<Timestamp> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let time = Timestamp::from_millis(text.split(' ').nth(1)?.parse().ok()?);
-    (encode(time) == text).then_some(time)
 }
 
 #[cfg(test)]
@@ -134,7 +114,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_jump_is_accepted_after_six_hours_of_uptime() {
-        let (clock, mut jumps) = jumped(YEAR_MS);
+        let (clock, mut jumps) = jumped(10 * 60_000);
         for (hours, is_trusted) in [(5, false), (1, true)] {
             tokio::time::advance(Duration::from_secs(hours * 3600)).await;
             jumps.check(&clock, [].into_iter());
@@ -158,15 +138,5 @@ mod tests {
     async fn data_is_stamped_with_the_accepted_time_after_a_jump_back() {
         let (clock, _) = jumped(-YEAR_MS);
         assert_eq!(clock.latest_wall().as_millis(), 2 * YEAR_MS);
-    }
-
-    #[test]
-    fn a_stored_file_of_version_1_is_read_and_a_corrupt_one_is_not() {
-        let stored = "1 00000001799168400000 9506328a\n";
-        assert_eq!(
-            decode(stored.as_bytes()),
-            Some(Timestamp::from_millis(1_799_168_400_000))
-        );
-        assert_eq!(decode(stored.replace("799", "899").as_bytes()), None);
     }
 }

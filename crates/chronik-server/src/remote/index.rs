@@ -109,7 +109,12 @@ impl IndexWriter {
             // the most recent base index, never to an older one.
             _ => (self.base, (index.groups, index.partitions)) = (None, lists),
         }
-        let version = signer.sign(context.next_version(self.newest, LeaderEpoch::new(0)));
+        let version = signer
+            .sign(
+                context,
+                context.next_version(self.newest, LeaderEpoch::new(0)),
+            )
+            .await;
         // The version is recorded first, because a failed write may still have stored the object.
         self.newest = Some(version);
         context.put_twice(folder, version, &index).await?;

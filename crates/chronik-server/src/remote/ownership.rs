@@ -2,20 +2,26 @@
 //!
 //! The suffix of each index names its writer: 24 bits of a checksum of the directory id, then 24 bits of a checksum of
 //! the node's location, then 16 random bits. The location is the machine id, the advertised hosts and the path of the
-//! data directory. A node whose directory has last written from another location is either moved or a clone. It waits
-//! until that location has been silent for some intervals.
+//! data directory. The directory also stores the time of its last index. If the store has a later one, or one from
+//! another location, the directory is a clone, or was moved or put back. The node then waits until the other writer has
+//! been silent for some intervals.
 //!
-//! Out of scope: a clone with the same location, and a clone of an original that stays down or runs an older release.
+//! Out of scope: a clone with the same location that starts before the original's next index, and a clone of an
+//! original that stays down or runs an older release.
 
 use std::path::Path;
 use std::time::Duration;
 
 use chronik_io::fs::{OpenMode, read_up_to};
 use chronik_remote::{Backoff, Folder, Version};
+use chronik_types::Timestamp;
 
 use super::context::Context;
 use super::jobs::hedged;
+use crate::metadata::time_file;
 
+/// The file with the time of the last index.
+const FILE: &str = "backup-index";
 const SILENT_INTERVALS: u32 = 3;
 const CLONED: &str = "another copy of this node's data directory is writing to the store, so this node writes nothing. \
                       Give a clone a chronik.remote.url of its own, or stop the other copy and restart this node";
@@ -53,17 +59,30 @@ impl Writer {
         )
     }
 
-    pub(super) const fn sign(self, version: Version) -> Version {
+    /// Returns the version under which to store an index, and remembers it in the data directory.
+    pub(super) async fn sign(self, context: &Context, version: Version) -> Version {
+        let node = &context.node;
+        // A debug message is enough, because an older time only makes the next start wait.
+        if let Err(error) =
+            time_file::write(&node.env, node.data_dir.path.join(FILE), version.time).await
+        {
+            tracing::debug!(%error, "cannot write the file with the time of the backup's last index");
+        }
         let suffix = self.0 << RANDOM_BITS | version.suffix >> (64 - RANDOM_BITS);
         Version { suffix, ..version }
     }
 
-    /// Returns the indexes of this node's directory, if the newest was written from another location.
-    fn rivals(self, indexes: impl Iterator<Item = Version>) -> Option<Vec<Version>> {
+    /// Returns the indexes of this node's directory, if the newest is from another location or later than `last`.
+    fn rivals(
+        self,
+        indexes: impl Iterator<Item = Version>,
+        last: Option<Timestamp>,
+    ) -> Option<Vec<Version>> {
         let writer = |index: &Version| index.suffix >> RANDOM_BITS;
         let own = indexes.filter(|index| writer(index) >> CHECKSUM_BITS == self.0 >> CHECKSUM_BITS);
-        Some(own.collect::<Vec<_>>())
-            .filter(|own| own.last().is_some_and(|newest| writer(newest) != self.0))
+        let is_foreign =
+            |index: &Version| writer(index) != self.0 || last.is_some_and(|last| index.time > last);
+        Some(own.collect::<Vec<_>>()).filter(|own| own.last().is_some_and(is_foreign))
     }
 }
 
@@ -89,9 +108,10 @@ pub(super) async fn acquire(context: &Context, writer: Writer) {
     let mut ticks = context.subscribe();
     let mut backoff = Backoff::for_interval(context.settings.interval);
     let mut first = None;
+    let last = time_file::read(&context.node.env, &context.node.data_dir.path.join(FILE));
     loop {
         let listed = hedged(|| context.archive.versions_with_copies(folder)).await;
-        let error = match listed.map(|indexes| writer.rivals(indexes.into_iter())) {
+        let error = match listed.map(|indexes| writer.rivals(indexes.into_iter(), last)) {
             Ok(None) => break,
             Ok(Some(rivals)) => {
                 let newest = rivals.last().copied();
@@ -106,8 +126,8 @@ pub(super) async fn acquire(context: &Context, writer: Writer) {
                     break;
                 }
                 format!(
-                    "this node's data directory was moved or cloned; its backup resumes if the old location stays \
-                     silent for {}",
+                    "this node's data directory was moved or cloned, or is an older copy; its backup resumes if \
+                     no other copy writes to the store for {}",
                     chronik_types::words::span(silence)
                 )
             }

@@ -1,7 +1,8 @@
 //! Completes the logs that `chronik log salvage` has truncated, by appending the records that the store still has.
 //!
 //! This runs at startup, before this node can lead any of these partitions. A new record therefore never gets an offset
-//! that is already used in the store. If the store is unavailable, the startup waits.
+//! that is already used in the store. If the store is unavailable, the startup waits. Its first new record also
+//! makes a salvaged log skip the offsets of records that no store has, as after a restore.
 //!
 //! A damaged block in the store is replaced by an empty batch, so that later records keep their offsets. The damaged
 //! block may have contained transaction markers. A new marker is therefore written for each transaction that is open
@@ -51,7 +52,7 @@ pub(crate) async fn complete_salvaged_logs(
                 event = "salvage_waits_for_store",
                 %error,
                 "the start waits, because the backup may have records that the salvaged logs have lost. To give them \
-                 up and let new records take their offsets, delete {}",
+                 up, delete {}",
                 list.path().display()
             );
         }
@@ -68,13 +69,13 @@ async fn complete_listed(
     let Some(keys) = list.read(&*env.disk).map_err(|error| error.to_string())? else {
         return Ok(());
     };
+    let listed = keys
+        .into_iter()
+        .filter_map(|(topic, partition, start)| Some((logs.get(topic, partition)?, start)));
+    let listed: Vec<_> = listed
+        .filter(|(log, _)| !log.is_offline() && !log.key().topic.is_internal())
+        .collect();
     if let Some(archive) = archive {
-        let listed = keys
-            .into_iter()
-            .filter_map(|(topic, partition, start)| Some((logs.get(topic, partition)?, start)));
-        let listed: Vec<_> = listed
-            .filter(|(log, _)| !log.is_offline() && !log.key().topic.is_internal())
-            .collect();
         let mut completions = futures_util::stream::iter(listed.clone())
             .map(|(log, start)| complete(env, archive, log, start))
             .buffered(LOGS_AT_ONCE);
@@ -83,11 +84,17 @@ async fn complete_listed(
             result = result.and(completed);
         }
         result?;
-        for (log, _) in listed {
+        for (log, _) in &listed {
             log.flush_to_disk()
                 .await
                 .map_err(|error| error.to_string())?;
         }
+    }
+    for (log, _) in listed
+        .iter()
+        .filter(|(log, _)| !chronik_controller::record_losses::holds_ids(&log.key().topic))
+    {
+        log.note_salvaged();
     }
     list.remove(&*env.disk)
         .await

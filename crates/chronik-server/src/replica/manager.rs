@@ -51,6 +51,8 @@ pub(crate) struct ReplicaManager {
     partitions: RwLock<BTreeMap<TopicIdPartition, Arc<Partition>>>,
     /// Partitions that this node should hold and whose logs cannot be opened.
     unopened: RwLock<BTreeSet<TopicIdPartition>>,
+    /// The settings that the nodes had shared when the topics' configurations were last applied.
+    node_settings: chronik_io::sync::Mutex<Vec<(NodeId, String)>>,
     traffic: Traffic,
 }
 
@@ -73,6 +75,7 @@ impl ReplicaManager {
             has_pending_durability: AtomicBool::new(false),
             partitions: RwLock::default(),
             unopened: RwLock::default(),
+            node_settings: Default::default(),
             traffic: Traffic::default(),
         });
         manager.logs.set_listener(Arc::<Self>::downgrade(&manager));
@@ -238,13 +241,23 @@ impl ReplicaManager {
             matches!(
                 resource,
                 ConfigResource::ClusterDefault | ConfigResource::Broker(_)
-            ) || chronik_controller::node_settings::are_stored_in(resource)
+            )
         };
         let has_lost_node = delta
             .brokers
             .iter()
             .any(|node| image.broker(*node).is_none());
-        if is_first_of_broker_epoch || has_lost_node || delta.configs.iter().any(affects_all) {
+        let shared = image
+            .node_settings()
+            .map(|(node, settings)| (node, settings.text().to_owned()));
+        let shared: Vec<_> = shared.collect();
+        let has_other_settings =
+            std::mem::replace(&mut *self.node_settings.lock(), shared.clone()) != shared;
+        if is_first_of_broker_epoch
+            || has_lost_node
+            || has_other_settings
+            || delta.configs.iter().any(affects_all)
+        {
             // After registering, apply all configurations, not only those in the delta. A log may have stored a
             // durability from a configuration that was removed later, and no delta mentions such a configuration.
             return self.apply_configs(image).await;

@@ -535,8 +535,13 @@ impl Partition {
         }
         leader.check_append(acks).map_err(ProduceError::Refused)?;
         let epoch = leader.epoch();
-        if let Some(first) = state.rules.first_new_offset {
-            self.skip_lost_offsets(&mut state, first)?;
+        if let Some(end) = state
+            .rules
+            .recovered_end
+            .max(self.log.salvaged_end())
+            .filter(|_| !is_importing)
+        {
+            self.skip_lost_offsets(&mut state, end)?;
         }
         let mut appended =
             write(&self.log, Leadership { epoch, since }).map_err(ProduceError::Log)?;

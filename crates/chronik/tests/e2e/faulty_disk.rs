@@ -101,8 +101,13 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
         );
         let node = Node::start(dir.path());
         node.find_line("event=\"durability_changed\"");
-        kcat::produce(&node.kafka, "t", 2500..2600, 20);
-        kcat::assert_holds(&node.kafka, "t", 0..2600);
+        kcat::assert_holds(&node.kafka, "t", 0..2500);
+        // A consumer that had read lost records up to offset 2600 skips no new record.
+        node.run("produce t", "new\n");
+        assert_eq!(
+            node.run("consume t --partition 0 --offset 2600 --exit-at-end", ""),
+            "new\n"
+        );
         assert_eq!(node.terminate(), Some(0));
         assert_eq!(log_command("check", dir.path()).0, 0);
     }

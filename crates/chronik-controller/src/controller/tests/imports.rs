@@ -107,3 +107,53 @@ fn a_stored_promotion_is_read_and_too_many_ends_are_left_out() {
     assert_eq!((shortened.ends, shortened.source), (None, promotion.source));
     assert_eq!(Promotion::parse("2;1;c/t"), None);
 }
+
+#[test]
+fn a_recovered_topic_whose_ends_are_not_recorded_uses_the_greatest() {
+    let world = &mut at_level(ChronikVersion::SafeDefaults);
+    for (name, promoted, expected) in [("few", "1;5,0;c/t", 0), ("many", "1;;c/t", 5)] {
+        world.create(vec![importing(name)]);
+        let promotion = [
+            (SOURCE, None),
+            (PROMOTED, Some(promoted)),
+            (crate::topic_import::RECOVERED, Some("1000;5")),
+        ];
+        assert_eq!(alter(world, name, false, &promotion), Ok(()));
+        assert_eq!(
+            alter(world, name, false, &[("retention.ms", Some("1"))]),
+            Ok(())
+        );
+        let end = world
+            .image
+            .recovered_end(&TopicName::new(name).unwrap(), PartitionId::new(1));
+        assert_eq!(end, Some(chronik_types::Offset::new(expected)));
+    }
+}
+
+#[test]
+fn a_topic_begins_above_the_epochs_of_a_deleted_one_among_the_last_thousand() {
+    let world = &mut at_level(ChronikVersion::SafeDefaults);
+    let names: Vec<_> = (0..1_000).map(|number| format!("other-{number}")).collect();
+    let first_epoch = |world: &mut World, created: CreatableTopic| {
+        let name = created.name.clone();
+        world.create(vec![created]);
+        let epoch = world
+            .image
+            .topic(&name)
+            .unwrap()
+            .partitions()
+            .next()
+            .unwrap()
+            .1
+            .leader_epoch
+            .get();
+        world.delete(vec![TopicRef::Name(name)]);
+        epoch
+    };
+    let epochs = [(); 3].map(|()| first_epoch(world, topic("orders", 1, 1)));
+    assert_eq!(epochs, [0, 1, 2]);
+    world.create(names.iter().map(|name| topic(name, 1, 1)).collect());
+    world.delete(names.iter().cloned().map(TopicRef::Name).collect());
+    assert_eq!(first_epoch(world, topic("other-999", 1, 1)), 1);
+    assert_eq!(first_epoch(world, topic("orders", 1, 1)), 0);
+}

@@ -1,8 +1,9 @@
 //! OffsetCommit: v2-v10. Stores a group's committed offsets.
 //!
-//! Behaviour: an unknown topic fails without affecting the other topics. The response is sent once the offsets are as
-//! durable as an acks=all write (invariant I9). Version notes: v2 to v4 have a retention time; v6 adds leader epochs;
-//! v7 adds static members; v9 adds member epochs; v10 uses topic ids.
+//! Behaviour: an unknown topic fails without affecting the other topics. So does an offset that was read from a deleted
+//! topic of that name. The response is sent once the offsets are as durable as an acks=all write (invariant I9).
+//! Version notes: v2 to v4 have a retention time; v6 adds leader epochs; v7 adds static members; v9 adds member epochs;
+//! v10 uses topic ids.
 
 use std::ops::RangeInclusive;
 
@@ -87,9 +88,15 @@ pub(super) fn resolve(
             Ok(found) => {
                 asked.name = found.name.as_str().into();
                 asked.topic_id = found.id.get();
+                // Only a client that was connected before the deletion is checked, because some always send epoch 0.
+                let deletion = image.deletion_before(&found.name);
+                let deletion = deletion
+                    .filter(|deletion| context.connection.connected_after < Some(deletion.index));
+                let former_epochs = 0..deletion.map_or(0, |deletion| deletion.next_epoch.get());
                 let is_there = |part: &OffsetCommitRequestPartition| {
                     let partition = PartitionId::new(part.partition_index);
                     found.partition(partition).is_some()
+                        && !former_epochs.contains(&part.committed_leader_epoch)
                 };
                 let mut absent = asked.clone();
                 absent.partitions.retain(|part| !is_there(part));

@@ -79,6 +79,7 @@ async fn response_error_codes<R: Request>(
         has_token_login: chronik_io::sync::Mutex::new(false),
         listener: "PLAINTEXT".into(),
         peer: SocketAddr::from(([127, 0, 0, 1], 1)),
+        connected_after: None,
         software: OnceLock::new(),
         share: OnceLock::new(),
         activity: None,

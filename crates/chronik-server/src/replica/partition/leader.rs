@@ -467,21 +467,22 @@ impl Partition {
         Ok(())
     }
 
-    /// Fills the offsets below `first` with a batch without records, unless the log already reaches `first`.
+    /// Skips the offsets that lost records may have had, unless the log has grown beyond `end` already. A consumer that
+    /// has stored such an offset would otherwise miss new records.
     pub(super) fn skip_lost_offsets(
         &self,
         state: &mut super::State,
-        first: Offset,
+        end: Offset,
     ) -> Result<(), super::ProduceError> {
-        let Ok(count @ 1..) = i32::try_from(first.get() - self.log.offsets().log_end.get()) else {
-            return Ok(());
-        };
-        let filler = chronik_log::AppendAsLeader {
-            now: self.replication.clock.latest_wall(),
-            leader_epoch: state.leader()?.epoch(),
-            batch: chronik_protocol::filler_batch(count),
-        };
-        self.log.append(filler).map_err(super::ProduceError::Log)?;
-        Ok(self.on_append(state, self.log.offsets())?)
+        while self.log.offsets().log_end <= end {
+            let filler = chronik_log::AppendAsLeader {
+                now: self.replication.clock.latest_wall(),
+                leader_epoch: state.leader()?.epoch(),
+                batch: chronik_protocol::filler_batch(chronik_protocol::RECOVERY_GAP),
+            };
+            self.log.append(filler).map_err(super::ProduceError::Log)?;
+            self.on_append(state, self.log.offsets())?;
+        }
+        Ok(())
     }
 }

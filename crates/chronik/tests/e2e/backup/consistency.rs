@@ -168,3 +168,70 @@ fn a_clone_writes_nothing_into_the_backup_and_a_moved_node_takes_it_over() {
     site.restore("orders");
     assert_eq!(read(&site.target, "orders"), "0=a 1=b");
 }
+
+#[test]
+fn an_older_clone_with_the_originals_location_writes_nothing_into_the_backup() {
+    let Site {
+        source, store, dir, ..
+    } = Site::new();
+    assert_eq!(source.terminate(), Some(0));
+    let [path, clone, aside] = ["source", "clone", "aside"].map(|name| dir.path().join(name));
+    let start = |interval_ms| start_with_interval(&path, &store, 86_400_000, interval_ms);
+    let write_index = || {
+        let original = start(1_000);
+        original.run("remote status --wait 30s", "");
+        assert_eq!(original.terminate(), Some(0));
+    };
+    write_index();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&path, &clone])
+            .status()
+            .unwrap()
+            .success()
+    );
+    write_index();
+    let stored = files(&store, "");
+    std::fs::rename(&path, &aside).unwrap();
+    std::fs::rename(&clone, &path).unwrap();
+    let clone = start(60_000);
+    clone.run("produce orders", "of the clone\n");
+    until("the clone waits", || {
+        clone
+            .command(&["cluster", "status"])
+            .1
+            .contains("or is an older copy")
+    });
+    assert_eq!(clone.terminate(), Some(0));
+    assert_eq!(files(&store, ""), stored);
+}
+
+#[tokio::test]
+async fn compaction_keeps_the_values_that_a_restore_may_need_again() {
+    let dir = data_dir();
+    let node = start_with_interval(
+        &dir.path().join("data"),
+        &dir.path().join("store"),
+        86_400_000,
+        60_000,
+    );
+    let client = connect(&node).await;
+    let settings =
+        "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0 -c internal.segment.bytes=100";
+    let topic = Topic::create(&client, "ledger", 1).await;
+    let mut writer = producer(&client, "app", TransactionVersion::V2).await;
+    topic.write(&mut writer, "in a transaction").await;
+    writer.commit().await.unwrap();
+    node.run(&format!("topic alter ledger {settings} --yes"), "");
+    node.run(&format!("topic create plain {settings}"), "");
+    for name in ["ledger", "plain"] {
+        for line in ["k:old\n", "k:new\n", "other:1\n", "other:2\n"] {
+            node.run(&format!("produce {name} -K :"), line);
+        }
+    }
+    until("the compaction of the topic without transactions", || {
+        !read(&node, "plain").contains("old")
+    });
+    assert!(read(&node, "ledger").contains("old"));
+}
