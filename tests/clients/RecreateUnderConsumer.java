@@ -14,13 +14,16 @@ public class RecreateUnderConsumer {
         try (var admin = Admin.create(config);
                 var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())) {
             for (int count : List.of(100, 150)) {
-                admin.createTopics(List.of(new NewTopic(topic, Optional.of(1), Optional.empty()))).all().get();
+                admin.createTopics(List.of(new NewTopic(topic, Optional.of(2), Optional.empty()))).all().get();
                 try (var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer())) {
-                    for (int i = 0; i < count; i++) producer.send(new ProducerRecord<>(topic, count + "-" + i));
+                    // Partition 1 stays empty the second time.
+                    for (int i = 0; i < count; i++) {
+                        producer.send(new ProducerRecord<>(topic, count == 100 ? i % 2 : 0, null, count + "-" + i));
+                    }
                 }
                 if (consumer.subscription().isEmpty()) consumer.subscribe(List.of(topic));
                 var values = new HashSet<String>();
-                while (!values.contains(count + "-" + (count - 1))) {
+                while (!values.containsAll(List.of(count + "-" + (count - 2), count + "-" + (count - 1)))) {
                     consumer.poll(Duration.ofMillis(100)).forEach(record -> values.add(record.value()));
                 }
                 if (values.size() != count) throw new AssertionError(values.size() + " of " + count + " records");

@@ -37,27 +37,44 @@ impl Partitioner {
     /// Finds the partitioner that has placed a topic's newest keys: the Java client's if they allow for it, or if the
     /// user may not read them. The error says why it is unknown.
     pub async fn of_topic(client: &Client, name: &str, topic: &Topic) -> Result<Self, String> {
+        let first = Self::possible_in(client, name, topic)
+            .await?
+            .first()
+            .copied();
+        first.ok_or_else(|| {
+            format!("the keys in {name} are not all where one default partitioner puts them")
+        })
+    }
+
+    /// The partitioners that may have placed a topic's newest keys.
+    pub async fn possible_in(
+        client: &Client,
+        name: &str,
+        topic: &Topic,
+    ) -> Result<Vec<Self>, String> {
         /// Kafka's code of the ACL operation Read.
         const READ_OPERATION: i8 = 3;
         if topic.partitions.len() == 1 {
-            return Ok(Self::Java);
+            return Ok(Self::ALL.to_vec());
         }
         let rights = client
             .topic_rights(&[name.to_owned()])
             .await
             .unwrap_or_default();
         if rights.values().any(|rights| rights.lacks(READ_OPERATION)) {
-            return Ok(Self::Java);
+            return Ok(Self::ALL.to_vec());
         }
         let sample = Sample::take(client, (name, topic), Ends::Newest).await;
-        if sample.has_custom_partitioner() {
-            Err(format!(
-                "the keys in {name} are not all where one default partitioner puts them"
-            ))
-        } else if !sample.is_complete && sample.identified().is_none() {
+        if sample.matching.is_empty() && !sample.has_custom_partitioner() {
+            // There are too few keys to prove that the topic has grown.
+            Ok(Self::ALL
+                .into_iter()
+                .filter(|known| sample.log_odds(*known).is_some())
+                .collect())
+        } else if !sample.is_complete && sample.matching.len() > 1 {
             Err(format!("the newest keys in {name} cannot be read"))
         } else {
-            Ok(sample.matching.first().copied().unwrap_or(Self::Java))
+            Ok(sample.matching)
         }
     }
 

@@ -159,15 +159,15 @@ impl Sample {
         if self.matching.is_empty() {
             self.matching = Partitioner::ALL
                 .into_iter()
-                .filter(|partitioner| self.explains(*partitioner))
+                .filter(|partitioner| self.log_odds(*partitioner) >= Some(ODDS_MIN.ln()))
                 .collect();
             self.has_split_keys |= !self.matching.is_empty();
         }
     }
 
-    /// Whether the partitioner has placed all keys, with a partition count that has only grown over time. Keys that
-    /// match by chance do not count: any partitioner explains keys in partition 0 by a count of 1.
-    fn explains(&self, partitioner: Partitioner) -> bool {
+    /// If the partitioner may have placed all keys, with a partition count that has only grown over time, the logarithm
+    /// of the odds against chance. Any partitioner explains keys in partition 0 by a count of 1.
+    pub(crate) fn log_odds(&self, partitioner: Partitioner) -> Option<f64> {
         let seen = self.keys.iter().flat_map(|(key, partitions)| {
             partitions
                 .iter()
@@ -178,12 +178,9 @@ impl Sample {
         seen.sort_by_key(|(_, partition, time)| Reverse((*time, *partition)));
         let mut log_odds = 0.0;
         for (key, partition, _) in seen {
-            let Some(then) = (1..=count)
+            let then = (1..=count)
                 .rev()
-                .find(|then| partitioner.partition(key, *then) == partition)
-            else {
-                return false;
-            };
+                .find(|then| partitioner.partition(key, *then) == partition)?;
             // A change of the count is free to match any key, so it is no evidence.
             log_odds += if then == count {
                 (count as f64).ln()
@@ -192,7 +189,7 @@ impl Sample {
             };
             count = then;
         }
-        log_odds >= ODDS_MIN.ln()
+        Some(log_odds)
     }
 
     /// Whether so many keys contradict every default partitioner that the producers must have their own.

@@ -168,12 +168,12 @@ impl PartitionLog {
         }
     }
 
-    /// Records that a salvage may have removed records behind the current end of the log.
-    pub fn note_salvaged(&self) {
-        self.salvaged_end.get_or_init(|| self.offsets().log_end);
+    /// Records that a salvage may have removed the records from `end` on.
+    pub fn note_salvaged(&self, end: Offset) {
+        self.salvaged_end.get_or_init(|| end);
     }
 
-    /// The end of the log at [`Self::note_salvaged`].
+    /// The offset of [`Self::note_salvaged`].
     #[must_use]
     pub fn salvaged_end(&self) -> Option<Offset> {
         self.salvaged_end.get().copied()

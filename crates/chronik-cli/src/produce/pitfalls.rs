@@ -22,8 +22,9 @@ pub(super) struct Pitfalls<'a> {
     cluster: &'a Target,
     /// The topic's partition count and limits. They are read at the first consumed record.
     target: Option<(usize, TopicLimits)>,
-    /// The partitioners that put all keys so far into the partitions that the records keep.
-    partitioners: Vec<Partitioner>,
+    /// The partitioners that fit the topic's keys and the records so far. They are looked up at the first key. None
+    /// fits if the topic's application has its own.
+    partitioners: Option<Vec<Partitioner>>,
     /// Whether the cluster's registry is still to be found, at the first record with a schema id.
     seeks_registry: bool,
     schemas: Option<SchemaCheck>,
@@ -41,7 +42,7 @@ impl<'a> Pitfalls<'a> {
             client,
             topic,
             target: None,
-            partitioners: Partitioner::ALL.to_vec(),
+            partitioners: None,
             cluster,
             seeks_registry: keeps_bytes,
             schemas: None,
@@ -90,13 +91,16 @@ impl<'a> Pitfalls<'a> {
             .filter(|key| !key.is_empty())
             .zip(partition)
             && usize::try_from(partition.get()).is_ok_and(|index| index < count)
-            && !self.partitioners.is_empty()
         {
-            self.partitioners
-                .retain(|partitioner| partitioner.partition(key, count) == partition);
-            if self.partitioners.is_empty() {
+            if self.partitioners.is_none() {
+                self.partitioners = Some(Box::pin(self.possible_partitioners()).await?);
+            }
+            let partitioners = self.partitioners.get_or_insert_default();
+            let has_default = !partitioners.is_empty();
+            partitioners.retain(|partitioner| partitioner.partition(key, count) == partition);
+            if has_default && partitioners.is_empty() {
                 return Err(format!(
-                    "this record would keep partition {partition}, but the clients' default partitioners send its key \
+                    "this record would keep partition {partition}, but other producers send its key \
                      to another partition of {topic}. Pass --ignore partition, or --force if the application has its \
                      own partitioner"
                 ));
@@ -114,6 +118,13 @@ impl<'a> Pitfalls<'a> {
             ));
         }
         Ok(())
+    }
+
+    async fn possible_partitioners(&self) -> Result<Vec<Partitioner>, String> {
+        let topic = self.client.topic(self.topic, IfMissing::Create).await;
+        let topic = topic.map_err(|error| crate::cluster::words(&error))?;
+        let possible = Partitioner::possible_in(self.client, self.topic, &topic).await;
+        possible.map_err(|cause| format!("{cause}; --force keeps the partitions unchecked"))
     }
 
     async fn look_up(&self) -> Option<(usize, TopicLimits)> {

@@ -11,7 +11,7 @@ pub(super) struct Placement<'a> {
     topic: &'a str,
     /// The value of `--partitioner`.
     chosen: Option<Partitioner>,
-    /// The partitioner and the partition count, from the first key on.
+    /// The partitioner and the partition count at the first key.
     found: Option<(Partitioner, usize)>,
 }
 
@@ -37,7 +37,14 @@ impl<'a> Placement<'a> {
                 *self.found.insert(found)
             }
         };
-        Ok(partitioner.partition(key, count))
+        // The producer refreshes the metadata, so a long run follows a topic that grows.
+        let current = self
+            .client
+            .cluster()
+            .topics
+            .get(self.topic)
+            .map(|topic| topic.partitions.len());
+        Ok(partitioner.partition(key, count.max(current.unwrap_or(0))))
     }
 
     async fn look_up(&self) -> Result<(Partitioner, usize), String> {

@@ -11,7 +11,8 @@ use super::{IDS_MAX, KEY, VALUE};
 /// The target's registry, and the ids that have passed.
 pub struct SchemaCheck {
     registry: Registry,
-    passed: BTreeSet<(&'static str, SchemaId)>,
+    /// The part, the id, and whether the data may be a plain number or a UUID.
+    passed: BTreeSet<(&'static str, SchemaId, bool)>,
 }
 
 impl SchemaCheck {
@@ -32,16 +33,19 @@ impl SchemaCheck {
         record: &ProducerRecord,
     ) -> Result<(), String> {
         for (part, data) in [(KEY, &record.key), (VALUE, &record.value)] {
-            let Some((framed, false)) = part.framed(data.as_ref(), &record.headers) else {
+            let Some((framed, may_be_plain)) = part.framed(data.as_ref(), &record.headers) else {
                 continue;
             };
             let id = framed.id;
-            if self.passed.contains(&(part.name, id)) {
+            if (may_be_plain && part.name == KEY.name)
+                || self.passed.contains(&(part.name, id, may_be_plain))
+            {
                 continue;
             }
             let subject = format!("{topic}-{}", part.name);
             let failed = |error| format!("the schema id {id} cannot be checked: {error}");
             match Box::pin(self.registry.schema_of_record(id, &subject)).await {
+                Ok((schema, _)) if may_be_plain && schema.decode(&framed.payload()).is_err() => {}
                 Ok((schema, _)) if schema.decode(&framed.payload()).is_err() => {
                     return Err(format!(
                         "the {} does not match schema {id} of this cluster",
@@ -69,7 +73,7 @@ impl SchemaCheck {
             if self.passed.len() >= IDS_MAX {
                 self.passed.clear();
             }
-            self.passed.insert((part.name, id));
+            self.passed.insert((part.name, id, may_be_plain));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Copies the settings of groups. Without them, a share group would lose its key order and its dead-letter topic.
 //!
-//! Invariant: a value that is set at the target stays until the source changes its own.
+//! The source's value applies at the start and at each change, except to a group that already has members at the
+//! target. A setting that only the target has stays.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +10,7 @@ use chronik_types::CollectBTree;
 
 use super::may_pass;
 use crate::error::Error;
+use crate::groups::has_members;
 use crate::migration::Migration;
 
 type Settings = BTreeMap<String, String>;
@@ -73,10 +75,21 @@ impl GroupSettings {
             return Ok(());
         }
         let existing = own_settings(target, &group).await.map_err(Error::Target)?;
+        let is_changed =
+            |(key, value): (&String, &String)| existing.get(key).is_some_and(|ours| ours != value);
+        if now.iter().any(is_changed) {
+            let listed = target.list_groups().await.map_err(Error::Target)?;
+            if listed
+                .iter()
+                .any(|listed| listed.group == name && has_members(listed))
+            {
+                *known = now;
+                return Ok(());
+            }
+        }
         let removed = known.keys().filter(|key| !now.contains_key(*key));
-        let changed = now.iter().filter(|(key, value)| match known.get(*key) {
-            Some(before) => before != *value,
-            None => !existing.contains_key(*key),
+        let changed = now.iter().filter(|(key, value)| {
+            known.get(*key) != Some(value) && existing.get(*key) != Some(value)
         });
         let changed = changed
             .map(|(key, value)| (key.clone(), ConfigChange::Set(key.clone(), value.clone())));

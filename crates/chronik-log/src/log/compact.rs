@@ -205,12 +205,14 @@ impl PartitionLog {
         stable: Offset,
         standing: ReplicaStanding,
     ) -> Cleanability {
+        let transaction_lag = self.transaction_lag_ms();
         let mut state = self.lock();
         let gone = matches!(state.gate, Gate::Deleted | Gate::Offline);
         if gone || !state.config.cleanup_compact || state.cleaning.uncleanable.is_some() {
             return Cleanability::Not;
         }
         let mut limits = state.limits(stable, self.now_ms());
+        limits.lag_ms_min = limits.lag_ms_min.max(transaction_lag);
         limits.expired_bytes = state.expired_marker_bytes(standing, limits.now);
         state.snapshots.note_committed(stable);
         let facts = state.facts();
@@ -328,6 +330,23 @@ impl PartitionLog {
         now.map_or(0, Timestamp::as_millis)
     }
 
+    /// The compaction lag that this log needs for its transactions. There is none while the clock is not trusted,
+    /// because any lag would then stop compaction.
+    fn transaction_lag_ms(&self) -> u64 {
+        let lag = {
+            let config = &self.lock().config;
+            config
+                .transaction_lag_ms
+                .min(config.max_compaction_lag_ms.unwrap_or(u64::MAX))
+                * u64::from(config.cleanup_compact)
+        };
+        if lag > 0 && self.now_ms() > 0 && self.has_transactional_producer() {
+            lag
+        } else {
+            0
+        }
+    }
+
     fn plan(&self, stable: Offset, standing: ReplicaStanding) -> Option<Plan> {
         let now = self.now_ms();
         // If the clock is not trusted, `now` is 0, and the delete horizon (`now` plus the tombstone retention) would be
@@ -337,10 +356,7 @@ impl PartitionLog {
             0 => self.shared.env.clock.latest_wall().as_millis(),
             _ => 0,
         };
-        // Without a trusted clock, a lag would stop compaction altogether.
-        let transaction_lag = Some(self.lock().config.transaction_lag_ms);
-        let transaction_lag =
-            transaction_lag.filter(|lag| *lag > 0 && now > 0 && self.has_transactional_producer());
+        let transaction_lag = self.transaction_lag_ms();
         let mut state = self.lock();
         let may = state.config.cleanup_compact && state.cleaning.uncleanable.is_none();
         if state.gate != Gate::Open || !may {
@@ -349,9 +365,6 @@ impl PartitionLog {
         state.snapshots.note_committed(stable);
         let end = state.end_of_aborted_max();
         let mut limits = state.limits(end.map_or(stable, |end| end.min(stable)), now);
-        let transaction_lag = transaction_lag
-            .unwrap_or(0)
-            .min(limits.lag_ms_max.unwrap_or(u64::MAX));
         limits.lag_ms_min = limits.lag_ms_min.max(transaction_lag);
         // Cap the size of a rewritten segment, because a larger one would not fit into the disk space that is reserved
         // for it.

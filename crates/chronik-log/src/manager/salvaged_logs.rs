@@ -5,6 +5,8 @@
 //! 0                                           the version
 //! <topic id> <partition> <log start offset>   one line for each log, with its start before the salvage
 //! ```
+//! That start writes the file `salvaged-ends`. It has the same lines with each log's end offset, from which the first
+//! new record skips the lost offsets.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -15,15 +17,14 @@ use chronik_types::{Offset, PartitionId, TopicId};
 use crate::error::FileError;
 use crate::index::open_if_exists;
 
-const FILE_NAME: &str = "salvaged-logs";
-
-/// A log, and its start offset before the salvage.
+/// A log, and its start or end offset.
 type ListedLog = (TopicId, PartitionId, Offset);
 
 /// The list of salvaged logs in one data directory.
 #[derive(Debug)]
 pub struct SalvagedLogs {
     root: PathBuf,
+    name: &'static str,
 }
 
 impl SalvagedLogs {
@@ -32,13 +33,23 @@ impl SalvagedLogs {
     pub fn of(data_dir: &Path) -> Self {
         Self {
             root: data_dir.to_owned(),
+            name: "salvaged-logs",
+        }
+    }
+
+    /// Returns the list of the same directory that has the logs' end offsets.
+    #[must_use]
+    pub fn ends(&self) -> Self {
+        Self {
+            root: self.root.clone(),
+            name: "salvaged-ends",
         }
     }
 
     /// The path of the file.
     #[must_use]
     pub fn path(&self) -> PathBuf {
-        self.root.join(FILE_NAME)
+        self.root.join(self.name)
     }
 
     /// Reads the list. Returns `None` if the file does not exist.
@@ -55,7 +66,7 @@ impl SalvagedLogs {
     }
 
     /// Adds logs to the list, and keeps the entries of an earlier salvage.
-    pub(super) async fn add(
+    pub async fn add(
         &self,
         disk: &dyn Disk,
         logs: impl Iterator<Item = ListedLog>,
@@ -63,7 +74,7 @@ impl SalvagedLogs {
         let mut all = self.read(disk)?.unwrap_or_default();
         all.extend(logs);
         all.sort_unstable();
-        all.dedup_by_key(|(topic, partition, _)| (*topic, *partition));
+        all.dedup();
         let lines: Vec<_> = all
             .iter()
             .map(|(topic, partition, start)| format!("{topic} {partition} {start}\n"))

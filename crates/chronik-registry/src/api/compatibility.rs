@@ -123,17 +123,30 @@ impl Call<'_> {
             Schema::incompatibilities
         };
         let level = config.level();
+        // Confluent's registry and release 0.7.0 let a version add `type`, and that must not block all later ones.
+        let is_latest = self
+            .state
+            .latest(&version.key.subject)
+            .is_some_and(|latest| latest.key.version == number);
+        let check = |reader, writer| {
+            let found = check(reader, writer)?.into_iter();
+            Ok::<_, Error>(
+                found
+                    .filter(|cause| is_latest || cause.rule != "TYPE_ADDED")
+                    .take(MESSAGES_MAX),
+            )
+        };
         let old_name = format!("version {number}");
         let mut messages = Vec::new();
         if level.is_backward() {
-            let found = check(&new.schema, &old)?.into_iter().take(MESSAGES_MAX);
+            let found = check(&new.schema, &old)?;
             messages.extend(found.map(|cause| {
                 let cause = name_roles(cause, NEW_NAME, &old_name);
                 format!("The new schema {CANNOT_READ} version {number}: {cause}")
             }));
         }
         if level.is_forward() {
-            let found = check(&old, &new.schema)?.into_iter().take(MESSAGES_MAX);
+            let found = check(&old, &new.schema)?;
             messages.extend(found.map(|cause| {
                 let cause = name_roles(cause, &old_name, NEW_NAME);
                 format!("Version {number} {CANNOT_READ} the new schema: {cause}")

@@ -80,6 +80,26 @@ fn each_compatibility_level_checks_the_right_directions_and_versions() {
 }
 
 #[test]
+fn a_json_type_cannot_be_added_but_one_that_was_added_blocks_no_later_version() {
+    let schema = |text: &str| json!({"schemaType": "JSON", "schema": text});
+    let typed = || schema(r#"{"type":"object","required":[]}"#);
+    let mut registry = Registry::default();
+    registry
+        .register("s", schema(r#"{"required":[]}"#))
+        .unwrap();
+    assert!(registry.register("s", typed()).is_err());
+    registry.set_level("s", "NONE");
+    registry.register("s", typed()).unwrap();
+    registry.set_level("s", "BACKWARD_TRANSITIVE");
+    registry
+        .register(
+            "s",
+            schema(r#"{"type":"object","required":[],"title":"t"}"#),
+        )
+        .unwrap();
+}
+
+#[test]
 fn a_refusal_names_the_level_the_version_and_the_field() {
     let mut registry = Registry::default();
     registry.register("s", record("R", &["int"])).unwrap();

@@ -200,7 +200,7 @@ impl Comparison<'_> {
             && (reads.is_typed(), writes.is_typed()) == (Some(true), Some(false))
         {
             self.broken(
-                "TYPE_NARROWED",
+                "TYPE_ADDED",
                 "/type",
                 "only the reader has 'type', so the writer allows values of other types",
             );

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_controller::record_losses;
 use chronik_io::Env;
 use chronik_io::store::Store;
 use chronik_log::{LogManager, LogRead, PartitionLog, SalvagedLogs};
@@ -45,7 +46,7 @@ pub(crate) async fn complete_salvaged_logs(
     let archive = backup.map(|(store, cluster)| Archive::new(store, cluster, Arc::default()));
     for attempt in 0.. {
         let Err(error) = complete_listed(env, &list, logs, archive.as_ref()).await else {
-            return;
+            return note_ends(env, &list.ends(), logs).await;
         };
         if attempt % ATTEMPTS_PER_LINE == 0 {
             tracing::error!(
@@ -60,15 +61,38 @@ pub(crate) async fn complete_salvaged_logs(
     }
 }
 
+/// Tells each salvaged log where it ended. The file stays until every log has grown beyond that.
+async fn note_ends(env: &Env, list: &SalvagedLogs, logs: &LogManager) {
+    let Ok(Some(ends)) = list.read(&*env.disk) else {
+        return;
+    };
+    let ends = ends
+        .into_iter()
+        .filter_map(|(topic, partition, end)| Some((logs.get(topic, partition)?, end)));
+    let ends: Vec<_> = ends
+        .filter(|(log, end)| log.offsets().log_end <= *end)
+        .collect();
+    if ends.is_empty() {
+        // A file that stays has no effect.
+        let _ = list.remove(&*env.disk).await;
+    }
+    // A later salvage may have added a second end for a log, and the greater one counts.
+    ends.into_iter()
+        .rev()
+        .for_each(|(log, end)| log.note_salvaged(end));
+}
+
 async fn complete_listed(
     env: &Env,
     list: &SalvagedLogs,
     logs: &LogManager,
     archive: Option<&Archive>,
 ) -> Result<(), String> {
-    let Some(keys) = list.read(&*env.disk).map_err(|error| error.to_string())? else {
+    let Some(mut keys) = list.read(&*env.disk).map_err(|error| error.to_string())? else {
         return Ok(());
     };
+    // The list is sorted, so this keeps the lowest start of a log that was salvaged twice.
+    keys.dedup_by_key(|(topic, partition, _)| (*topic, *partition));
     let listed = keys
         .into_iter()
         .filter_map(|(topic, partition, start)| Some((logs.get(topic, partition)?, start)));
@@ -90,12 +114,21 @@ async fn complete_listed(
                 .map_err(|error| error.to_string())?;
         }
     }
-    for (log, _) in listed
+    let ends = listed
         .iter()
-        .filter(|(log, _)| !chronik_controller::record_losses::holds_ids(&log.key().topic))
-    {
-        log.note_salvaged();
-    }
+        .map(|(log, _)| log)
+        .filter(|log| !record_losses::holds_ids(&log.key().topic));
+    let ends = ends.map(|log| {
+        (
+            log.key().topic_id,
+            log.key().partition,
+            log.offsets().log_end,
+        )
+    });
+    list.ends()
+        .add(&*env.disk, ends)
+        .await
+        .map_err(|error| error.to_string())?;
     list.remove(&*env.disk)
         .await
         .map_err(|error| error.to_string())

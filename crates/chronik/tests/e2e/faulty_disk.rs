@@ -102,6 +102,8 @@ fn a_journal_that_has_lost_its_end_is_refused_and_a_salvage_keeps_the_segments()
         let node = Node::start(dir.path());
         node.find_line("event=\"durability_changed\"");
         kcat::assert_holds(&node.kafka, "t", 0..2500);
+        assert_eq!(node.terminate(), Some(0));
+        let node = Node::start(dir.path());
         // A consumer that had read lost records up to offset 2600 skips no new record.
         node.run("produce t", "new\n");
         assert_eq!(

@@ -38,7 +38,7 @@ pub(super) struct Transfer {
     selection: Selection,
     copier: Copier,
     sender: Sender,
-    /// The membership of the group to commit to, which keeps other copies out. A dry run has none.
+    /// The group to commit to. A dry run has none.
     claim: Option<Claim>,
     /// For each partition, the offset below which every record is sent or skipped.
     positions: BTreeMap<PartitionId, Offset>,
@@ -85,8 +85,8 @@ impl Transfer {
         self.check(newest.as_deref())
             .await
             .map_err(|cause| failure(format!("nothing was copied: {}", cause.message)))?;
+        // This fails before anything is written if the group has members, or the user may not commit to it.
         if !args.get_flag("dry-run") {
-            // This fails before anything is written if the group has members, or the user may not join it.
             if let Some(group) = args.get_one::<String>("group") {
                 self.claim = Some(Box::pin(Claim::take(&self.source, group, &self.ranges)).await?);
             }

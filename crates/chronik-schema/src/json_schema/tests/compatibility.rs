@@ -30,7 +30,7 @@ fn types_and_scalars_may_only_widen() {
         {'type':'null'} | {'type':'boolean'} | TYPE_CHANGED | TYPE_CHANGED
         {'type':'string'} | {'title':'any'} | - | TYPE_CHANGED
         false | {'type':'string'} | - | TYPE_CHANGED
-        {'properties':{'a':{}}} | {'type':'object','properties':{'a':{}}} | TYPE_NARROWED | -
+        {'properties':{'a':{}}} | {'type':'object','properties':{'a':{}}} | TYPE_ADDED | -
         true | {} | - | -
         {'type':'string','format':'date'} | {'type':'string','default':''} | - | -
         {'minLength':2,'maxLength':4} | {'minLength':1,'maxLength':5} | - | MIN_LENGTH_INCREASED MAX_LENGTH_DECREASED

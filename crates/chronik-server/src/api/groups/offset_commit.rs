@@ -95,8 +95,10 @@ pub(super) fn resolve(
                 let former_epochs = 0..deletion.map_or(0, |deletion| deletion.next_epoch.get());
                 let is_there = |part: &OffsetCommitRequestPartition| {
                     let partition = PartitionId::new(part.partition_index);
-                    found.partition(partition).is_some()
-                        && !former_epochs.contains(&part.committed_leader_epoch)
+                    // A consumer that has noticed the truncation keeps its old epoch at offset 0, which skips nothing.
+                    let is_former = part.committed_offset > 0
+                        && former_epochs.contains(&part.committed_leader_epoch);
+                    found.partition(partition).is_some() && !is_former
                 };
                 let mut absent = asked.clone();
                 absent.partitions.retain(|part| !is_there(part));

@@ -37,13 +37,20 @@ async fn a_forced_promotion_asks_first_aborts_the_open_transaction_and_can_go_ba
         "config set --group mailer chronik.share.order=key share.delivery.count.limit=7",
         "",
     );
-    target.run("config set --group mailer share.delivery.count.limit=9", "");
+    target.run(
+        "config set --group mailer share.delivery.count.limit=9 share.auto.offset.reset=earliest",
+        "",
+    );
     pair.succeeds("copy --all --once");
     assert_eq!(read(target, "orders"), "");
     let settings = standby_settings(target, "mailer").await;
     assert_eq!(
         settings,
-        ["chronik.share.order=key", "share.delivery.count.limit=9"]
+        [
+            "chronik.share.order=key",
+            "share.auto.offset.reset=earliest",
+            "share.delivery.count.limit=7"
+        ]
     );
 
     pair.source.signal(rustix::process::Signal::STOP);

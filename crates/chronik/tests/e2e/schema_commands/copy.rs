@@ -60,6 +60,7 @@ fn keys_go_where_a_producer_sends_them_and_keep_their_order() {
     );
     assert_eq!(site.keys("six"), site.keys("expected"));
 
+    let expected = site.keys("expected");
     let exported = site.ok("consume three --from-beginning --json");
     site.fails(
         "produce piped --json",
@@ -70,8 +71,21 @@ fn keys_go_where_a_producer_sends_them_and_keep_their_order() {
     let misplaced = site
         .keys("piped")
         .into_iter()
-        .filter(|(key, (_, at))| *at != site.keys("expected")[key].1);
+        .filter(|(key, (_, at))| *at != expected[key].1);
     assert_eq!(misplaced.count(), 0);
+    site.ok("topic create foreign --partitions 3");
+    site.feed("produce foreign -K : --partitioner librdkafka", &orders());
+    site.fails(
+        "produce foreign --json",
+        &exported,
+        1,
+        "send its key to another partition of foreign",
+    );
+    assert!(
+        site.keys("foreign")
+            .values()
+            .all(|(_, partitions)| partitions.len() == 1)
+    );
     let before = site.count("piped");
     site.feed("produce piped --json --force", &exported);
     assert_eq!(site.count("piped"), before + 180);
